@@ -25,7 +25,14 @@ def own_tls(config: Config) -> ssl.SSLContext | None:
 
     It does not verify the certificate, which is issued for the node's public name and may be due for renewal. The
     connection stays on this machine, as it does with plain HTTP.
+
+    In a gateway's own folder, the node is on another machine, so the context verifies it.
+
+    Raises:
+        Refused: `config.invalid_value` if `[gateway] node_ca_file` cannot be read.
     """
+    if config.gateway.node:
+        return _node_tls(config)
     if not config.rpc.tls_certificate:
         return None
     unchecked = ssl.create_default_context()
@@ -34,12 +41,24 @@ def own_tls(config: Config) -> ssl.SSLContext | None:
     return unchecked
 
 
+def _node_tls(config: Config) -> ssl.SSLContext | None:
+    if not config.gateway.node_ca_file:
+        return None
+    file = config.folder / config.gateway.node_ca_file
+    try:
+        return ssl.create_default_context(cafile=file)
+    except OSError as error:
+        raise Refused("config.invalid_value", f"[gateway] node_ca_file: {file}: {error.strerror}") from None
+
+
 def rpc_url(config: Config) -> str:
-    """Return a running node's RPC URL from its `ports.json`.
+    """Return a running node's RPC URL from its `ports.json`, or from the configuration in a gateway's own folder.
 
     Raises:
         Refused: `rpc.unreachable` if the node is not running, or `config.*`.
     """
+    if config.gateway.node:
+        return config.gateway.node.rstrip("/")
     try:
         port = read_ports(config.ports_path)["rpc"]
     except Refused as refusal:

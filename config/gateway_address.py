@@ -26,14 +26,20 @@ def publish_address(folder: Path, word: Word) -> None:
     write_atomically(folder / FILE, msgspec.json.encode(word) + b"\n")
 
 
-def remove_address(folder: Path) -> None:
-    """Remove the published address when the gateway stops."""
-    (folder / FILE).unlink(missing_ok=True)
+def remove_address(folder: Path, word: Word) -> None:
+    """Remove a stopping gateway's address, unless another gateway has published its own since."""
+    if _published(folder) == word:
+        (folder / FILE).unlink(missing_ok=True)
 
 
-def read(folder: Path) -> str:
-    """Return the gateway's URL, or an empty string if the file is missing or invalid."""
+def read(folder: Path, configured: str = "") -> str:
+    """Return the gateway's URL. If the file is missing or invalid, return the `configured` URL."""
+    published = _published(folder)
+    return configured.rstrip("/") if published is None else published.url
+
+
+def _published(folder: Path) -> Word | None:
     try:
-        return msgspec.json.decode(read_bounded(folder / FILE, BYTES_MAX), type=Word).url
+        return msgspec.json.decode(read_bounded(folder / FILE, BYTES_MAX), type=Word)
     except (OSError, Refused, msgspec.DecodeError):
-        return ""
+        return None

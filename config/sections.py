@@ -571,6 +571,25 @@ class GatewaySection(Section, frozen=True):
             description="The most memory for open charts. The least recently used chart is closed first.",
         ),
     ] = 512 * 1024 * 1024
+    node: Annotated[
+        str,
+        Meta(
+            max_length=1_024,
+            pattern="^(https?://[^/]+/?)?$",
+            description="The node's RPC URL, in the folder of a gateway that runs apart from its node "
+            "(docs/guides/operators/gateways.md). Empty: this is the node's folder.",
+        ),
+    ] = ""
+    node_ca_file: Annotated[
+        str,
+        Meta(
+            max_length=1_024, description="The PEM certificates that verify that node. Empty: the public CAs."
+        ),
+    ] = ""
+    portal_urls: Annotated[
+        list[Host],
+        Meta(max_length=16, description="The URLs of that node's portal, to which a login may return."),
+    ] = []
     mllp_host: Annotated[
         Host,
         Meta(description="The address to listen on for HL7 v2 messages (docs/guides/integrators/hl7.md)."),

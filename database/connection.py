@@ -33,8 +33,8 @@ _T = TypeVar("_T")
 class Database:
     """The database and key store of an institution, from `open_database` or `open_at`.
 
-    All methods are thread-safe, and all except `run`, `exclusive`, `lookup` and `patient_ref` block. Those that
-    block raise Refused `database.*` if the engine fails.
+    All methods are thread-safe, and all except `run`, `query`, `exclusive`, `lookup` and `patient_ref` block. Those
+    that block raise Refused `database.*` if the engine fails.
 
     Attributes:
         folder: The folder of the process that opened the database.
@@ -53,6 +53,7 @@ class Database:
         self._prepared: set[str] = set()
         self._thread = threading.local()
         self._calls = Bulkhead("database", "database.locked", timeout_s=CALL_TIMEOUT_S)
+        self._queries = Bulkhead("database readers", "database.locked", timeout_s=CALL_TIMEOUT_S)
 
     def __enter__(self) -> Self:
         return self
@@ -118,6 +119,10 @@ class Database:
         Raises Refused `database.locked` after CALL_TIMEOUT_S, although the function may still finish.
         """
         return await self._calls.run(work, *args, **kwargs)
+
+    async def query(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Run a function that only reads, as `run` does, but in threads that writers cannot occupy while they wait."""
+        return await self._queries.run(work, *args, **kwargs)
 
     @asynccontextmanager
     async def exclusive(self, name: str, timeout_s: float) -> AsyncIterator[None]:

@@ -19,6 +19,13 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.mllp.tables",
     "consilium.gateway.connector.tables",
     # The endpoint
+    "consilium.gateway.shared.schema",
+    "consilium.gateway.smart.schema",
+    "consilium.gateway.consent.schema",
+    "consilium.gateway.subscriptions.schema",
+    "consilium.gateway.staff.schema",
+    "consilium.gateway.bulk.wards.schema",
+    "consilium.gateway.bulk.export.schema",
     "consilium.gateway.audit.outbox",
     # The node
     "consilium.node.services.patient_index.directory",

@@ -67,8 +67,8 @@ AREAS: Final = {
             "patients in one filter.",
         ),
         "gateway.subscriptions_unusable": CatalogueEntry(
-            "The subscription database cannot be read or written.",
-            "Check that the disk has free space and that the node's user owns the file. If you delete the "
+            "An earlier release's `subscriptions.sqlite` cannot be read.",
+            "Stop the earlier release's endpoint, and check that the node's user owns the file. If you delete the "
             "file, applications must subscribe again.",
         ),
         "gateway.too_costly": CatalogueEntry(
@@ -278,9 +278,14 @@ AREAS: Final = {
             "Set `issuer` in `[login]` to the institution's OpenID Connect provider.",
         ),
         "smart.store_unusable": CatalogueEntry(
-            "The login database cannot be read or written.",
-            "Check that the disk has free space and that the node's user owns the file. If you delete the "
+            "An earlier release's `logins.sqlite` cannot be read.",
+            "Stop the earlier release's endpoint, and check that the node's user owns the file. If you delete the "
             "file, staff must be added again and all users must log in again.",
+        ),
+        "smart.suspended": CatalogueEntry(
+            "A restore from a backup has suspended all applications until the operator confirms them.",
+            "Try again later. The operator reviews the registered clients and staff, and runs "
+            "`consilium database confirm`.",
         ),
         "smart.unknown_client": CatalogueEntry(
             "No application with this client id is registered.",

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from consilium.cli.demo import chart
 from consilium.cli.demo.demo_folder import ENDPOINT_PID_FILE
@@ -24,9 +23,6 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import read_ports
 from consilium.config.staff_names import note_login
 from consilium.contracts.people import identity
-from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.core.settings import FOLDER
-from consilium.gateway.smart.store import Person, Store
 from consilium.runtime.clock import stopwatch_s, wall_ms
 from consilium.runtime.net.listener import LOOPBACK
 from consilium.runtime.net.ports import SHARES_RESERVED, is_free, reserve_port
@@ -47,7 +43,7 @@ START_TIMEOUT_S: Final = 60.0
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
     """Enrol both doctors, have `issuer` license them, and put the patient on today's list."""
     change_config(node.path / CONFIG_FILE, {"login.demo": "true"}, {})
-    folder = node.config().data_dir / FOLDER
+    staff = {}
     for name, file in zip((NAME, COLLEAGUE), keys(node.path.parent), strict=True):
         doctor = Wallet.create(name, identity.PRACTITIONER)
         await records.enrol(hospital, identity.PRACTITIONER, doctor)
@@ -55,11 +51,21 @@ async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: 
         await credentials.issue(issuer, doctor.identity, "licence", until_ms, holder=doctor)
         await asyncio.to_thread(save, doctor, file, PASSPHRASE)
         note_login(node.path, doctor.identity, name)
-        with closing(Store(folder, wall_ms)) as store:
-            store.put_person(Person(name, doctor.identity, name))
+        staff[name] = doctor.identity
     member = {"reference": f"Patient/{patient.identity.hex()}", "display": f"{chart.GIVEN} {chart.FAMILY}"}
     listed = {"resourceType": "Group", "id": TODAY, "type": "person", "actual": True, "name": "Today"}
-    PatientListStore(folder / "lists").write("Group", TODAY, {**listed, "member": [{"entity": member}]})
+    await asyncio.to_thread(_store, node, hospital.wallet, staff, {**listed, "member": [{"entity": member}]})
+
+
+def _store(node: NodeFolder, hospital: Wallet, staff: Mapping[str, bytes], today: Mapping[str, Any]) -> None:
+    from consilium.database import open_database
+    from consilium.gateway.bulk.wards.list_store import PatientListStore
+    from consilium.gateway.smart.store import Person, Store
+
+    with open_database(node.config(), hospital) as database:
+        for name, practitioner in staff.items():
+            Store(database, wall_ms).put_person(Person(name, practitioner, name))
+        PatientListStore(database).write("Group", TODAY, today)
 
 
 def keys(folder: Path) -> tuple[Path, Path]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 
@@ -13,20 +15,26 @@ from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
-from consilium.cli.context.nodes import node_config
-from consilium.gateway.core.settings import FOLDER
-from consilium.gateway.smart.clients import SERVICE_SCOPE, STANDARD_SCOPE, Client, Clients
+from consilium.cli.gateway.database import database_of
+from consilium.gateway.smart.clients import SERVICE_SCOPE, STANDARD_SCOPE, Client
 from consilium.gateway.smart.keysets import JSON_BYTES_MAX, key_set
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded
+
+if TYPE_CHECKING:
+    from consilium.gateway.smart.client_registry import Clients
 
 app = group()
 
 IdArgument = Annotated[str, argument("ID", "The application's OAuth client_id.")]
 
 
-def _clients(node: Path) -> Clients:
-    return Clients(node_config(node).data_dir / FOLDER)
+@contextmanager
+def _clients(node: Path) -> Iterator[Clients]:
+    from consilium.gateway.smart.client_registry import Clients
+
+    with database_of(node) as database:
+        yield Clients(database)
 
 
 @app.command(
@@ -104,7 +112,8 @@ def add(
         starts=opens,
         checks=checks,
     )
-    _clients(node).add(client)
+    with _clients(node) as clients:
+        clients.add(client)
     return Answer(_client_json(client), f"{client.name} is registered as {client.id}")
 
 
@@ -112,7 +121,8 @@ def add(
 @reported_lookup
 def list_(node: options.NodeFolder) -> Answer:
     """List the client applications that are registered with a node's FHIR gateway."""
-    found = sorted(_clients(node).all().values(), key=lambda one: one.id)
+    with _clients(node) as clients:
+        found = sorted(clients.all().values(), key=lambda one: one.id)
     rows = [(one.id, one.name, _kind(one), one.scope) for one in found]
     shown = table(f"{len(found)} applications", ("id", "name", "kind", "allowed scopes"), rows)
     return Answer([_client_json(one) for one in found], shown)
@@ -122,7 +132,8 @@ def list_(node: options.NodeFolder) -> Answer:
 @reported
 def remove(identifier: IdArgument, node: options.NodeFolder) -> Answer:
     """Remove a client application. Its tokens become invalid immediately."""
-    _clients(node).remove(identifier)
+    with _clients(node) as clients:
+        clients.remove(identifier)
     return Answer({"id": identifier}, f"{identifier} is no longer registered")
 
 

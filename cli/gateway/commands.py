@@ -16,6 +16,7 @@ from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import institution_targets
 from consilium.cli.context.nodes import target, wallet_of
 from consilium.cli.gateway import clients, connector, staff
+from consilium.cli.gateway.database import database_of
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
@@ -33,7 +34,7 @@ app.command("follow", epilog=connector.EPILOG)(connector.follow)
 @reported
 def start(
     report: Report,
-    node: Annotated[Path, argument("NODE", "The node's folder.")],
+    node: Annotated[Path, argument("NODE", "The node's folder, or a folder from `consilium gateway init`.")],
     practitioner: Annotated[
         bytes | None,
         option(
@@ -75,3 +76,16 @@ def start(
         report.answer(Answer(told, "\n".join(f"{name}: {value}" for name, value in told.items())))
 
     run_in_foreground(beside, practitioner, say, stop_on_eof=stop_on_eof)
+
+
+@app.command("replace-key", epilog=example("consilium gateway replace-key --node demo/node-1"))
+@reported
+def replace_key(node: options.NodeFolder) -> Answer:
+    """Replace the key that signs ID tokens, for example after it has leaked. Then restart every gateway."""
+    from consilium.gateway.smart.signing_key import replace_signing_key
+
+    with database_of(node) as database:
+        key = replace_signing_key(database)
+    return Answer(
+        {"kid": key.kid}, f"The new key is {key.kid}. Restart every gateway, so that it uses the key."
+    )

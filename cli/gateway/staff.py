@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
@@ -15,22 +16,29 @@ from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, signed
-from consilium.cli.context.nodes import node_config
+from consilium.cli.gateway.database import database_of
 from consilium.cli.identity.staff import note_name
 from consilium.client.session import Session
+from consilium.client.wallet import Wallet
 from consilium.contracts.people import identity
-from consilium.gateway.core.settings import FOLDER
-from consilium.gateway.smart.store import STORE_FILE, Person, Store
+from consilium.gateway import errors  # noqa: F401 (declares `smart.unknown_person`)
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
+
+if TYPE_CHECKING:
+    from consilium.gateway.smart.store import Store
 
 app = group()
 
 SubjectArgument = Annotated[str, argument("SUBJECT", "The user's subject id in the hospital's login system.")]
 
 
-def _folder(node: Path) -> Path:
-    return node_config(node).data_dir / FOLDER
+@contextmanager
+def _logins(node: Path, wallet: Wallet | None = None) -> Iterator[Store]:
+    from consilium.gateway.smart.store import Store
+
+    with database_of(node, wallet) as database:
+        yield Store(database, wall_ms)
 
 
 @app.command("add", epilog=example("consilium gateway staff add grace 9f3e… --node demo/node-1"))
@@ -52,11 +60,13 @@ async def add(
     if folder is None:
         raise Refused(
             "cli.bad_value",
-            "give the node's folder instead of its address, because the gateway's logins are stored there",
+            "give the node's folder instead of its address, because it names the database that holds the logins",
         )
 
     def put() -> None:
-        with closing(Store(_folder(folder), wall_ms)) as store:
+        from consilium.gateway.smart.store import Person
+
+        with _logins(folder, session.wallet) as store:
             store.put_person(Person(subject, practitioner, name))
         if name:
             note_name(chosen, practitioner, name)
@@ -71,10 +81,8 @@ async def add(
 @reported_lookup
 def list_(node: options.NodeFolder) -> Answer:
     """List the logins of a node's FHIR gateway and their practitioners."""
-    folder, people = _folder(node), []
-    if (folder / STORE_FILE).exists():
-        with closing(Store(folder, wall_ms)) as store:
-            people = store.people()
+    with _logins(node) as store:
+        people = store.people()
     value = [
         {"subject": one.subject, "practitioner": one.practitioner.hex(), "name": one.name} for one in people
     ]
@@ -86,7 +94,7 @@ def list_(node: options.NodeFolder) -> Answer:
 @reported
 def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
     """Remove a login and revoke its tokens. To block the practitioner everywhere, use `consilium staff suspend`."""
-    with closing(Store(_folder(node), wall_ms)) as store:
+    with _logins(node) as store:
         if not store.forget_person(subject):
             raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
     return Answer({"subject": subject}, f"{subject} can no longer log in")

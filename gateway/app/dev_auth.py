@@ -36,17 +36,17 @@ class DevAuthenticator:
             raise Refused("gateway.unauthorised", "the token is not valid")
         return self._asker
 
-    def client_of(self, token: str) -> str:
+    async def client_of(self, token: str) -> str:
         """Return an empty client id, because the token has no application."""
         return ""
 
-    def stands(self, who: Subscriber) -> bool:
+    async def stands(self, who: Subscriber) -> bool:
         """Return whether the subscriber is the token's practitioner."""
         return who.practitioner == self._asker.session.identity and not who.client
 
     async def again(self, who: Subscriber) -> FhirRequester | None:
         """Return the requester if the subscriber is the token's practitioner."""
-        return self._asker if self.stands(who) else None
+        return self._asker if await self.stands(who) else None
 
 
 async def begin(institution: Session, practitioner: bytes) -> DevAuthenticator:

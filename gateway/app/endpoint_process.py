@@ -6,11 +6,10 @@ import asyncio
 import contextlib
 import signal
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
-from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -34,23 +33,18 @@ from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.syslog import SyslogServer
 from consilium.gateway.bulk.match.network_match import ReachableInstitutions
 from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.smart.wiring import open_smart_server
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
-from consilium.runtime.locks import folder_lock
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.net.certificate import Certificate
 from consilium.runtime.net.http_listener import HttpListener
 from consilium.runtime.net.ports import Reservation
 from consilium.runtime.signals import Deadline, heard, until_eof
 from consilium.runtime.threads import ComponentExecutor, share_interpreter
-
-LOCK_FOLDER: Final = "endpoint"
-"""The subfolder that is locked while an endpoint runs."""
 
 
 def run_in_foreground(
@@ -139,11 +133,8 @@ async def _run(
         port = section.port or held.ports[0]
         held.yield_to_nodes()
         url = section.url.rstrip("/") or f"{'https' if certificate else 'http'}://localhost:{port}/fhir"
-        folder = config.data_dir / FOLDER
-        folder.mkdir(mode=0o700, exist_ok=True)
-        stack.enter_context(_exclusive_lock(folder))
         hospital = Hospital(
-            folder=folder,
+            database=at_node.database,
             names=beside.names,
             known=IntakeJournal(at_node.database),
             systems=config.intake.record_number_systems,
@@ -171,8 +162,12 @@ async def _run(
             askers, subscribers = smart.askers, smart.standing
 
         def listening() -> None:
-            gateway_address.publish_address(config.data_dir, gateway_address.Word(port, url))
-            stack.callback(gateway_address.remove_address, config.data_dir)
+            if (
+                not section.node
+            ):  # Otherwise the node is on another machine, and takes the URL from its configuration.
+                address = gateway_address.Word(port, url)
+                gateway_address.publish_address(config.data_dir, address)
+                stack.callback(gateway_address.remove_address, config.data_dir, address)
             say(told)
 
         await serve(
@@ -193,6 +188,8 @@ async def _run(
 
 def _pages(config: Config) -> tuple[str, ...]:
     """Return the URLs of the node's portal, or none if the node has never started."""
+    if config.gateway.node:
+        return tuple(config.gateway.portal_urls)
     try:
         return addresses(config)
     except Refused:
@@ -209,15 +206,6 @@ async def _reload_certificate(certificate: Certificate | None, fresh: Config) ->
     """Reload the configured certificate. Switching between HTTP and TLS changes the URL, so it needs a restart."""
     if certificate is not None and fresh.gateway.tls_certificate:
         await asyncio.to_thread(certificate.take, *_pair(fresh))
-
-
-@contextlib.contextmanager
-def _exclusive_lock(folder: Path) -> Iterator[None]:
-    """Lock out a second endpoint, which would delete this one's exports. Raises Refused `store.locked`."""
-    held = folder / LOCK_FOLDER  # Client registration briefly locks `folder` itself.
-    held.mkdir(mode=0o700, exist_ok=True)
-    with folder_lock(held):
-        yield
 
 
 def _login(config: Config) -> LoginSection:

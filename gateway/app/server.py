@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -16,17 +17,19 @@ from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
+from consilium.database import Database
+from consilium.database.schema import IDENTITY
+from consilium.gateway.app.stores import EndpointStores
 from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.bulk import wiring
-from consilium.gateway.bulk.wiring import BulkOperations, Hospital
+from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
 from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.gateway.consent import routes as deciding
 from consilium.gateway.consent.accounting import AccountingCache
-from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.capability import DeclaredCapabilities
-from consilium.gateway.core.settings import DRAFTS_FOLDER, Settings
+from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
@@ -34,6 +37,8 @@ from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.metrics import add_metrics
 from consilium.gateway.rest.reads import PendingWriteReader
 from consilium.gateway.search import routes as searching
+from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
+from consilium.gateway.shared.upkeep import periodically
 from consilium.gateway.smart.wiring import Smart
 from consilium.gateway.staff import actions as desks, chart_status
 from consilium.gateway.staff.routes import StaffWorkspace
@@ -46,6 +51,8 @@ from consilium.ledger.errors import Refused
 
 SWEPT_S: Final = 1.0
 """The interval between evictions of expired charts."""
+EXPIRY_INTERVAL_S: Final = 30.0
+"""The interval between deletions of expired rows. No request sees such a row meanwhile."""
 BEGINNING_S: Final = 5.0
 """How long start-up waits for a quorum to confirm that the node is in sync."""
 SHUTDOWN_S: Final = 5.0
@@ -145,39 +152,42 @@ async def serve(
         return session.clock_ms
 
     charts = OpenCharts(own.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms)
-    lists = BulkOperations(hospital, charts, session.identity, clock_ms)
-    accountings = AccountingCache()
-    charts.followers += [lists.exports, accountings]
-    drafts = Drafts(hospital.folder / DRAFTS_FOLDER)
-    subscriptions = Subscriptions(
-        hospital.folder,
-        session.wallet.root,
+    database, accountings = hospital.database, AccountingCache()
+    stores = await asyncio.to_thread(
+        EndpointStores, hospital, session, own.road, charts, accountings, clock_ms
+    )
+    exports = stores.bulk.exports
+    charts.followers += [exports, accountings]
+    subscriptions = await asyncio.to_thread(
+        Subscriptions,
+        database,
         session.rpc,
         askers,
         subscribers,
         charts,
         accountings,
-        drafts,
+        stores.proposals,
         clock_ms,
         base=own.url,
         networks=settings.hook_networks,
         is_tried=smart is None,
     )
-    fresh = PendingWrites(own.road, charts, session.chain_id, session.identity, clock_ms)
+    fresh = PendingWrites(
+        own.road, stores.charts, session.chain_id, session.identity, clock_ms, stores.shared_writes
+    )
+    health = partial(_health, session.rpc, charts, database)
     routes = routes_of(
         askers,
-        charts,
-        lambda: _health(session.rpc, charts),
+        stores.charts,
+        health,
         smart.routes if smart else (),
         subscriptions.routes,
-        deciding.routes(askers, drafts, accountings),
-        StaffWorkspace(smart.at_portal, session, hospital.folder, smart.staff.everybody).routes()
-        if smart
-        else (),
+        deciding.routes(askers, stores.proposals, accountings, stores.shared_accountings),
+        StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
         desks.routes(smart.at_portal, session, own.folder, own.desks) if smart else (),
-        chart_status.routes(smart.at_portal, charts) if smart else (),
-        lists.routes(askers),
-        writing.routes(askers, charts, own.road, fresh),
+        chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
+        stores.bulk.routes(askers, stores.charts),
+        writing.routes(askers, stores.charts, own.road, fresh),
         served=[*SERVED, smart.served] if smart else SERVED,
         names=hospital.names,
         fresh=fresh,
@@ -188,11 +198,16 @@ async def serve(
         for one in entrances:
             one.heard(protocol)
 
-    origins = smart.origins.also(settings.origins) if smart else settings.origins
     app = application(
-        routes, base=own.url, origins=origins, heard=heard, audit=own.audit.middleware if own.audit else None
+        routes,
+        base=own.url,
+        origins=settings.origins,
+        is_registered_origin=smart.clients.allows_origin if smart else None,
+        heard=heard,
+        audit=own.audit.middleware if own.audit else None,
     )
-    add_metrics(app, lambda: _health(session.rpc, charts), *([own.audit.metrics] if own.audit else []))
+    app[searching.CURSORS] = stores.cursors
+    add_metrics(app, health, *([own.audit.metrics] if own.audit else []))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     watch = RevocationWatcher(session.rpc, session.chain_id, charts)
@@ -200,6 +215,11 @@ async def serve(
         asyncio.create_task(_sweep(charts), name="gateway.sweep"),
         asyncio.create_task(watch.run(), name="gateway.watch"),
         asyncio.create_task(subscriptions.run(), name="gateway.subscriptions"),
+        asyncio.create_task(periodically(SWEPT_S, exports.sweep), name="gateway.exports"),
+        asyncio.create_task(
+            periodically(RENEWAL_INTERVAL_MS / 1_000, exports.renew), name="gateway.export_leases"
+        ),
+        asyncio.create_task(periodically(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
     ]
     try:
         if runner.server is None:
@@ -223,7 +243,7 @@ async def serve(
             task.cancel()
         await asyncio.gather(*own_tasks, *(one.close() for one in entrances), return_exceptions=True)
         await runner.cleanup()
-        await lists.exports.close()
+        await exports.close()
 
 
 async def _sweep(charts: OpenCharts) -> None:
@@ -232,8 +252,25 @@ async def _sweep(charts: OpenCharts) -> None:
         charts.close_ended()
 
 
-async def _health(rpc: RpcClient, charts: OpenCharts) -> dict[str, Any]:
-    """Return the endpoint's health. It needs a healthy node and a working feed of revocation events."""
+async def _database_problem(database: Database) -> str:
+    """Return why the database cannot be read, without the server's name, or an empty string."""
+
+    def read() -> None:
+        with database.read() as transaction:
+            transaction.execute(IDENTITY.select()).all()
+
+    try:
+        async with asyncio.timeout(HEALTH_S):
+            await database.query(read)
+    except Refused as refusal:
+        return f"the database does not answer: {refusal.code}"
+    except TimeoutError:
+        return "the database does not answer in time"
+    return ""
+
+
+async def _health(rpc: RpcClient, charts: OpenCharts, database: Database) -> dict[str, Any]:
+    """Return the endpoint's health. It needs a healthy node, a working feed of revocation events and the database."""
     try:
         async with asyncio.timeout(HEALTH_S):
             status = await rpc.status()
@@ -242,6 +279,7 @@ async def _health(rpc: RpcClient, charts: OpenCharts) -> dict[str, Any]:
         reason = f"the node does not answer{f': {error}' if str(error) else ' in time'}"
     if not reason and not charts.is_told:
         reason = "the node is not delivering revocation events"
+    reason = reason or await _database_problem(database)
     return {
         "healthy": not reason,
         "reason": reason,

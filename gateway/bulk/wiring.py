@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Final
 
 from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.database import Database
 from consilium.gateway.bulk.export.jobs import Exports
 from consilium.gateway.bulk.match.network_match import Members, nobody
 from consilium.gateway.bulk.routes import (
@@ -33,14 +33,13 @@ SERVED: Final[Sequence[DeclaredCapabilities]] = (
     matching.SERVED,
     bulk_export.SERVED,
 )
-LISTS_FOLDER, EXPORTS_FOLDER = "lists", "exports"
 
 
 @dataclass(frozen=True, slots=True)
 class Hospital:
-    """Local data about the institution. `folder` is the endpoint's folder; see `Parts` and `Members` for the rest."""
+    """Local data about the institution. `RouteDependencies` and `Members` describe the fields."""
 
-    folder: Path
+    database: Database
     names: Names = field(default_factory=lambda: NO_NAMES)
     known: KnownPatients = field(default_factory=NoKnownPatients)
     systems: Sequence[str] = ()
@@ -48,23 +47,25 @@ class Hospital:
 
 
 class BulkOperations:
-    """The whole-chart routes and their export jobs. The caller must register `exports` with the chart cache."""
+    """The whole-chart routes and their export jobs.
+
+    The constructor blocks. The caller must register `exports` with the chart cache.
+    """
 
     def __init__(
         self, hospital: Hospital, charts: Charts, institution: bytes, clock_ms: Callable[[], int]
     ) -> None:
-        self.exports = Exports(hospital.folder / EXPORTS_FOLDER, charts, clock_ms, institution)
+        self.exports = Exports(hospital.database, charts, clock_ms, institution)
+        self._lists = PatientListStore(hospital.database, hospital.known, hospital.systems)
         self._hospital = hospital
-        self._charts = charts
         self._clock_ms = clock_ms
 
-    def routes(self, askers: TokenResolver) -> list[web.RouteDef]:
+    def routes(self, askers: TokenResolver, charts: Charts) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
-        hospital = self._hospital
-        lists = PatientListStore(hospital.folder / LISTS_FOLDER)
+        hospital, lists = self._hospital, self._lists
         parts = RouteDependencies(
             askers,
-            self._charts,
+            charts,
             self._clock_ms,
             names=lambda: hospital.names,
             known=hospital.known,

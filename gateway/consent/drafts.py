@@ -7,14 +7,13 @@ mapping is needed. Validation uses placeholder compartments, because only the pa
 
 from __future__ import annotations
 
-import asyncio
-import re
 from collections.abc import Callable
+from contextlib import suppress
 from html import escape
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
+import sqlalchemy as sa
 
 from consilium.client.crypto.envelope import reference_tag
 from consilium.client.session import Session, new_id
@@ -25,26 +24,25 @@ from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.people.teams import TEAMS
+from consilium.database import Database
 from consilium.gateway.consent.actors import identities_in, references_in
 from consilium.gateway.consent.description import sentences
 from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Known, read_consent
 from consilium.gateway.consent.intake import CONSENT_BYTES_MAX
 from consilium.gateway.consent.normalisation import consent_from_json
+from consilium.gateway.consent.schema import LIFETIME_MS, PROPOSALS, SCHEMA, save_proposal
 from consilium.gateway.consent.terminology import ConsentRefused
+from consilium.gateway.shared import rows
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
-from consilium.runtime.files import SECRET_MODE, names_in, read_bounded, write_atomically
 
 DRAFTS_MAX: Final = 10_000
 DRAFTS_PER_PATIENT_MAX: Final = 16
-DRAFT_LIFE_S: Final = 30 * 86_400
-"""How long a proposal is kept."""
+LISTED_AT_ONCE: Final = 200
 PREFIX: Final = "proposed-"
 """The id prefix that distinguishes unsigned Consents from granted ones."""
 WAITING: Final = ("active", "draft", "proposed")
 """The statuses with which applications may post an unsigned Consent."""
-
-_NAME: Final = re.compile(r"([0-9a-f]{32})\.([0-9a-f]{32})\.json")
 
 
 class ProposedConsent(NamedTuple):
@@ -57,11 +55,20 @@ class ProposedConsent(NamedTuple):
     made_s: float
 
 
-class Drafts:
-    """A folder of proposed consents, one file each. `clock_s` must be wall time, as it is compared with file times."""
+class ProposalEntry(NamedTuple):
+    """A proposal's position among all proposals, its id without PREFIX, and its patient."""
 
-    def __init__(self, folder: Path, clock_s: Callable[[], float] = wall_s) -> None:
-        self._folder = folder
+    position: int
+    id: str
+    patient: bytes
+
+
+class Drafts:
+    """The store of proposed consents. The constructor and the synchronous methods block."""
+
+    def __init__(self, database: Database, clock_s: Callable[[], float] = wall_s) -> None:
+        database.prepare(SCHEMA)
+        self._database = database
         self._clock_s = clock_s
 
     async def propose(self, session: Session, raw: bytes, base: str = "") -> ProposedConsent:
@@ -78,76 +85,76 @@ class Drafts:
         patient, says = await _read(session, resource)
         file = msgspec.json.format(msgspec.json.encode(resource), indent=1) + b"\n"
         identifier = new_id()
-        await asyncio.to_thread(self._keep, patient, identifier, file)
+        await self._database.run(self._keep, patient, identifier, file)
         return ProposedConsent(PREFIX + identifier.hex(), patient, file, says, self._clock_s())
 
     async def find(self, session: Session, identifier: str) -> ProposedConsent | None:
         """Return a proposal by its Consent id, or None if it is unknown or has expired."""
-        found = await asyncio.to_thread(self._places)
-        place = found.get(identifier.removeprefix(PREFIX))
-        return None if place is None else await self._load(session, place)
+        return next(iter(await self._load(session, PROPOSALS.c.id == identifier.removeprefix(PREFIX))), None)
 
     async def of(self, session: Session, patient: bytes) -> list[ProposedConsent]:
         """Return a patient's proposals, oldest first."""
-        places = (await asyncio.to_thread(self._places)).values()
-        own = [place for place in places if place.name.startswith(patient.hex())]
-        found = [await self._load(session, place) for place in own]
-        return sorted((one for one in found if one is not None), key=lambda one: (one.made_s, one.id))
+        return await self._load(session, PROPOSALS.c.patient == self._database.patient_ref(patient))
 
-    def waiting(self) -> dict[str, bytes]:
-        """Map each proposal's id, without PREFIX, to its patient. Blocks on disk I/O."""
-        return {one: bytes.fromhex(place.name.partition(".")[0]) for one, place in self._places().items()}
+    def after(self, position: int) -> list[ProposalEntry]:
+        """Return the next proposals after a position, a bounded number at a time."""
+        later = (
+            sa.select(PROPOSALS.c.position, PROPOSALS.c.id, PROPOSALS.c.patient_id)
+            .where(PROPOSALS.c.position > position, self._is_current())
+            .order_by(PROPOSALS.c.position)
+            .limit(LISTED_AT_ONCE)
+        )
+        with self._database.read() as transaction:
+            found = transaction.execute(later).all()
+            return [ProposalEntry(row.position, row.id, transaction.decrypt(row.patient_id)) for row in found]
 
     async def withdraw(self, identifier: str) -> None:
         """Delete a proposal. A copy that the patient already has can still be signed."""
-        place = (await asyncio.to_thread(self._places)).get(identifier.removeprefix(PREFIX))
-        if place is not None:
-            await asyncio.to_thread(place.unlink, missing_ok=True)
 
-    async def _load(self, session: Session, place: Path) -> ProposedConsent | None:
-        matched = _NAME.fullmatch(place.name)
-        if matched is None:
-            return None
-        try:
-            raw = await asyncio.to_thread(read_bounded, place, 2 * CONSENT_BYTES_MAX)
-            made_s = (await asyncio.to_thread(place.stat)).st_mtime
-            patient, says = await _read(session, consent_from_json(raw))
-        except (
-            ConsentRefused,
-            FileNotFoundError,
-        ):  # The consent period has ended, or the proposal was withdrawn concurrently.
-            return None
-        return ProposedConsent(PREFIX + matched[2], patient, raw, says, made_s)
+        def delete() -> None:
+            with self._database.write() as transaction:
+                transaction.execute(
+                    PROPOSALS.delete().where(PROPOSALS.c.id == identifier.removeprefix(PREFIX))
+                )
+
+        await self._database.run(delete)
+
+    def sweep(self) -> None:
+        """Delete the expired proposals."""
+        rows.delete_expired(self._database, PROPOSALS, self._now_ms())
+
+    async def _load(self, session: Session, condition: sa.ColumnElement[bool]) -> list[ProposedConsent]:
+        def read() -> list[tuple[str, bytes, int]]:
+            matching = PROPOSALS.select().where(condition, self._is_current()).order_by(PROPOSALS.c.position)
+            with self._database.read() as transaction:
+                stored = transaction.execute(matching).all()
+                return [(row.id, transaction.decrypt(row.file), row.until_ms - LIFETIME_MS) for row in stored]
+
+        found = []
+        for identifier, file, made_ms in await self._database.query(read):
+            with suppress(ConsentRefused):  # The consent period has ended.
+                patient, says = await _read(session, consent_from_json(file))
+                found.append(ProposedConsent(PREFIX + identifier, patient, file, says, made_ms / 1_000))
+        return found
 
     def _keep(self, patient: bytes, identifier: bytes, file: bytes) -> None:
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        places = self._places().values()
-        own = sum(place.name.startswith(patient.hex()) for place in places)
-        if len(places) >= DRAFTS_MAX or own >= DRAFTS_PER_PATIENT_MAX:
-            raise Refused(
-                "gateway.drafts_full",
-                f"the limits are {DRAFTS_PER_PATIENT_MAX} per patient and {DRAFTS_MAX} in total",
-            )
-        write_atomically(self._folder / f"{patient.hex()}.{identifier.hex()}.json", file, SECRET_MODE)
+        is_own = PROPOSALS.c.patient == self._database.patient_ref(patient)
+        with self._database.write() as transaction:
+            if (
+                rows.count(transaction, PROPOSALS, self._is_current()) >= DRAFTS_MAX
+                or rows.count(transaction, PROPOSALS, self._is_current(), is_own) >= DRAFTS_PER_PATIENT_MAX
+            ):
+                raise Refused(
+                    "gateway.drafts_full",
+                    f"the limits are {DRAFTS_PER_PATIENT_MAX} per patient and {DRAFTS_MAX} in total",
+                )
+            save_proposal(transaction, identifier.hex(), patient, file, self._now_ms())
 
-    def _places(self) -> dict[str, Path]:
-        """Map each proposal's id to its file, deleting expired files."""
-        if not self._folder.is_dir():
-            return {}
-        found = {}
-        for name in names_in(self._folder):
-            matched, place = _NAME.fullmatch(name), self._folder / name
-            if matched is None:
-                continue
-            try:
-                is_over = place.stat().st_mtime + DRAFT_LIFE_S < self._clock_s()
-            except FileNotFoundError:
-                continue
-            if is_over:
-                place.unlink(missing_ok=True)
-            else:
-                found[matched[2]] = place
-        return found
+    def _is_current(self) -> sa.ColumnElement[bool]:
+        return PROPOSALS.c.until_ms > self._now_ms()
+
+    def _now_ms(self) -> int:
+        return int(self._clock_s() * 1_000)
 
 
 def as_resource(one: ProposedConsent) -> dict[str, Any]:

@@ -17,6 +17,9 @@ from typing import Final
 
 from aiohttp import hdrs, web
 
+from consilium.contracts.access.accounting import Line
+from consilium.gateway.charts.chart import Charts, Entry
+from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.consent import accounting, consents, drafts, emergency
 from consilium.gateway.consent.accounting import KEPT_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
@@ -41,9 +44,15 @@ SERVED: Final = DeclaredCapabilities(
 )
 
 
-def routes(askers: TokenResolver, proposals: Drafts, accountings: AccountingCache) -> list[web.RouteDef]:
-    """Return these routes. Register them before the generic read and search routes."""
-    served = _Decisions(askers, proposals, accountings)
+def routes(
+    askers: TokenResolver, proposals: Drafts, accountings: AccountingCache, searched: Charts | None = None
+) -> list[web.RouteDef]:
+    """Return these routes. Register them before the generic read and search routes.
+
+    `searched` wraps `accountings`, if several gateways share them.
+    """
+    searched = searched or accountings
+    served = _Decisions(askers, proposals, accountings, searched)
     proposed, granted = f"{drafts.PREFIX}[0-9a-f]{{32}}", f"{consents.PREFIX}[0-9a-f]{{32}}"
     event = ROOT + "/AuditEvent/{id:[0-9a-f]{64}}"
     return [
@@ -56,16 +65,19 @@ def routes(askers: TokenResolver, proposals: Drafts, accountings: AccountingCach
         web.get(f"{ROOT}/AuditEvent/$proof", served.proof),
         web.get(event, served.read_event),
         web.get(f"{event}/$receipt", served.receipt),
-        *searching.routes(askers, accountings, only=accounting.TYPE),
+        *searching.routes(askers, searched, only=accounting.TYPE),
         web.post(f"{ROOT}/Patient/{{id:[0-9a-f]{{32}}}}/$break-the-glass", served.break_the_glass),
     ]
 
 
 class _Decisions:
-    def __init__(self, askers: TokenResolver, proposals: Drafts, accountings: AccountingCache) -> None:
+    def __init__(
+        self, askers: TokenResolver, proposals: Drafts, accountings: AccountingCache, searched: Charts
+    ) -> None:
         self._askers = askers
         self._drafts = proposals
         self._accountings = accountings
+        self._searched = searched
 
     # --- consents ---
 
@@ -110,17 +122,22 @@ class _Decisions:
 
     async def read_event(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "r", accounting.TYPE)
-        if (found := self._accountings.find(asker, request.match_info["id"])) is None:
-            raise _forgotten()
+        found = await self._event(asker, request.match_info["id"])
         return await fhir_response(request, found[0].resource)
 
     async def receipt(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "r", accounting.TYPE)
-        if (found := self._accountings.find(asker, request.match_info["id"])) is None:
-            raise _forgotten()
+        found = await self._event(asker, request.match_info["id"])
         transaction = found[1].transaction
         raw = await asker.session.rpc.verdict_receipt(transaction)
         return attachment(raw, "application/octet-stream", f"{transaction.hex()}.receipt")
+
+    async def _event(self, asker: FhirRequester, identifier: str) -> tuple[Entry, Line]:
+        if self._accountings.find(asker, identifier) is None:
+            await opened_anywhere(self._searched, asker, containing(accounting.TYPE, identifier))
+        if (found := self._accountings.find(asker, identifier)) is None:
+            raise _forgotten()
+        return found
 
     async def proof(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "s", accounting.TYPE)

@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 FOLDER: Final = "gateway"
-"""The endpoint's folder inside the node's `data` folder."""
-DRAFTS_FOLDER: Final = "consents"
-"""The subfolder for consents that await a signature. Each file name starts with the patient's id."""
+"""The subfolder of `data` in which earlier releases kept the endpoint's files."""
 
 
 class Settings(Protocol):

@@ -27,12 +27,12 @@ class Subscriber(msgspec.Struct, frozen=True):
 class Subscribers(Protocol):
     """Authorises subscribers. `smart.standing` implements it for SMART logins, and `dev_auth` for development."""
 
-    def client_of(self, token: str) -> str:
+    async def client_of(self, token: str) -> str:
         """Return the client id to which a token was issued."""
         ...
 
-    def stands(self, who: Subscriber) -> bool:
-        """Return whether the subscriber is still authorised, using only the endpoint's local data."""
+    async def stands(self, who: Subscriber) -> bool:
+        """Return whether the subscriber is still authorised, without asking the ledger."""
         ...
 
     async def again(self, who: Subscriber) -> FhirRequester | None:

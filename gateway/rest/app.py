@@ -18,7 +18,15 @@ from aiohttp.typedefs import Middleware
 
 from consilium.gateway.charts.polling import QUESTION
 from consilium.gateway.rest.addresses import BASE, route_of
-from consilium.gateway.rest.outcomes import HttpError, kind_of, outcome, outcome_of
+from consilium.gateway.rest.outcomes import (
+    RETRY_AFTER_S,
+    HttpError,
+    is_outage,
+    kind_of,
+    outcome,
+    outcome_of,
+    public_refusal,
+)
 from consilium.gateway.rest.responses import BODY_BYTES_MAX, encode, fhir_response
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
@@ -27,7 +35,6 @@ from consilium.runtime.net.abort import abort_transport
 ANSWERED_S: Final = 60.0
 """The timeout for handling a request, including reading its body and waiting for access decisions."""
 WRITTEN_S: Final = 60.0
-RETRY_AFTER_S: Final = 5
 PREFLIGHT_AGE_S: Final = 600
 EXPOSED: Final = "ETag, Last-Modified, Location, Content-Location, Retry-After, WWW-Authenticate"
 
@@ -38,7 +45,8 @@ SLASH: Final = "{slash:/?}"
 """An optional trailing slash for every route. Some clients send `[type]/?query`."""
 _A_PATIENT: Final = re.compile(r"/fhir/Patient/[0-9a-f]{32}")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-_ORIGINS: Final = web.AppKey("origins", Container[str])
+OriginCheck = Callable[[str], Awaitable[bool]]
+_ALLOWS_ORIGIN: Final = web.AppKey[OriginCheck]("allows origin")
 _log = structlog.get_logger("gateway")
 
 
@@ -56,6 +64,7 @@ def application(
     *,
     base: str = "",
     origins: Container[str] = (),
+    is_registered_origin: OriginCheck | None = None,
     heard: Callable[[object], object] = lambda protocol: None,
     audit: Middleware | None = None,
 ) -> web.Application:
@@ -65,9 +74,15 @@ def application(
         routes: The routes of all components.
         base: The public base URL, with `/fhir` and no trailing slash. If empty, it is derived from each request.
         origins: The web origins that CORS allows.
+        is_registered_origin: Decides about any other origin.
         heard: Called with the connection of each request.
         audit: A middleware that sees each response before it is written.
     """
+
+    async def allows_origin(origin: str) -> bool:
+        if origin in origins or "*" in origins:
+            return True
+        return is_registered_origin is not None and await is_registered_origin(origin)
 
     @web.middleware
     async def bounded(request: web.Request, handler: _Handler) -> web.StreamResponse:
@@ -86,7 +101,7 @@ def application(
         client_max_size=BODY_BYTES_MAX,
     )
     app[BASE] = base
-    app[_ORIGINS] = origins
+    app[_ALLOWS_ORIGIN] = allows_origin
     app.add_routes([web.RouteDef(one.method, one.path + SLASH, one.handler, one.kwargs) for one in routes])
     return app
 
@@ -155,7 +170,9 @@ async def _refused(request: web.Request, refusal: Refused) -> web.StreamResponse
         headers[hdrs.WWW_AUTHENTICATE] = 'Bearer realm="fhir"'
     if kind.status in (429, 503):
         headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
-    if kind.status >= 500:
+    if is_outage(refusal):
+        refusal = public_refusal(refusal)
+    elif kind.status >= 500:
         _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
         if not isinstance(refusal, HttpError):  # The node's internal details belong in the log only.
             refusal = Refused("gateway.unreachable")
@@ -177,8 +194,7 @@ def _plain(status: int, told: object, headers: dict[str, str] | None = None) -> 
 @web.middleware
 async def _cors_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
     origin = request.headers.get(hdrs.ORIGIN)
-    allowed = request.app[_ORIGINS]
-    if origin is None or not (origin in allowed or "*" in allowed):
+    if origin is None or not await request.app[_ALLOWS_ORIGIN](origin):
         return await handler(request)
     if request.method == hdrs.METH_OPTIONS:
         asked = request.headers.get(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, "authorization, content-type")

@@ -1,34 +1,70 @@
-"""File responses whose write timeout grows with the file's size.
+"""Downloads that are read in parts, support range requests, and have a write timeout that grows with their size.
 
 A client that stops reading holds only its own connection until the timeout.
+
+Source: RFC 9110, section 14.
 """
 
 from __future__ import annotations
 
-from pathlib import Path
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from aiohttp import hdrs, web
 from aiohttp.abc import AbstractStreamWriter
 
 from consilium.gateway.rest.responses import PRIVATE
+from consilium.ledger.errors import Refused
+from consilium.runtime.net.abort import abort_transport
 
 SLOWEST_BYTES_S: Final = 256 * 1024
 """The minimum transfer rate. Slower clients are disconnected."""
 
 
-class FileDownload(web.FileResponse):
-    """A file download that supports range requests. `bytes` is the file's size."""
+class FileDownload(web.StreamResponse):
+    """The download of a file that never changes. `read` returns the bytes that follow an offset, or none if it is gone.
 
-    def __init__(self, path: Path, media_type: str) -> None:
-        """Read the file's size. Raises OSError if the file does not exist."""
-        super().__init__(path, headers={hdrs.CONTENT_TYPE: media_type, **PRIVATE})
-        self.bytes = path.stat().st_size
+    If the file disappears during the download, the connection is aborted, so that the client notices.
+    """
+
+    def __init__(
+        self,
+        request: web.BaseRequest,
+        size_bytes: int,
+        media_type: str,
+        read: Callable[[int], Awaitable[bytes]],
+    ) -> None:
+        super().__init__(headers={hdrs.CONTENT_TYPE: media_type, hdrs.ACCEPT_RANGES: "bytes", **PRIVATE})
+        self._read = read
+        self._range = range(size_bytes)
+        if hdrs.RANGE in request.headers and hdrs.IF_RANGE not in request.headers:
+            try:
+                self._range = self._range[request.http_range]
+            except ValueError:
+                self._range = range(0)
+            self.set_status(206 if self._range else 416)
+            part = f"{self._range[0]}-{self._range[-1]}" if self._range else "*"
+            self.headers[hdrs.CONTENT_RANGE] = f"bytes {part}/{size_bytes}"
+        self.content_length = len(self._range)
 
     def written_s(self, at_least_s: float) -> float:
         """Return the write timeout in seconds."""
-        return at_least_s + self.bytes / SLOWEST_BYTES_S
+        return at_least_s + len(self._range) / SLOWEST_BYTES_S
 
     async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
         """Send the file, unless it has already been sent."""
-        return None if self.prepared else await super().prepare(request)
+        if self.prepared:
+            return None
+        writer = await super().prepare(request)
+        left = range(0) if request.method == hdrs.METH_HEAD else self._range
+        while left:
+            try:
+                data = await self._read(left.start)
+            except Refused:
+                data = b""
+            if not data:
+                abort_transport(request.transport)
+                raise ConnectionResetError("the file is no longer available")
+            await self.write(data[: len(left)])
+            left = left[len(data) :]
+        return writer

@@ -10,11 +10,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+import structlog
+
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
 CODES: Final = "urn:consilium:error"
 """The code system for Consilium error codes."""
+RETRY_AFTER_S: Final = 5
+
+_log = structlog.get_logger("gateway")
 
 
 class ErrorStatus(NamedTuple):
@@ -30,6 +35,7 @@ AWAY: Final = ErrorStatus(503, "transient")
 
 KINDS: Final[Mapping[str, ErrorStatus]] = {
     "accounting.denied": ErrorStatus(403, "forbidden"),
+    "database.erased": ErrorStatus(404, "not-found"),
     "gateway.denied": ErrorStatus(403, "forbidden"),
     "gateway.ended": ErrorStatus(403, "expired"),
     "gateway.no_format": ErrorStatus(406, "not-supported"),
@@ -43,6 +49,7 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "identity.key_not_authorised": ErrorStatus(401, "login"),
     "identity.session_over": ErrorStatus(401, "login"),
     "identity.suspended": ErrorStatus(401, "login"),
+    "smart.suspended": AWAY,
     "staffroom.changed_elsewhere": ErrorStatus(409, "conflict"),
     "staffroom.unknown_code": ErrorStatus(404, "not-found"),
 }
@@ -79,7 +86,21 @@ def kind_of(refusal: Refused) -> ErrorStatus:
     """Return the HTTP status and issue type for an error."""
     if isinstance(refusal, HttpError):
         return refusal.kind
-    return KINDS.get(refusal.code, AWAY if is_transient_error(refusal) else INVALID)
+    return KINDS.get(refusal.code, AWAY if is_outage(refusal) or is_transient_error(refusal) else INVALID)
+
+
+def is_outage(refusal: Refused) -> bool:
+    """Return whether an error means that the database cannot be used, or that a restore has suspended the clients."""
+    code = refusal.code
+    return code == "smart.suspended" or (code.startswith("database.") and code != "database.erased")
+
+
+def public_refusal(refusal: Refused) -> Refused:
+    """Return an error without the details of an outage, which name servers and files. Log those details."""
+    if not is_outage(refusal):
+        return refusal
+    _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
+    return Refused(refusal.code)
 
 
 def outcome(refusal: Refused) -> dict[str, Any]:

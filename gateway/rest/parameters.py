@@ -46,12 +46,12 @@ class OperationParameters:
             raise Refused("gateway.bad_request", f"{name} must be true or false")
         return None if text is None else text == "true"
 
-    def number(self, name: str) -> int | None:
+    def number(self, name: str, digits_max: int = NUMBER_DIGITS_MAX) -> int | None:
         """Return a non-negative integer parameter, or None if absent. Raises Refused `gateway.bad_request`."""
         text = self.one(name)
         if text is None:
             return None
-        if not (text.isascii() and text.isdigit() and len(text) <= NUMBER_DIGITS_MAX):
+        if not (text.isascii() and text.isdigit() and len(text) <= digits_max):
             raise Refused("gateway.bad_request", f"{name} must be a non-negative integer")
         return int(text)
 

@@ -19,6 +19,7 @@ from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
@@ -196,7 +197,12 @@ class _Reader:
             return [await self._charts.open(asker, patient_of(identifier))]
         if asker.patient is not None:
             return [await self._charts.open(asker, asker.patient)]
-        return self._charts.opened(asker)
+        has_resource = containing(kind, identifier)
+
+        def has_original(chart: OpenChart) -> bool:
+            return has_resource(chart) or any(one.record.hex() == identifier for one in _all(chart))
+
+        return await opened_anywhere(self._charts, asker, has_original if kind == "Binary" else has_resource)
 
 
 def _wanted(chart: OpenChart, asked: OperationParameters) -> Iterator[Entry]:

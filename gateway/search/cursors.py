@@ -1,7 +1,7 @@
 """Encrypted paging cursors, each bound to one requester.
 
-A cursor holds the query and the last match, encrypted with a per-process key. URLs therefore reveal no patient or
-diagnosis, and the server keeps no paging state, but a restart invalidates cursors. New records do not shift pages,
+A cursor holds the query and the last match, encrypted with a key that the institution's gateways share. URLs therefore
+reveal no patient or diagnosis, and the server keeps no paging state. New records do not shift pages,
 because the next page starts after the last match.
 """
 
@@ -37,7 +37,7 @@ _decoder: Final = msgspec.msgpack.Decoder(Place)
 
 @dataclass(frozen=True, slots=True)
 class Cursors:
-    """Encrypts and decrypts cursors with `key`, which is 32 random bytes generated per process."""
+    """Encrypts and decrypts cursors with `key`, which has 32 bytes."""
 
     key: bytes
 
@@ -51,7 +51,7 @@ class Cursors:
         return base64.urlsafe_b64encode(sealed).decode().rstrip("=")
 
     def read(self, cursor: str, asker: bytes) -> Place:
-        """Decrypt a cursor. Raises Refused `search.bad_cursor` if it is damaged or for another user or process."""
+        """Decrypt a cursor. Raises Refused `search.bad_cursor` if it is damaged or for another user."""
         try:
             sealed = base64.urlsafe_b64decode(cursor[:CURSOR_CHARS_MAX] + "=" * (-len(cursor) % 4))
             nonce, box = sealed[: boxes.CIPHER_NONCE_BYTES], sealed[boxes.CIPHER_NONCE_BYTES :]

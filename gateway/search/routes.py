@@ -18,6 +18,7 @@ from aiohttp import hdrs, web
 
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
@@ -35,6 +36,8 @@ FORM: Final = "application/x-www-form-urlencoded"
 CHARSETS: Final = {"utf-8": "utf-8", "us-ascii": "utf-8", "iso-8859-1": "latin-1"}
 """Maps each accepted form charset to the codec that decodes it."""
 KEY_BYTES: Final = 32
+CURSORS: Final = web.AppKey("cursors", Cursors)
+"""The cursors that all of an institution's gateways can read. Without this key, each set of routes has its own."""
 
 
 def _referring(name: str) -> list[str]:
@@ -92,7 +95,8 @@ class _Searcher:
         kind, base, mark = request.match_info["type"], base_of(request), _mark(asker)
         if kind not in definitions.resource_types():
             raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
-        after = self._after(kind, given, mark)
+        cursors = request.app.get(CURSORS, self._cursors)
+        after = self._after(cursors, kind, given, mark)
         query = parse(
             kind,
             given if after is None else after.given,
@@ -107,16 +111,18 @@ class _Searcher:
         page = await asyncio.to_thread(
             search, charts, query, after=after, may=lambda one: asker.scopes.may("r", one)
         )
-        cursor = None if page.further is None else self._cursors.write(page.further, mark)
+        cursor = None if page.further is None else cursors.write(page.further, mark)
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
         return await fhir_response(request, bundle_of(page, base, address, cursor))
 
-    def _after(self, kind: str, given: Sequence[tuple[str, str]], mark: bytes) -> Place | None:
+    def _after(
+        self, cursors: Cursors, kind: str, given: Sequence[tuple[str, str]], mark: bytes
+    ) -> Place | None:
         """Return the position in the request's cursor, or None. A cursor cannot be combined with search parameters."""
-        cursors = [value for name, value in given if name == CURSOR]
-        if not cursors:
+        sent = [value for name, value in given if name == CURSOR]
+        if not sent:
             return None
-        place = self._cursors.read(cursors[0], mark)
+        place = cursors.read(sent[0], mark)
         if place.type != kind or any(name not in {CURSOR, *IGNORED} for name, _ in given):
             raise Refused(
                 "search.bad_cursor",
@@ -132,7 +138,11 @@ class _Searcher:
             named = [asker.patient]
         if len(named) == 1:
             return [await self._charts.open(asker, named[0])]
-        charts = await self._charts.open_many(asker, named) if named else self._charts.opened(asker)
+        charts = (
+            await self._charts.open_many(asker, named)
+            if named
+            else await opened_anywhere(self._charts, asker)
+        )
         request_facts.report(patients=[chart.patient for chart in charts])
         if not named and not charts:
             raise Refused("search.no_patient")

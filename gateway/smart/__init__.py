@@ -7,7 +7,7 @@
     requesters    resolves each request's token
 
 This package only authenticates. The ledger decides what each person may read. Tokens are random and stored only as
-digests, so the database file contains no usable token.
+keyed hashes, so the database contains no usable token.
 
 Source: HL7 SMART App Launch 2.2.0; RFC 6749, 7009, 7523, 7636, 7662; OpenID Connect Core 1.0.
 """

@@ -1,31 +1,32 @@
 """Manage the portal's browser session keys, which the institution authorises to sign for a logged-in user.
 
 The private key stays in the browser's memory. It is revoked within seconds of locking, closing or logging out.
-Active keys are stored on disk, so that they can still be revoked after a restart.
+Active keys are in the database, so that any gateway can revoke them, also after a restart.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Collection
-from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
+import sqlalchemy as sa
 from msgspec import Meta
 
 from consilium.client.operations.identity import sessions
 from consilium.client.session import Session
 from consilium.contracts.people.sessions import SESSIONS_PER_PRACTITIONER_MAX
+from consilium.database import Database, DatabaseTransaction
+from consilium.gateway.shared import locks, rows
+from consilium.gateway.smart.schema import BROWSER_KEYS, GRANTS
 from consilium.gateway.smart.session_keys import SHIFT_MS
-from consilium.gateway.smart.store import GRANTS_MAX, Grant, Store
+from consilium.gateway.smart.store import GRANTS_MAX, Grant, lookup
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_bounded, write_atomically
 
-SCREENS_FILE: Final = "screens.json"
-SCREENS_BYTES_MAX: Final = 8 * 1024 * 1024
 SCREENS_PER_PERSON_MAX: Final = SESSIONS_PER_PRACTITIONER_MAX - 2
 """Two keys are reserved for the endpoint, which starts its next session before the current one ends."""
+TIME_MS_MAX: Final = 2**62
+"""Keeps a requested expiry within a database column. The ledger rejects an invalid one."""
 
 _Hex32 = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
@@ -34,7 +35,7 @@ class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to authorise a browser's key: the public key, its expiry, and its signature over `session_digest`."""
 
     key: _Hex32
-    not_after: int
+    not_after: Annotated[int, Meta(ge=0, le=TIME_MS_MAX)]
     proof: Annotated[str, Meta(pattern="^[0-9a-f]{128}$")]
 
 
@@ -50,12 +51,9 @@ class Screen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class BrowserSessions:
     """Authorises browser session keys, and revokes them when their login ends."""
 
-    def __init__(self, institution: Session, store: Store, folder: Path) -> None:
+    def __init__(self, institution: Session, database: Database) -> None:
         self._institution = institution
-        self._store = store
-        self._path = folder / SCREENS_FILE
-        self._open = _read(self._path)
-        self._turn = asyncio.Lock()
+        self._database = database
 
     async def about(self, grant: Grant) -> dict[str, str | int]:
         """Return the logged-in user and the latest allowed expiry of a session key."""
@@ -73,24 +71,24 @@ class BrowserSessions:
         Raises:
             Refused: `smart.busy`, or as `sessions.admit`.
         """
-        if len(self._open) >= GRANTS_MAX:
-            raise Refused("smart.busy", f"at most {GRANTS_MAX} browser sessions can be open at the same time")
-        async with self._turn:
-            own = [one for one in self._open if one.practitioner == grant.practitioner.hex()]
+        database = self._database
+        async with locks.exclusive(database, "browser-keys", grant.practitioner):
+            is_own = BROWSER_KEYS.c.practitioner == lookup(database, "practitioner", grant.practitioner)
+            own = await database.query(self._screens, is_own)
             await self._end(own[: max(0, len(own) - SCREENS_PER_PERSON_MAX + 1)])
-            screen = Screen(asked.key, grant.practitioner.hex(), grant.id.hex(), asked.not_after)
             # Store the key first, so that a crash cannot leave it untracked.
-            await self._keep([*self._open, screen])
+            await database.run(
+                self._add, Screen(asked.key, grant.practitioner.hex(), grant.id.hex(), asked.not_after)
+            )
             key, proof = bytes.fromhex(asked.key), bytes.fromhex(asked.proof)
             await sessions.admit(self._institution, grant.practitioner, key, asked.not_after, proof)
 
     async def sweep(self) -> None:
         """Revoke the keys whose logins have ended."""
         now_ms = self._institution.clock_ms
-        standing = {one.id.hex() for one in self._store.standing()}
-        async with self._turn:
-            await self._keep([one for one in self._open if one.until_ms > now_ms])
-            await self._end([one for one in self._open if one.grant not in standing])
+        await self._database.run(rows.delete_expired, self._database, BROWSER_KEYS, now_ms)
+        has_login = sa.exists().where(GRANTS.c.id == BROWSER_KEYS.c.grant_id, GRANTS.c.until_ms > now_ms)
+        await self._end(await self._database.query(self._screens, ~has_login))
 
     async def _end(self, screens: Collection[Screen]) -> None:
         for one in screens:
@@ -99,18 +97,39 @@ class BrowserSessions:
             except Refused as refusal:
                 if refusal.code != "session.unknown":
                     raise
-            await self._keep([other for other in self._open if other != one])
+            await self._database.run(self._delete, one)
 
-    async def _keep(self, screens: list[Screen]) -> None:
-        if screens != self._open:
-            await asyncio.to_thread(write_atomically, self._path, msgspec.json.encode(screens), 0o600)
-            self._open = screens
+    def _screens(self, condition: sa.ColumnElement[bool]) -> list[Screen]:
+        statement = sa.select(BROWSER_KEYS.c.value).where(condition).order_by(BROWSER_KEYS.c.position)
+        with self._database.read() as transaction:
+            return [transaction.unpack(one, Screen) for one in transaction.execute(statement).scalars().all()]
+
+    def _add(self, screen: Screen) -> None:
+        with self._database.write() as transaction:
+            if rows.count(transaction, BROWSER_KEYS) >= GRANTS_MAX:
+                raise Refused(
+                    "smart.busy", f"at most {GRANTS_MAX} browser sessions can be open at the same time"
+                )
+            save_screen(transaction, screen)
+
+    def _delete(self, screen: Screen) -> None:
+        with self._database.write() as transaction:
+            transaction.execute(BROWSER_KEYS.delete().where(BROWSER_KEYS.c.id == _id(self._database, screen)))
 
 
-def _read(path: Path) -> list[Screen]:
-    if not path.exists():
-        return []
-    try:
-        return msgspec.json.decode(read_bounded(path, SCREENS_BYTES_MAX), type=list[Screen])
-    except msgspec.DecodeError as error:
-        raise Refused("config.malformed", f"{path}: {error}") from None
+def save_screen(transaction: DatabaseTransaction, screen: Screen) -> None:
+    """Write a browser key's row."""
+    row = {
+        "id": _id(transaction.database, screen),
+        "position": transaction.next_number("logins"),
+        "practitioner": lookup(transaction.database, "practitioner", bytes.fromhex(screen.practitioner)),
+        "grant_id": bytes.fromhex(screen.grant),
+        "value": transaction.pack(None, screen),
+        "until_ms": screen.until_ms,
+    }
+    transaction.insert_new(BROWSER_KEYS, row)
+
+
+def _id(database: Database, screen: Screen) -> bytes:
+    """Hash all fields, so that a request with somebody else's public key cannot replace their row."""
+    return lookup(database, "browser key", msgspec.json.encode(screen))

@@ -1,15 +1,12 @@
-"""The registry of SMART applications: their ids, redirect URIs, keys and allowed scopes.
+"""A SMART application's registration: its id, redirect URIs, keys and allowed scopes.
 
-The registry is one file, which holds no secrets and is reloaded when it changes. A client is either public (a
-browser or phone app) or authenticates with its own key. A backend service has no user, and reads in the name of a
-responsible practitioner.
+A client is either public (a browser or phone app) or authenticates with its own key. A backend service has no user,
+and reads in the name of a responsible practitioner.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from pathlib import Path
 from typing import Annotated, Any, Final
 from urllib.parse import urlsplit
 
@@ -23,12 +20,8 @@ from consilium.gateway.core.requester import TREATMENT
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exclusive_folder_lock, read_bounded, write_atomically
 from consilium.runtime.net.listener import is_loopback
 
-CLIENTS_FILE: Final = "clients.json"
-CLIENTS_MAX: Final = 1_000
-CLIENTS_BYTES_MAX: Final = 8 * 1024 * 1024
 ADDRESSES_MAX: Final = 16
 ADDRESS_CHARS_MAX: Final = 2_048
 KEYS_MAX: Final = 16
@@ -86,97 +79,6 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     def is_service(self) -> bool:
         """Whether the client is a backend service without a user."""
         return bool(self.answers)
-
-
-class _File(msgspec.Struct, forbid_unknown_fields=True):
-    clients: Annotated[list[Client], Meta(max_length=CLIENTS_MAX)] = []
-
-
-class Clients:
-    """The client registry, including the portal at `pages`.
-
-    Methods reload a changed file, and raise Refused `config.*`.
-    """
-
-    def __init__(self, folder: Path, pages: Sequence[str] = ()) -> None:
-        self.path: Final = folder / CLIENTS_FILE
-        own = Client(PORTAL, "Consilium", tuple(pages), scope=PORTAL_SCOPE, purposes=PORTAL_PURPOSES)
-        self._own = {PORTAL: own} if pages else {}
-        self._read: tuple[tuple[int, int, int], dict[str, Client]] | None = None
-
-    def all(self) -> dict[str, Client]:
-        """Return all clients by id."""
-        try:
-            found = self.path.stat()
-        except FileNotFoundError:
-            return self._own
-        version = (found.st_ino, found.st_mtime_ns, found.st_size)
-        if self._read is None or self._read[0] != version:
-            self._read = (version, {one.id: one for one in self._load()} | self._own)
-        return self._read[1]
-
-    def find(self, identifier: str) -> Client | None:
-        """Return a client by id, or None."""
-        return self.all().get(identifier)
-
-    def add(self, client: Client) -> None:
-        """Register an application. Raises Refused `smart.bad_client`, `smart.client_exists`."""
-        validate_client(client)
-        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with exclusive_folder_lock(self.path.parent):
-            known = self._load()
-            if client.id == PORTAL or any(one.id == client.id for one in known):
-                raise Refused("smart.client_exists", client.id)
-            if len(known) == CLIENTS_MAX:
-                raise Refused("smart.bad_client", f"at most {CLIENTS_MAX} applications can be registered")
-            self._save([*known, client])
-
-    def remove(self, identifier: str) -> None:
-        """Unregister an application, which invalidates its tokens. Raises Refused `smart.unknown_client`."""
-        if not self.path.exists():
-            raise Refused("smart.unknown_client", identifier)
-        with exclusive_folder_lock(self.path.parent):
-            known = self._load()
-            left = [one for one in known if one.id != identifier]
-            if len(left) == len(known):
-                raise Refused("smart.unknown_client", identifier)
-            self._save(left)
-
-    def _load(self) -> list[Client]:
-        if not self.path.exists():
-            return []
-        raw = read_bounded(self.path, CLIENTS_BYTES_MAX)
-        try:
-            return msgspec.json.decode(raw, type=_File).clients
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise Refused("config.malformed", f"{self.path}: {error}") from None
-
-    def _save(self, clients: Sequence[Client]) -> None:
-        raw = msgspec.json.format(msgspec.json.encode(_File(list(clients))), indent=2)
-        write_atomically(self.path, raw + b"\n", 0o600)
-
-
-class Origins:
-    """The origins that CORS allows: those of registered redirect URIs, and `others`."""
-
-    def __init__(self, clients: Clients, others: Sequence[str] = ()) -> None:
-        self._clients = clients
-        self._others = others
-
-    def also(self, others: Sequence[str]) -> Origins:
-        """Return a copy that also allows `others`."""
-        return Origins(self._clients, others)
-
-    def __contains__(self, origin: object) -> bool:
-        if origin in self._others:
-            return True
-        addresses = (one for client in self._clients.all().values() for one in client.redirects)
-        return any(origin == _origin(one) for one in addresses)
-
-
-def _origin(address: str) -> str:
-    parts = urlsplit(address)
-    return f"{parts.scheme}://{parts.netloc}"
 
 
 def validate_client(client: Client) -> None:

@@ -53,6 +53,7 @@ class CodeGrant(AuthorizationCodeGrant):
                 login=request.user,
             ),
             self.server.clock_ms() + CODE_S * 1_000,
+            request.user.patient,
         )
 
     def query_authorization_code(self, code: str, client: AuthlibClient) -> Code | None:
@@ -65,6 +66,7 @@ class CodeGrant(AuthorizationCodeGrant):
                 self.server.store.end(found.grant)
             return None
         found.is_tried = True
+        self.server.codes.replace(code, found)
         return found if found.client == client.client_id else None
 
     def delete_authorization_code(self, authorization_code: Code) -> None:

@@ -51,6 +51,6 @@ class LaunchEndpoint(TokenEndpoint):
             )
         word = secrets.token_urlsafe(LAUNCH_BYTES)
         until_ms = self.server.clock_ms() + LAUNCH_S * 1_000
-        self.server.launches.add(word, Launch(opened.client_id, request.patient), until_ms)
+        self.server.launches.add(word, Launch(opened.client_id, request.patient), until_ms, request.patient)
         url = add_params_to_uri(opened.client.launch, [("iss", self.server.place.fhir), ("launch", word)])
         return 200, {"launch": word, "url": url, "expires_in": LAUNCH_S}, default_json_headers

@@ -5,12 +5,11 @@
     chosen     resolves the selected patient and issues the code
 
 A cookie binds every step to the browser that started the flow. Errors are returned to the application as OAuth
-errors once its redirect URI has been validated.
+errors once its redirect URI has been validated. Each step may reach a different gateway.
 """
 
 from __future__ import annotations
 
-import asyncio
 import hmac
 import secrets
 from collections.abc import Mapping
@@ -22,9 +21,10 @@ import structlog
 from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import AccessDeniedError, InvalidRequestError
 
+from consilium.gateway.rest.outcomes import is_outage
+from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.error_descriptions import sanitise_description
-from consilium.gateway.smart.expiring_map import ExpiringMap
 from consilium.gateway.smart.oauth import Login, OAuthResponse, Request
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.provider import LOGOUT, Attempt, Provider
@@ -54,8 +54,9 @@ class PatientPrompt:
 
 @dataclass(frozen=True, slots=True)
 class _Pending:
-    request: Request
-    grant: Any
+    """A login between two steps. `parameters` are those of the application's request, which each step validates."""
+
+    parameters: dict[str, str]
     browser: str
     attempt: Attempt
     until_ms: int
@@ -65,7 +66,7 @@ class _Pending:
 
 
 class Logins:
-    """Runs the login flow and tracks pending logins."""
+    """Runs the login flow and tracks pending logins. The constructor blocks."""
 
     def __init__(
         self,
@@ -80,18 +81,19 @@ class Logins:
         self._staff = staff
         self._shifts = shifts
         self._patients = patients
-        self._pending = ExpiringMap[_Pending]("logins", PENDING_MAX, server.clock_ms)
+        self._database = server.store.database
+        self._pending = ExpiringMap(self._database, "logins", _Pending, PENDING_MAX, server.clock_ms)
 
     async def begin(self, data: dict[str, str], browser: str) -> OAuthResponse:
         """Start a login and return the redirect.
 
         Raises OAuth2Error if there is no valid redirect URI to report it to.
         """
-        request = Request("GET", f"{self._server.place.issuer}/authorize", {}, data)
+        request = self._request(data)
         try:
             require_plain(data)
-            pending = self._sound(request, browser)
-            self._pending.add(pending.attempt.state, pending, pending.until_ms)
+            pending = await self._database.query(self._sound, request, browser)
+            await self._store(pending.attempt.state, pending)
             address = await self._provider.address(pending.attempt)
         except OAuth2Error as error:
             if not error.redirect_uri:
@@ -99,18 +101,18 @@ class Logins:
             answer: OAuthResponse = self._server.handle_error_response(request, error)
             return answer
         except Refused as refusal:
-            return self._denied(request, refusal)
+            return await self._denied(data, refusal)
         return OAuthResponse(302, "", (("Location", address),))
 
     async def returned(self, data: Mapping[str, str], browser: str) -> OAuthResponse | PatientPrompt:
         """Handle the identity provider's callback. Return a redirect or a patient prompt. Raises OAuth2Error."""
-        pending = self._take(data.get("state", ""), browser)
+        pending = await self._take(data.get("state", ""), browser)
         try:
             who = await self._provider.who(pending.attempt, data)
             person = await self._staff.find(who.subject, who.name)
             shift = await self._shifts.begin(person.practitioner)
         except Refused as refusal:
-            return self._denied(pending.request, refusal)
+            return await self._denied(pending.parameters, refusal)
         login = Login(
             subject=person.subject,
             practitioner=person.practitioner,
@@ -122,21 +124,21 @@ class Logins:
             browser=who.browser,
         )
         if not pending.asks_patient:
-            return self._done(pending, login)
-        return self._ask(replace(pending, login=login))
+            return await self._done(pending, login)
+        return await self._ask(replace(pending, login=login))
 
     async def chosen(self, data: Mapping[str, str], browser: str) -> OAuthResponse | PatientPrompt:
         """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error."""
-        pending = self._take(data.get("choice", ""), browser)
+        pending = await self._take(data.get("choice", ""), browser)
         if pending.login is None:
             raise InvalidRequestError("The user has not logged in yet.")
         try:
             patient = await self._patients.find(data.get("patient", ""))
         except Refused as refusal:
-            return self._denied(pending.request, refusal)
+            return await self._denied(pending.parameters, refusal)
         if patient is None:
-            return self._ask(pending, "No patient has this number, or more than one patient has it.")
-        return self._done(pending, replace(pending.login, patient=patient))
+            return await self._ask(pending, "No patient has this number, or more than one patient has it.")
+        return await self._done(pending, replace(pending.login, patient=patient))
 
     async def left(self, token: str) -> None:
         """Handle a back-channel logout by revoking the user's tokens and session.
@@ -145,9 +147,26 @@ class Logins:
         """
         found = await self._provider.left(token)
         store = self._server.store
-        if await asyncio.to_thread(store.see, LOGOUT, found.word, found.until_s * 1_000):
-            for practitioner in await asyncio.to_thread(store.leave, found.login, found.browser):
-                await self._shifts.end(practitioner)
+
+        def revoke() -> set[bytes]:
+            with (
+                self._database.write()
+            ):  # If the revocation fails, the provider can send the same token again.
+                is_new = store.see(LOGOUT, found.word, found.until_s * 1_000)
+                return store.leave(found.login, found.browser) if is_new else set()
+
+        for practitioner in await self._database.run(revoke):
+            await self._shifts.end(practitioner)
+
+    def _request(self, parameters: dict[str, str]) -> Request:
+        return Request("GET", f"{self._server.place.issuer}/authorize", {}, parameters)
+
+    async def _store(self, secret: str, pending: _Pending) -> None:
+        await self._database.run(self._pending.add, secret, pending, pending.until_ms, pending.patient)
+
+    async def _validated(self, parameters: dict[str, str]) -> Any:
+        """Return Authlib's grant for a request. Raises OAuth2Error, for example if the client has been removed."""
+        return await self._database.query(self._server.get_consent_grant, self._request(parameters))
 
     def _sound(self, request: Request, browser: str) -> _Pending:
         grant = self._server.get_consent_grant(request)
@@ -166,8 +185,7 @@ class Logins:
             patient = launch.patient
         is_wanted = scopes.LAUNCH_PATIENT in granted.plain or granted.concerns(scopes.PATIENT)
         return _Pending(
-            request=request,
-            grant=grant,
+            parameters=request.form,
             browser=browser,
             attempt=Attempt(),
             until_ms=self._server.clock_ms() + LOGIN_S * 1_000,
@@ -180,7 +198,10 @@ class Logins:
             sanitise_description(sentence), state=request.payload.state, redirect_uri=grant.redirect_uri
         )
 
-    def _denied(self, request: Request, refusal: Refused) -> OAuthResponse:
+    async def _denied(self, parameters: dict[str, str], refusal: Refused) -> OAuthResponse:
+        if is_outage(refusal):
+            raise refusal
+        request = (await self._validated(parameters)).request
         # Keep user names out of the log. The user sees the message and can tell the operator.
         detail = "" if refusal.code == "smart.unknown_person" else refusal.detail
         _log.warning("gateway.login_refused", code=refusal.code, detail=detail)
@@ -192,28 +213,26 @@ class Logins:
         answer: OAuthResponse = self._server.handle_error_response(request, told)
         return answer
 
-    def _ask(self, pending: _Pending, wrong: str = "") -> PatientPrompt:
-        choice = secrets.token_urlsafe(BROWSER_BYTES)
-        self._pending.add(choice, pending, pending.until_ms)
-        return PatientPrompt(pending.request.client.client.name, choice, wrong)
+    async def _ask(self, pending: _Pending, wrong: str = "") -> PatientPrompt:
+        grant, choice = await self._validated(pending.parameters), secrets.token_urlsafe(BROWSER_BYTES)
+        await self._store(choice, pending)
+        return PatientPrompt(grant.request.client.client.name, choice, wrong)
 
-    def _done(self, pending: _Pending, login: Login) -> OAuthResponse:
-        answer: OAuthResponse = self._server.create_authorization_response(
-            pending.request, grant_user=login, grant=pending.grant
-        )
-        return answer
+    async def _done(self, pending: _Pending, login: Login) -> OAuthResponse:
+        grant = await self._validated(pending.parameters)
+        respond = self._server.create_authorization_response
+        return await self._server.transact(lambda: respond(grant.request, grant_user=login, grant=grant))
 
-    def _take(self, name: str, browser: str) -> _Pending:
-        found = self._pending.find(name)
-        if found is None:
-            raise InvalidRequestError(
-                f"This login is unknown, or has taken more than {LOGIN_S // 60} minutes."
-            )
-        if not hmac.compare_digest(found.browser.encode(), browser.encode()):
+    async def _take(self, name: str, browser: str) -> _Pending:
+        found = await self._database.query(self._pending.find, name)
+        if found is not None and not hmac.compare_digest(found.browser.encode(), browser.encode()):
             raise InvalidRequestError(
                 "This login was started in another browser, or this browser blocks cookies."
             )
-        self._pending.forget(name)
+        if found is None or await self._database.run(self._pending.take, name) is None:
+            raise InvalidRequestError(
+                f"This login is unknown, or has taken more than {LOGIN_S // 60} minutes."
+            )
         return found
 
 

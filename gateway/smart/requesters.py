@@ -1,10 +1,11 @@
-"""Resolve access tokens to requesters, from memory."""
+"""Resolve access tokens to requesters."""
 
 from __future__ import annotations
 
 from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.clients import Clients
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import ACCESS, Store, Token
 from consilium.ledger.errors import Refused
@@ -21,24 +22,33 @@ class TokenAskers:
         self._shifts = shifts
         self._only = only
 
-    def known(self, token: str) -> Token:
-        """Return a valid access token's record. Raises Refused `gateway.unauthorised`, `gateway.out_of_scope`."""
+    async def known(self, token: str) -> Token:
+        """Return a valid access token's record.
+
+        Raises:
+            Refused: `gateway.unauthorised`, `gateway.out_of_scope`, `smart.suspended` or `database.*`.
+        """
+        return (await self._store.database.query(self._resolve, token))[0]
+
+    def _resolve(self, token: str) -> tuple[Token, Client]:
         known = self._store.token(token)
         if known is None or known.kind != ACCESS:
             raise Refused("gateway.unauthorised", "the token is unknown or has expired")
         if self._only not in (None, known.grant.client):
             raise Refused("gateway.out_of_scope", f"only {self._only} may use this route")
-        return known
+        if (client := self._clients.find(known.grant.client)) is None:
+            raise Refused(
+                "gateway.unauthorised", f"the application {known.grant.client} is no longer registered"
+            )
+        return known, client
 
     async def asker(self, token: str) -> FhirRequester:
         """Return the requester for a token.
 
         Raises the same errors as `known`, or as `SessionKeyManager.begin` if a new session key is needed.
         """
-        known = self.known(token)
-        grant, client = known.grant, self._clients.find(known.grant.client)
-        if client is None:
-            raise Refused("gateway.unauthorised", f"the application {grant.client} is no longer registered")
+        known, client = await self._store.database.query(self._resolve, token)
+        grant = known.grant
         granted = scopes.read(known.scope)
         return FhirRequester(
             session=await self._shifts.session(grant.practitioner),

@@ -1,7 +1,7 @@
 """The Authlib authorisation server, configured with Consilium's clients, grants and storage.
 
 Authlib implements the protocol. `assertions`, `grants` and `token_endpoints` add the rules that are stricter than
-OAuth. Calls block on disk I/O, so they run in a thread, one at a time.
+OAuth. Each call is one database transaction, so a code or refresh token works once among all gateways.
 
 Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html, backend-services.html; RFC 9700.
 """
@@ -16,11 +16,12 @@ from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import AuthorizationServer
 from joserfc.jwk import RSAKey
 
+from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.assertions import Assertion
-from consilium.gateway.smart.clients import KEY_METHOD, AuthlibClient, Clients
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import KEY_METHOD, AuthlibClient
 from consilium.gateway.smart.error_descriptions import sentence_of
-from consilium.gateway.smart.expiring_map import ExpiringMap
 from consilium.gateway.smart.grants import ACCESS_S, CodeGrant, IdToken, Pkce, RefreshGrant, ServiceGrant
 from consilium.gateway.smart.launches import LAUNCHES_MAX, Launch, LaunchEndpoint
 from consilium.gateway.smart.oauth import Code, EndpointUrls, Login, OAuthResponse, Request
@@ -34,7 +35,7 @@ TOKEN_BYTES: Final = 32
 
 
 class Server(AuthorizationServer):
-    """The OAuth authorisation server. `signing` is the key for ID tokens."""
+    """The OAuth authorisation server. `signing` is the key for ID tokens. The constructor blocks."""
 
     def __init__(
         self,
@@ -49,8 +50,8 @@ class Server(AuthorizationServer):
         self.store: Final = store
         self.signing: Final = signing
         self.clock_ms: Final = clock_ms
-        self.codes: Final = ExpiringMap[Code]("codes", CODES_MAX, clock_ms)
-        self.launches: Final = ExpiringMap[Launch]("launches", LAUNCHES_MAX, clock_ms)
+        self.codes: Final = ExpiringMap(store.database, "codes", Code, CODES_MAX, clock_ms)
+        self.launches: Final = ExpiringMap(store.database, "launches", Launch, LAUNCHES_MAX, clock_ms)
         self._clients = clients
         self.register_client_auth_method(KEY_METHOD, Assertion(place, store))
         self.register_grant(CodeGrant, [Pkce(), IdToken(place, signing)])
@@ -59,6 +60,15 @@ class Server(AuthorizationServer):
         self.register_endpoint(Introspection)
         self.register_endpoint(Revocation)
         self.register_endpoint(LaunchEndpoint)
+
+    async def transact(self, call: Callable[[], OAuthResponse]) -> OAuthResponse:
+        """Run one of Authlib's calls in a write transaction. Raises OAuth2Error, or Refused `database.*`."""
+
+        def run() -> OAuthResponse:
+            with self.store.database.write():
+                return call()
+
+        return await self.store.database.run(run)
 
     def query_client(self, client_id: str) -> AuthlibClient | None:
         """Return a registered client, or None."""
@@ -96,6 +106,7 @@ class Server(AuthorizationServer):
         grant = spent.token.grant if spent is not None else _grant(request, token["scope"], now_ms)
         if code is not None:
             code.grant = grant
+            self.codes.replace(request.form["code"], code)
         until_ms = min(now_ms + token["expires_in"] * 1_000, grant.until_ms)
         token["expires_in"] = max(0, until_ms - now_ms) // 1_000
         made = {ACCESS: (token["access_token"], token["scope"], until_ms)}

@@ -1,8 +1,8 @@
 """Manage the session keys that sign for logged-in practitioners, so that the ledger logs the person.
 
 A key is created at login (`session.begin`) and revoked after the person's last logout. Logins share a key, because
-the ledger allows only eight per practitioner. Keys are stored encrypted to the institution, so logins survive a
-restart.
+the ledger allows only eight per practitioner. Keys are stored encrypted in the database, so all gateways
+use the same ones and logins survive a restart.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people import identity
 from consilium.contracts.people.sessions import SESSION_MS_MAX
+from consilium.gateway.shared import locks
 from consilium.gateway.smart.store import Shift, Store
 from consilium.ledger.errors import Refused
 
@@ -33,28 +34,36 @@ class SessionKeyManager:
     def __init__(self, institution: Session, store: Store) -> None:
         self._institution = institution
         self._store = store
-        self._open: dict[bytes, tuple[int, Session]] = {}
-        """Each practitioner's open session and its expiry."""
+        self._database = store.database
+        self._open: dict[bytes, tuple[list[Shift], Session]] = {}
+        """Each practitioner's stored keys and open session. Another gateway may add or revoke a key at any time."""
         self._turns: dict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def begin(self, practitioner: bytes, lasting_ms: int = LOGIN_MS_MIN) -> Shift:
         """Return a session key that is valid for at least `lasting_ms`, creating one if needed.
 
-        Raises the same errors as `sessions.begin`.
+        Raises the same errors as `sessions.begin`, or Refused `database.*`.
         """
         async with self._turns[practitioner]:
-            now_ms = self._institution.clock_ms
-            for shift in await asyncio.to_thread(self._store.shifts, practitioner):
-                if shift.until_ms >= now_ms + lasting_ms and await self._is_valid(shift):
-                    return shift
-            self._open.pop(practitioner, None)
-            wallet = Wallet.create("shift", "practitioner")
-            until_ms = min(now_ms, await self._institution.tip_ms()) + SHIFT_MS
-            await sessions.begin(self._institution, practitioner, wallet, until_ms)
-            sealed = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
-            shift = Shift(wallet.signing.public, practitioner, sealed, until_ms)
-            await asyncio.to_thread(self._store.put_shift, shift)
-            return shift
+            if (shift := await self._usable(practitioner, lasting_ms)) is not None:
+                return shift
+            async with locks.exclusive(self._database, "session-keys", practitioner):
+                return await self._usable(practitioner, lasting_ms) or await self._create(practitioner)
+
+    async def _usable(self, practitioner: bytes, lasting_ms: int) -> Shift | None:
+        for shift in await self._database.query(self._store.shifts, practitioner):
+            if shift.until_ms >= self._institution.clock_ms + lasting_ms and await self._is_valid(shift):
+                return shift
+        return None
+
+    async def _create(self, practitioner: bytes) -> Shift:
+        wallet = Wallet.create("shift", "practitioner")
+        until_ms = min(self._institution.clock_ms, await self._institution.tip_ms()) + SHIFT_MS
+        await sessions.begin(self._institution, practitioner, wallet, until_ms)
+        sealed = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
+        shift = Shift(wallet.signing.public, practitioner, sealed, until_ms)
+        await self._database.run(self._store.put_shift, shift)
+        return shift
 
     async def _is_valid(self, shift: Shift) -> bool:
         """Return whether a key is still valid on the ledger. `consilium sessions end` may have revoked it."""
@@ -63,8 +72,9 @@ class SessionKeyManager:
 
     async def session(self, practitioner: bytes) -> Session:
         """Return a session that signs as the practitioner. Raises the same errors as `begin`."""
+        stored = await self._database.query(self._store.shifts, practitioner)
         known = self._open.get(practitioner)
-        if known is None or known[0] <= self._institution.clock_ms:
+        if known is None or known[0] != stored:
             shift = await self.begin(practitioner, lasting_ms=1)
             root = boxes.open_sealed(self._institution.wallet.encryption, shift.sealed)
             session = Session(
@@ -74,17 +84,14 @@ class SessionKeyManager:
                 clock_ms=lambda: self._institution.clock_ms,
                 sender=practitioner,
             )
-            known = self._open[practitioner] = (shift.until_ms, session)
+            known = self._open[practitioner] = (stored if shift in stored else [shift, *stored], session)
         return known[1]
 
     async def end(self, practitioner: bytes) -> None:
         """Revoke a practitioner's session keys, unless they still have an active login."""
         async with self._turns[practitioner]:
-            if self._store.grants_of(practitioner):
-                return
-            self._open.pop(practitioner, None)
-            for shift in await asyncio.to_thread(self._store.shifts, practitioner):
-                await asyncio.to_thread(self._store.forget_shift, shift.key)
+            for shift in await self._database.run(self._store.take_unused_shifts, practitioner):
+                self._open.pop(practitioner, None)
                 # The private key is already deleted, so a failed revocation is harmless: the key will expire.
                 with contextlib.suppress(Refused):
                     await sessions.end(self._institution, practitioner, shift.key)

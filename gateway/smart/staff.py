@@ -15,6 +15,7 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people import identity
+from consilium.gateway.shared import locks, rows
 from consilium.gateway.smart.store import Person, Store
 from consilium.ledger.errors import Refused
 
@@ -35,7 +36,6 @@ class Staff:
         self._store = store
         self._enrols = enrols
         self._named = named
-        self._turn = asyncio.Lock()
 
     async def find(self, subject: str, name: str = "") -> Person:
         """Return the staff member for a subject, enrolling them if allowed.
@@ -45,16 +45,17 @@ class Staff:
         """
         if not 0 < len(subject) <= SUBJECT_CHARS_MAX:
             raise Refused("smart.login_failed", f"the subject must have 1 to {SUBJECT_CHARS_MAX} characters")
-        async with self._turn:
-            known = await asyncio.to_thread(self._store.person, subject)
-            if known is not None:
-                return known
-            if not self._enrols:
-                raise Refused("smart.unknown_person", f"the user {subject} is not linked to a practitioner")
-            return await self._enrol(subject, name[:NAME_CHARS_MAX])
+        database = self._store.database
+        if (known := await database.query(self._store.person, subject)) is not None:
+            return known
+        if not self._enrols:
+            raise Refused("smart.unknown_person", f"the user {subject} is not linked to a practitioner")
+        async with locks.exclusive(database, "staff", rows.utf8(subject)):
+            known = await database.query(self._store.person, subject)
+            return known or await self._enrol(subject, name[:NAME_CHARS_MAX])
 
     def everybody(self) -> list[tuple[bytes, str]]:
-        """Return each staff member's practitioner id and name. Blocks on disk I/O."""
+        """Return each staff member's practitioner id and name. This blocks."""
         return [(one.practitioner, one.name or one.subject) for one in self._store.people()]
 
     async def _enrol(self, subject: str, name: str) -> Person:
@@ -62,6 +63,6 @@ class Staff:
         sealed = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
         person = Person(subject, wallet.identity, name, sealed)
         await records.enrol(self._institution, identity.PRACTITIONER, wallet)
-        await asyncio.to_thread(self._store.put_person, person)
+        await self._store.database.run(self._store.put_person, person)
         await asyncio.to_thread(self._named, wallet.identity, name)
         return person

@@ -1,7 +1,7 @@
-"""The login database: staff, session keys, grants and tokens, in one file with mode 0600.
+"""The login store: staff, session keys, grants and tokens.
 
-A *grant* is the result of one login through one application, or of one service authentication. Tokens are stored as
-SHA-256 digests, and private keys are encrypted to the institution's wallet. Token lookups are served from memory.
+A *grant* is the result of one login through one application, or of one service authentication. Only keyed hashes of
+tokens are stored. Nothing is cached, so a revocation takes effect at all gateways at once.
 
 Refresh tokens are single-use. Reuse indicates theft, so it revokes the whole grant (RFC 9700, section 4.14.2).
 """
@@ -10,18 +10,16 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-import sqlite3
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from consilium.ledger.errors import Refused
-from consilium.runtime.files import SECRET_MODE
+import sqlalchemy as sa
 
-STORE_FILE: Final = "logins.sqlite"
-LOCK_TIMEOUT_S: Final = 10.0
+from consilium.database import Database, DatabaseTransaction
+from consilium.gateway.shared import rows
+from consilium.gateway.smart.schema import ASSERTIONS, GRANTS, SCHEMA, SESSION_KEYS, STAFF, TOKENS
+from consilium.ledger.errors import Refused
+
 GRANTS_MAX: Final = 20_000
 """The maximum number of active grants."""
 GRANTS_PER_PERSON_MAX: Final = 64
@@ -33,24 +31,19 @@ SEEN_MAX: Final = 100_000
 ACCESS: Final = "access"
 REFRESH: Final = "refresh"
 
-_TABLES: Final = """
-CREATE TABLE IF NOT EXISTS staff (
-    subject TEXT PRIMARY KEY, practitioner BLOB NOT NULL, name TEXT NOT NULL, sealed BLOB
-);
-CREATE TABLE IF NOT EXISTS shift (
-    key BLOB PRIMARY KEY, practitioner BLOB NOT NULL, sealed BLOB NOT NULL, until_ms INTEGER NOT NULL
-);
-CREATE TABLE IF NOT EXISTS granted (
-    id BLOB PRIMARY KEY, client TEXT NOT NULL, practitioner BLOB NOT NULL, scope TEXT NOT NULL, patient BLOB,
-    until_ms INTEGER NOT NULL, subject TEXT NOT NULL, name TEXT NOT NULL, login TEXT NOT NULL, browser TEXT NOT NULL
-);
-CREATE TABLE IF NOT EXISTS token (
-    digest BLOB PRIMARY KEY, granted BLOB NOT NULL, kind TEXT NOT NULL, scope TEXT NOT NULL,
-    since_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL, used INTEGER NOT NULL
-);
-CREATE INDEX IF NOT EXISTS token_granted ON token (granted);
-CREATE TABLE IF NOT EXISTS seen (digest BLOB PRIMARY KEY, until_ms INTEGER NOT NULL);
-"""
+_TOKEN: Final = (
+    sa.select(TOKENS, GRANTS.c.value)
+    .join(GRANTS, GRANTS.c.id == TOKENS.c.grant_id)
+    .where(TOKENS.c.digest == sa.bindparam("digest"), TOKENS.c.until_ms > sa.bindparam("now_ms"))
+)
+_SESSION_KEYS: Final = (
+    sa.select(SESSION_KEYS.c.value)
+    .where(
+        SESSION_KEYS.c.practitioner == sa.bindparam("practitioner"),
+        SESSION_KEYS.c.until_ms > sa.bindparam("now_ms"),
+    )
+    .order_by(SESSION_KEYS.c.until_ms.desc())
+)
 
 
 class Person(NamedTuple):
@@ -105,110 +98,147 @@ class Token(NamedTuple):
 
 
 def digest(token: str) -> bytes:
-    """Return the SHA-256 digest under which a token is stored."""
+    """Return a token's SHA-256 digest, which is all that earlier releases stored of it."""
     return hashlib.sha256(token.encode("utf-8", "surrogatepass")).digest()
 
 
-class _TokenCache:
-    """The in-memory copy of the stored grants and tokens."""
+def lookup(database: Database, column: str, value: bytes | str) -> bytes:
+    """Return the keyed hash of a value in one of the login tables' lookup columns."""
+    return database.lookup(f"logins.{column}", value if isinstance(value, bytes) else rows.utf8(value))
 
-    def __init__(self) -> None:
-        self.grants: dict[bytes, Grant] = {}
-        self.tokens: dict[bytes, Token] = {}
-        self.of_grant: dict[bytes, set[bytes]] = {}
 
-    def keep_grant(self, grant: Grant) -> None:
-        self.grants[grant.id] = grant
-        self.of_grant[grant.id] = set()
+def save_person(transaction: DatabaseTransaction, person: Person) -> None:
+    """Write a staff member's row."""
+    subject = lookup(transaction.database, "subject", person.subject)
+    transaction.upsert(STAFF, {"subject": subject, "value": transaction.pack(None, person)})
 
-    def keep_token(self, token: Token) -> None:
-        self.tokens[token.digest] = token
-        self.of_grant[token.grant.id].add(token.digest)
 
-    def drop_grant(self, grant: Grant) -> None:
-        self.grants.pop(grant.id, None)
-        for name in self.of_grant.pop(grant.id, ()):
-            self.tokens.pop(name, None)
+def save_shift(transaction: DatabaseTransaction, shift: Shift) -> None:
+    """Write a session key's row."""
+    row = {
+        "id": lookup(transaction.database, "key", shift.key),
+        "practitioner": lookup(transaction.database, "practitioner", shift.practitioner),
+        "value": transaction.pack(None, shift),
+        "until_ms": shift.until_ms,
+    }
+    transaction.upsert(SESSION_KEYS, row)
+
+
+def save_tokens(transaction: DatabaseTransaction, grant: Grant, tokens: list[Token]) -> None:
+    """Write a grant's row if it is new, and the rows of its new tokens, whose `digest` is their SHA-256 digest."""
+    database = transaction.database
+    ref = None if grant.patient is None else database.patient_ref(grant.patient)
+    if rows.first(transaction, GRANTS, GRANTS.c.id == grant.id) is None:
+        hashed = ("client", "practitioner", "subject", "login", "browser")
+        row: dict[str, object] = {
+            **{name: lookup(database, name, getattr(grant, name)) for name in hashed},
+            "id": grant.id,
+            "patient": ref,
+            "value": transaction.pack(ref, grant),
+            "position": transaction.next_number("logins"),
+            "until_ms": 0,
+        }
+        transaction.insert(GRANTS, row)
+    for token in tokens:
+        row = {
+            "digest": lookup(database, "token", token.digest),
+            "grant_id": grant.id,
+            "patient": ref,
+            "kind": token.kind,
+            "scope": transaction.pack(None, token.scope),
+            "since_ms": token.since_ms,
+            "until_ms": token.until_ms,
+            "used": token.used,
+        }
+        transaction.insert(TOKENS, row)
+    _update_expiry(transaction, grant)
+
+
+def revoke_grants(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> None:
+    """Delete the matching grants and their tokens."""
+    matching = sa.select(GRANTS.c.id).where(*conditions)
+    transaction.execute(TOKENS.delete().where(TOKENS.c.grant_id.in_(matching)))
+    transaction.execute(GRANTS.delete().where(*conditions))
+
+
+def _update_expiry(transaction: DatabaseTransaction, grant: Grant) -> None:
+    """End a grant when its last token expires."""
+    last = sa.select(sa.func.max(TOKENS.c.until_ms)).where(TOKENS.c.grant_id == grant.id)
+    until_ms = min(grant.until_ms, transaction.execute(last).scalar() or 0)
+    transaction.execute(GRANTS.update().where(GRANTS.c.id == grant.id).values(until_ms=until_ms))
+
+
+def _grants(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> list[Grant]:
+    found = transaction.execute(sa.select(GRANTS.c.value).where(*conditions).order_by(GRANTS.c.position))
+    return [transaction.unpack(value, Grant) for value in found.scalars().all()]
 
 
 class Store:
-    """The login database. Methods are thread-safe, may block on disk I/O, and raise Refused `smart.store_unusable`."""
+    """The login store. The constructor and all methods block, and raise Refused `database.*`."""
 
-    def __init__(self, folder: Path, clock_ms: Callable[[], int]) -> None:
-        self._path = folder / STORE_FILE
+    def __init__(self, database: Database, clock_ms: Callable[[], int]) -> None:
+        database.prepare(SCHEMA)
+        self.database: Final = database
         self._clock_ms = clock_ms
-        self._turn = threading.RLock()
-        self._known = _TokenCache()
-        with self._mapped_errors():
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._path.touch(SECRET_MODE)
-            self._disk = sqlite3.connect(self._path, timeout=LOCK_TIMEOUT_S, check_same_thread=False)
-            self._disk.execute("PRAGMA synchronous = FULL")
-            self._disk.execute("PRAGMA secure_delete = ON")
-            self._disk.executescript(_TABLES)
-        self._version = -1
-        self.sweep()
-
-    def close(self) -> None:
-        """Close the database."""
-        with self._turn:
-            self._disk.close()
 
     # --- staff --------------------------------------------------------------------------------------------------------
 
     def person(self, subject: str) -> Person | None:
         """Return the staff member with this subject, or None."""
-        with self._changing() as disk:
-            row = disk.execute(
-                "SELECT subject, practitioner, name, sealed FROM staff WHERE subject = ?", (subject,)
-            ).fetchone()
-        return None if row is None else Person(*row)
+        with self.database.read() as transaction:
+            row = rows.first(transaction, STAFF, self._equals(STAFF.c.subject, subject))
+            return None if row is None else transaction.unpack(row.value, Person)
 
     def people(self) -> list[Person]:
         """Return all staff members, ordered by subject."""
-        with self._changing() as disk:
-            rows = disk.execute(
-                "SELECT subject, practitioner, name, sealed FROM staff ORDER BY subject"
-            ).fetchall()
-        return [Person(*row) for row in rows]
+        with self.database.read() as transaction:
+            found = [
+                transaction.unpack(row.value, Person) for page in transaction.pages(STAFF) for row in page
+            ]
+        return sorted(found, key=lambda one: one.subject)
 
     def put_person(self, person: Person) -> None:
         """Add or replace a staff member, and revoke their existing tokens."""
-        with self._changing() as disk:
-            (count,) = disk.execute("SELECT count(*) FROM staff").fetchone()
-            if count >= STAFF_MAX:
+        with self.database.write() as transaction:
+            if rows.count(transaction, STAFF) >= STAFF_MAX:
                 raise Refused("smart.busy", f"at most {STAFF_MAX} staff members can be registered")
-            disk.execute("INSERT OR REPLACE INTO staff VALUES (?, ?, ?, ?)", person)
-            self._end_all(disk, [one for one in self._known.grants.values() if one.subject == person.subject])
+            save_person(transaction, person)
+            revoke_grants(transaction, self._equals(GRANTS.c.subject, person.subject))
 
     def forget_person(self, subject: str) -> bool:
         """Delete a staff member and revoke their tokens. Return whether they existed."""
-        with self._changing() as disk:
-            found = disk.execute("DELETE FROM staff WHERE subject = ?", (subject,)).rowcount > 0
-            self._end_all(disk, [one for one in self._known.grants.values() if one.subject == subject])
-        return found
+        with self.database.write() as transaction:
+            if not transaction.execute(STAFF.delete().where(self._equals(STAFF.c.subject, subject))).rowcount:
+                return False
+            revoke_grants(transaction, self._equals(GRANTS.c.subject, subject))
+        return True
 
     # --- session keys -------------------------------------------------------------------------------------------------
 
     def shifts(self, practitioner: bytes) -> list[Shift]:
         """Return a practitioner's unexpired session keys, latest expiry first."""
-        with self._changing() as disk:
-            rows = disk.execute(
-                "SELECT key, practitioner, sealed, until_ms FROM shift WHERE practitioner = ? AND until_ms > ? "
-                "ORDER BY until_ms DESC",
-                (practitioner, self._clock_ms()),
-            ).fetchall()
-        return [Shift(*row) for row in rows]
+        values = {
+            "practitioner": lookup(self.database, "practitioner", practitioner),
+            "now_ms": self._clock_ms(),
+        }
+        with self.database.read() as transaction:
+            found = transaction.execute(_SESSION_KEYS, values).scalars().all()
+            return [transaction.unpack(value, Shift) for value in found]
 
     def put_shift(self, shift: Shift) -> None:
         """Store a session key."""
-        with self._changing() as disk:
-            disk.execute("INSERT INTO shift VALUES (?, ?, ?, ?)", shift)
+        with self.database.write() as transaction:
+            save_shift(transaction, shift)
 
-    def forget_shift(self, key: bytes) -> None:
-        """Delete a session key."""
-        with self._changing() as disk:
-            disk.execute("DELETE FROM shift WHERE key = ?", (key,))
+    def take_unused_shifts(self, practitioner: bytes) -> list[Shift]:
+        """Delete and return a practitioner's session keys, unless they still have an active login."""
+        with self.database.write() as transaction:
+            if self.grants_of(practitioner):
+                return []
+            found = self.shifts(practitioner)
+            is_own = self._equals(SESSION_KEYS.c.practitioner, practitioner)
+            transaction.execute(SESSION_KEYS.delete().where(is_own))
+        return found
 
     # --- grants and tokens ---
 
@@ -217,142 +247,100 @@ class Store:
 
         `tokens` maps each kind to a token, scope and expiry. `spent` is the refresh token that was exchanged.
         """
-        with self._changing() as disk:
-            if grant.id not in self._known.grants:
-                self._begin(disk, grant)
+        with self.database.write() as transaction:
+            if rows.first(transaction, GRANTS, GRANTS.c.id == grant.id) is None:
+                self._make_room(transaction, grant.practitioner)
             if spent is not None:
-                disk.execute("UPDATE token SET used = 1 WHERE digest = ?", (spent.digest,))
-                self._known.tokens[spent.digest] = spent._replace(used=True)
+                transaction.execute(TOKENS.update().where(self._is_token(spent)).values(used=True))
             now_ms = self._clock_ms()
-            for kind, (token, scope, until_ms) in tokens.items():
-                kept = Token(digest(token), grant, kind, scope, now_ms, until_ms, False)
-                row = (kept.digest, grant.id, kind, scope, now_ms, until_ms, 0)
-                disk.execute("INSERT INTO token VALUES (?, ?, ?, ?, ?, ?, ?)", row)
-                self._known.keep_token(kept)
+            new = [
+                Token(digest(token), grant, kind, scope, now_ms, until_ms, False)
+                for kind, (token, scope, until_ms) in tokens.items()
+            ]
+            save_tokens(transaction, grant, new)
 
     def token(self, token: str) -> Token | None:
-        """Look up a token in memory. Return None if it is unknown or has expired."""
-        found = self._known.tokens.get(digest(token))
-        return None if found is None or found.until_ms <= self._clock_ms() else found
+        """Return a token's record, or None if it is unknown or has expired."""
+        values = {"digest": lookup(self.database, "token", digest(token)), "now_ms": self._clock_ms()}
+        with self.database.read() as transaction:
+            if (row := transaction.execute(_TOKEN, values).first()) is None:
+                return None
+            grant, scope = transaction.unpack(row.value, Grant), transaction.unpack(row.scope, str)
+        return Token(digest(token), grant, row.kind, scope, row.since_ms, row.until_ms, row.used)
 
     def grants_of(self, practitioner: bytes) -> list[Grant]:
-        """Return a practitioner's active grants, from memory."""
-        return [one for one in self.standing() if one.practitioner == practitioner]
-
-    def standing(self) -> list[Grant]:
-        """Return all active grants, from memory."""
-        now_ms = self._clock_ms()
-        return [one for one in list(self._known.grants.values()) if one.until_ms > now_ms]
+        """Return a practitioner's active grants, oldest first."""
+        with self.database.read() as transaction:
+            is_own = self._equals(GRANTS.c.practitioner, practitioner)
+            return _grants(transaction, is_own, GRANTS.c.until_ms > self._clock_ms())
 
     def end_token(self, token: Token) -> None:
         """Revoke a token, and its grant if no other token remains."""
-        with self._changing() as disk:
-            disk.execute("DELETE FROM token WHERE digest = ?", (token.digest,))
-            self._known.tokens.pop(token.digest, None)
-            left = self._known.of_grant.get(token.grant.id, set())
-            left.discard(token.digest)
-            if not left:
-                self._end_all(disk, [token.grant])
+        with self.database.write() as transaction:
+            transaction.execute(TOKENS.delete().where(self._is_token(token)))
+            _update_expiry(transaction, token.grant)
 
     def end(self, grant: Grant) -> None:
         """Revoke a grant and all its tokens."""
-        with self._changing() as disk:
-            self._end_all(disk, [grant])
+        with self.database.write() as transaction:
+            revoke_grants(transaction, GRANTS.c.id == grant.id)
 
     def leave(self, login: str, browser: str) -> set[bytes]:
         """Revoke the grants that match a logout's `sub` and `sid`, either of which may be empty.
 
         Return their practitioners.
         """
-        with self._changing() as disk:
-            left = [
-                one
-                for one in self._known.grants.values()
-                if (login or browser)
-                and login in ("", one.login)
-                and (browser in ("", one.browser) or (login and not one.browser))
-            ]
-            self._end_all(disk, left)
-        return {one.practitioner for one in left}
+        if not login and not browser:
+            return set()
+        matches = self._equals(GRANTS.c.login, login) if login else self._equals(GRANTS.c.browser, browser)
+        if login and browser:
+            matches &= self._equals(GRANTS.c.browser, browser) | self._equals(GRANTS.c.browser, "")
+        with self.database.write() as transaction:
+            ended = _grants(transaction, matches)
+            revoke_grants(transaction, matches)
+        return {one.practitioner for one in ended}
 
     # --- assertions ---
 
     def see(self, client: str, jti: str, until_ms: int) -> bool:
         """Record an assertion's `jti`, and return whether it is new. Raises Refused `smart.busy`."""
-        name = hashlib.sha256(f"{len(client)}:{client}{jti}".encode("utf-8", "surrogatepass")).digest()
-        with self._changing() as disk:
-            disk.execute("DELETE FROM seen WHERE until_ms <= ?", (self._clock_ms(),))
-            if disk.execute("SELECT 1 FROM seen WHERE digest = ?", (name,)).fetchone():
+        name = lookup(self.database, "assertion", digest(f"{len(client)}:{client}{jti}"))
+        is_current = ASSERTIONS.c.until_ms > self._clock_ms()
+        with self.database.write() as transaction:
+            if rows.first(transaction, ASSERTIONS, ASSERTIONS.c.digest == name, is_current):
                 return False
-            if disk.execute("SELECT count(*) FROM seen").fetchone()[0] >= SEEN_MAX:
+            if rows.count(transaction, ASSERTIONS, is_current) >= SEEN_MAX:
                 raise Refused("smart.busy", f"the limit of {SEEN_MAX} unexpired assertions is reached")
-            disk.execute("INSERT INTO seen VALUES (?, ?)", (name, until_ms))
+            transaction.upsert(ASSERTIONS, {"digest": name, "until_ms": until_ms})
         return True
 
     def sweep(self) -> set[bytes]:
-        """Delete expired rows and load other processes' changes. Return the practitioners whose grants ended."""
+        """Delete expired rows. Return the practitioners whose grants ended."""
         now_ms = self._clock_ms()
-        self._reload()
-        with self._changing() as disk:
-            for table in ("shift", "seen"):
-                disk.execute(f"DELETE FROM {table} WHERE until_ms <= ?", (now_ms,))
-            for token in [one for one in self._known.tokens.values() if one.until_ms <= now_ms]:
-                disk.execute("DELETE FROM token WHERE digest = ?", (token.digest,))
-                del self._known.tokens[token.digest]
-                self._known.of_grant[token.grant.id].discard(token.digest)
-            ended = [
-                one
-                for one in self._known.grants.values()
-                if one.until_ms <= now_ms or not self._known.of_grant[one.id]
-            ]
-            self._end_all(disk, ended)
+        for table in (SESSION_KEYS, ASSERTIONS, TOKENS):
+            rows.delete_expired(self.database, table, now_ms)
+        with self.database.read() as transaction:
+            ended = _grants(transaction, GRANTS.c.until_ms <= now_ms)
+        if ended:
+            with self.database.write() as transaction:
+                revoke_grants(transaction, GRANTS.c.until_ms <= now_ms)
         return {one.practitioner for one in ended}
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    def _reload(self) -> None:
-        with self._changing() as disk:
-            (version,) = disk.execute("PRAGMA data_version").fetchone()
-            if version == self._version:
-                return
-            known = _TokenCache()
-            for row in disk.execute(
-                "SELECT id, client, practitioner, scope, patient, until_ms, subject, name, login, browser FROM granted"
-            ):
-                known.keep_grant(Grant(*row))
-            for name, granted, kind, scope, since_ms, until_ms, used in disk.execute(
-                "SELECT digest, granted, kind, scope, since_ms, until_ms, used FROM token"
-            ):
-                if (grant := known.grants.get(granted)) is not None:
-                    known.keep_token(Token(name, grant, kind, scope, since_ms, until_ms, bool(used)))
-            # Swap in one step, because other threads keep reading.
-            self._known, self._version = known, version
-
-    def _begin(self, disk: sqlite3.Connection, grant: Grant) -> None:
-        own = [one for one in self._known.grants.values() if one.practitioner == grant.practitioner]
-        self._end_all(disk, own[: max(0, len(own) - GRANTS_PER_PERSON_MAX + 1)])
-        if len(self._known.grants) >= GRANTS_MAX:
+    def _make_room(self, transaction: DatabaseTransaction, practitioner: bytes) -> None:
+        own = sa.select(GRANTS.c.id).where(self._equals(GRANTS.c.practitioner, practitioner))
+        surplus = own.order_by(GRANTS.c.position.desc()).offset(GRANTS_PER_PERSON_MAX - 1)
+        if oldest := transaction.execute(surplus).scalars().all():
+            revoke_grants(transaction, GRANTS.c.id.in_(oldest))
+        if rows.count(transaction, GRANTS, GRANTS.c.until_ms > self._clock_ms()) >= GRANTS_MAX:
             raise Refused("smart.busy", f"at most {GRANTS_MAX} logins can be active at the same time")
-        disk.execute("INSERT INTO granted VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", grant)
-        self._known.keep_grant(grant)
 
-    def _end_all(self, disk: sqlite3.Connection, grants: list[Grant]) -> None:
-        for one in grants:
-            disk.execute("DELETE FROM token WHERE granted = ?", (one.id,))
-            disk.execute("DELETE FROM granted WHERE id = ?", (one.id,))
-            self._known.drop_grant(one)
+    def _equals(self, column: sa.ColumnClause[bytes], value: bytes | str) -> sa.ColumnElement[bool]:
+        return column == lookup(self.database, column.name, value)
 
-    @contextmanager
-    def _changing(self) -> Iterator[sqlite3.Connection]:
-        with self._turn, self._mapped_errors(), self._disk:
-            yield self._disk
-
-    @contextmanager
-    def _mapped_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except (OSError, sqlite3.Error) as error:
-            raise Refused("smart.store_unusable", f"{self._path}: {error}") from None
+    def _is_token(self, token: Token) -> sa.ColumnElement[bool]:
+        return TOKENS.c.digest == lookup(self.database, "token", token.digest)
 
 
 def new_grant_id() -> bytes:

@@ -11,7 +11,8 @@ from typing import Final
 from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.core.subscribers import Subscriber
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.clients import Clients
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import Store
 from consilium.ledger.errors import Refused
@@ -28,22 +29,22 @@ class SubscriberAccess:
         self._store = store
         self._shifts = shifts
 
-    def client_of(self, token: str) -> str:
+    async def client_of(self, token: str) -> str:
         """Return the client id to which a token was issued. Raises Refused `gateway.unauthorised`."""
-        known = self._store.token(token)
+        known = await self._store.database.query(self._store.token, token)
         if known is None:
             raise Refused("gateway.unauthorised", "the token is unknown or has expired")
         return known.grant.client
 
-    def stands(self, who: Subscriber) -> bool:
+    async def stands(self, who: Subscriber) -> bool:
         """Return whether the subscriber still has an active login or registration."""
-        return self._scope(who) is not None
+        return await self._store.database.query(self._access, who) is not None
 
     async def again(self, who: Subscriber) -> FhirRequester | None:
         """Return a current requester for the subscriber, or None if their access has ended."""
-        scope, client = self._scope(who), self._clients.find(who.client)
-        if scope is None or client is None:
+        if (access := await self._store.database.query(self._access, who)) is None:
             return None
+        client, scope = access
         try:
             session = await self._shifts.session(who.practitioner)
         except Refused as refusal:
@@ -60,16 +61,16 @@ class SubscriberAccess:
             automated=True,
         )
 
-    def _scope(self, who: Subscriber) -> str | None:
-        """Return the subscriber's current scope, or None if their access has ended."""
+    def _access(self, who: Subscriber) -> tuple[Client, str] | None:
+        """Return the subscriber's client and current scope, or None if their access has ended."""
         client = self._clients.find(who.client)
         if client is None:
             return None
         if client.is_service:
-            return client.scope if client.answers == who.practitioner.hex() else None
+            return (client, client.scope) if client.answers == who.practitioner.hex() else None
         return next(
             (
-                one.scope
+                (client, one.scope)
                 for one in self._store.grants_of(who.practitioner)
                 if (one.client, one.patient) == (who.client, who.patient)
             ),

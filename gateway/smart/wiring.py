@@ -15,16 +15,15 @@ from pathlib import Path
 from typing import Final
 
 import aiohttp
-import msgspec
-import structlog
 from aiohttp import web
-from joserfc.jwk import RSAKey
 
 from consilium.client.session import Session
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.shared.upkeep import periodically
 from consilium.gateway.smart.browser_sessions import BrowserSessions
-from consilium.gateway.smart.clients import PORTAL, Clients, Origins
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.demo import DemoLogin
 from consilium.gateway.smart.keysets import Fetcher
 from consilium.gateway.smart.logins import Logins
@@ -36,17 +35,14 @@ from consilium.gateway.smart.routes import applications, discovery, people, scre
 from consilium.gateway.smart.server import Server
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.settings import LoginSettings
+from consilium.gateway.smart.signing_key import load_signing_key
 from consilium.gateway.smart.staff import Named, Staff
 from consilium.gateway.smart.store import Store
 from consilium.gateway.smart.subscriber_access import SubscriberAccess
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import create_secret, read_secret
+from consilium.runtime.files import read_secret
 
-SIGNING_FILE: Final = "id-tokens.jwk"
-SIGNING_BITS: Final = 2_048
 SWEPT_S: Final = 5.0
-
-_log = structlog.get_logger("gateway")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +58,7 @@ class Smart:
     staff: Staff
     routes: list[web.RouteDef]
     served: DeclaredCapabilities
-    origins: Origins
+    clients: Clients
     sweeping: asyncio.Task[None]
     standing: SubscriberAccess
 
@@ -81,48 +77,49 @@ async def open_smart_server(
     """Start the SMART server and yield its components.
 
     `fhir` is the endpoint's public URL, `host` its listening address, and `pages` the portal's URLs. `named` is
-    passed to `Staff`. Raises Refused `smart.*`, `config.*`.
+    passed to `Staff`. Raises Refused `smart.*`, `config.*`, `database.*`.
     """
-    folder = hospital.folder
-    place = EndpointUrls(fhir.rstrip("/"))
-    clients = Clients(folder, pages)
-    store = await asyncio.to_thread(Store, folder, lambda: institution.clock_ms)
-    try:
-        signing = await asyncio.to_thread(_signing_key, folder / SIGNING_FILE)
-        server = Server(place, clients, store, signing, lambda: institution.clock_ms)
-        shifts = SessionKeyManager(institution, store)
-        at_portal = TokenAskers(clients, store, shifts, PORTAL)
-        screens = await asyncio.to_thread(BrowserSessions, institution, store, folder)
+    database, place = hospital.database, EndpointUrls(fhir.rstrip("/"))
+    clients = await asyncio.to_thread(Clients, database, pages)
+    store = Store(database, lambda: institution.clock_ms)
+    signing = await asyncio.to_thread(load_signing_key, database)
+    server = await asyncio.to_thread(Server, place, clients, store, signing, lambda: institution.clock_ms)
+    shifts = SessionKeyManager(institution, store)
+    at_portal = TokenAskers(clients, store, shifts, PORTAL)
+    screens = BrowserSessions(institution, database)
 
-        async with aiohttp.ClientSession() as http:
-            fetcher = Fetcher(http)
-            provider = _provider(settings, fetcher, place, host)
-            staff = Staff(institution, store, settings.enrols_staff, named)
-            patients = Patients(institution, hospital.known, hospital.systems)
-            logins = Logins(server, provider, staff, shifts, patients)
-            tokens = applications.Applications(server, clients, shifts, patients, fetcher)
-            sweeping = asyncio.create_task(_sweep(store, shifts, screens), name="gateway.logins")
-            try:
-                yield Smart(
-                    askers=TokenAskers(clients, store, shifts),
-                    at_portal=at_portal,
-                    staff=staff,
-                    routes=[
-                        *discovery.routes(server),
-                        *people.routes(server, logins, is_demo=settings.demo),
-                        *tokens.routes(),
-                        *at_screens.routes(at_portal, screens),
-                    ],
-                    served=discovery.security_section(place.issuer),
-                    origins=Origins(clients),
-                    sweeping=sweeping,
-                    standing=SubscriberAccess(clients, store, shifts),
-                )
-            finally:
-                sweeping.cancel()
-                await asyncio.gather(sweeping, return_exceptions=True)
-    finally:
-        store.close()
+    async def sweep() -> None:
+        for practitioner in await database.run(store.sweep):
+            await shifts.end(practitioner)
+        await screens.sweep()
+
+    async with aiohttp.ClientSession() as http:
+        fetcher = Fetcher(http)
+        provider = _provider(settings, fetcher, place, host)
+        staff = Staff(institution, store, settings.enrols_staff, named)
+        patients = Patients(institution, hospital.known, hospital.systems)
+        logins = Logins(server, provider, staff, shifts, patients)
+        tokens = applications.Applications(server, clients, shifts, patients, fetcher)
+        sweeping = asyncio.create_task(periodically(SWEPT_S, sweep), name="gateway.logins")
+        try:
+            yield Smart(
+                askers=TokenAskers(clients, store, shifts),
+                at_portal=at_portal,
+                staff=staff,
+                routes=[
+                    *discovery.routes(server),
+                    *people.routes(server, logins, is_demo=settings.demo),
+                    *tokens.routes(),
+                    *at_screens.routes(at_portal, screens),
+                ],
+                served=discovery.security_section(place.issuer),
+                clients=clients,
+                sweeping=sweeping,
+                standing=SubscriberAccess(clients, store, shifts),
+            )
+        finally:
+            sweeping.cancel()
+            await asyncio.gather(sweeping, return_exceptions=True)
 
 
 class _NoProvider:
@@ -151,25 +148,3 @@ def _provider(settings: LoginSettings, fetcher: Fetcher, place: EndpointUrls, ho
         callback=f"{place.issuer}/callback",
         claim=settings.person_claim,
     )
-
-
-def _signing_key(path: Path) -> RSAKey:
-    """Load the ID token signing key, generating it on first start."""
-    if not path.exists():
-        made = RSAKey.generate_key(SIGNING_BITS, auto_kid=True)
-        create_secret(path, msgspec.json.encode(made.as_dict(private=True)).decode())
-    try:
-        return RSAKey.import_key(msgspec.json.decode(read_secret(path)))
-    except (msgspec.DecodeError, ValueError, TypeError):
-        raise Refused("config.malformed_secret", f"{path}: expected an RSA key as a JWK") from None
-
-
-async def _sweep(store: Store, shifts: SessionKeyManager, screens: BrowserSessions) -> None:
-    while True:
-        await asyncio.sleep(SWEPT_S)
-        try:
-            for practitioner in await asyncio.to_thread(store.sweep):
-                await shifts.end(practitioner)
-            await screens.sweep()
-        except Refused as refusal:
-            _log.warning("gateway.sweep_failed", code=refusal.code, detail=refusal.detail)

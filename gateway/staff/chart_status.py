@@ -3,7 +3,8 @@
     GET    /staff/charts/PATIENT             a hash of the open chart, or empty if it is closed
     POST   /staff/charts/PATIENT             open or update the chart, and report its scope and what is missing
 
-The GET request reads only memory. It opens no chart and adds nothing to the patient's access log.
+The GET request opens no chart and adds nothing to the patient's access log, unless the chart is open only at another
+gateway.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.scope import Scope, scope_of
+from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.releasable import releasable_documents
@@ -39,11 +41,15 @@ class OpenRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     automated: bool
 
 
-def routes(askers: TokenResolver, charts: OpenCharts) -> list[web.RouteDef]:
-    """Return the chart status routes."""
+def routes(
+    askers: TokenResolver, charts: OpenCharts, shared: SharedCharts | None = None
+) -> list[web.RouteDef]:
+    """Return the chart status routes. `shared` wraps `charts`, if several gateways serve the institution."""
 
     async def status(request: web.Request) -> web.Response:
         asker, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
+        if shared is not None:
+            await opened_anywhere(shared, replace(asker, patient=patient), lambda chart: True)
         found = next((one for one in charts.opened(asker) if one.patient == patient), None)
         return private_json_response(
             {
@@ -63,6 +69,8 @@ def routes(askers: TokenResolver, charts: OpenCharts) -> list[web.RouteDef]:
             if refusal.code not in ("gateway.denied", "gateway.unreachable"):
                 raise
             is_unreachable = refusal.code == "gateway.unreachable"
+        if shared is not None and read is not None:
+            await shared.record(asker, [read.chart])
         session = asker.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
         scope = read.scope if read else await scope_of(asker, patient, wait=False)

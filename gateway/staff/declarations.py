@@ -15,7 +15,8 @@ from msgspec import Meta
 
 from consilium.contracts.access.emergency import Declare
 from consilium.contracts.people.attestation import attestation_digest
-from consilium.gateway.smart.expiring_map import ExpiringMap
+from consilium.database import Database
+from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.ledger import codec
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
@@ -59,21 +60,24 @@ class Waiting(msgspec.Struct):
 
 
 class Declarations:
-    """The emergency access declarations that await a co-signer. They are held in memory and lost on restart."""
+    """The emergency access declarations that await a co-signer. The constructor and all methods block."""
 
-    def __init__(self, chain_id: bytes, institution: bytes, clock_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, database: Database, chain_id: bytes, institution: bytes, clock_ms: Callable[[], int]
+    ) -> None:
         self._chain_id = chain_id
         self._institution = institution
         self._clock_ms = clock_ms
-        self._words = ExpiringMap[Waiting]("declarations", WAITING_MAX, clock_ms)
+        self._database = database
+        self._words = ExpiringMap(database, "declarations", Waiting, WAITING_MAX, clock_ms)
 
     def begin(self, sender: bytes, name: str, asked: Asked) -> tuple[str, Waiting]:
         """Store an emergency declaration; return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
-        decode_declaration(asked.body)
+        patient = decode_declaration(asked.body).patient
         code = "".join(secrets.choice(LETTERS) for _ in range(CODE_LETTERS))
         until_ms = self._clock_ms() + LIFE_MS
         made = Waiting(sender.hex(), name, self._institution.hex(), asked.body, asked.patient, until_ms)
-        self._words.add(code, made, until_ms)
+        self._words.add(code, made, until_ms, patient)
         return code, made
 
     def find(self, code: str) -> Waiting:
@@ -90,6 +94,13 @@ class Declarations:
             Refused: `staffroom.unknown_code`, `attestation.not_independent` or `attestation.bad_signature`.
         """
         found = self.find(code)
+        self._verify(found, second)
+        with self._database.write():
+            if self.find(code).second not in (None, second):
+                raise Refused("attestation.not_independent", second.identity)
+            self._words.replace(code.upper(), msgspec.structs.replace(found, second=second))
+
+    def _verify(self, found: Waiting, second: Second) -> None:
         if second.identity == found.sender or found.second not in (None, second):
             raise Refused("attestation.not_independent", second.identity)
         body = msgspec.structs.replace(
@@ -103,7 +114,6 @@ class Declarations:
         )
         if not verify(bytes.fromhex(second.key), digest, bytes.fromhex(second.signature)):
             raise Refused("attestation.bad_signature", second.identity)
-        found.second = second
 
 
 def decode_declaration(body: str) -> Declare:

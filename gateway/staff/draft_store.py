@@ -1,107 +1,138 @@
-"""A store of encrypted files that expire, keyed by their owners' ids.
+"""A store of expiring items, each of which belongs to one practitioner and has a subject.
 
-The node's erasure may delete files concurrently from another process. Calls block on disk I/O.
+If the subject is a patient's id, the item is encrypted under that patient's key. Any other item is encrypted under the
+key of every patient whose id it contains, so that the erasure of one of them destroys it.
 """
 
 from __future__ import annotations
 
 import re
-import threading
-from collections.abc import Callable
-from pathlib import Path
-from typing import Final, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
 
-from consilium.client.crypto import boxes
-from consilium.client.wallet import Wallet
+import msgspec
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.gateway.shared import rows
+from consilium.gateway.staff.schema import ITEMS, MENTIONS, SCHEMA
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
-from consilium.runtime.files import SECRET_MODE, names_in, read_bounded, write_atomically
 
-SUFFIX: Final = ".sealed"
-_PART: Final = re.compile(r"[0-9a-z-]{1,40}")
+LAYERS_MAX: Final = 128
+"""An item that mentions more patients is encrypted for the first ones only. An erasure still deletes it."""
+_ID: Final = re.compile(r"\b[0-9a-f]{32}\b")
 
 
 class Limits(NamedTuple):
-    """A store's limits. Files expire `life_s` after their last write. `own_max` is the limit per owner."""
+    """A store's limits. Items expire `life_s` after their last write. `own_max` is the limit per owner."""
 
     life_s: int
     bytes_max: int
     own_max: int
-    files_max: int
+    items_max: int
 
 
 class DraftStore:
-    """A folder of expiring files, encrypted to the institution's `wallet`."""
+    """The items of one `kind`. The constructor and all methods block."""
 
     def __init__(
-        self, folder: Path, wallet: Wallet, limits: Limits, clock_s: Callable[[], float] = wall_s
+        self, database: Database, kind: str, limits: Limits, clock_s: Callable[[], float] = wall_s
     ) -> None:
-        self._folder = folder
-        self._wallet = wallet
+        database.prepare(SCHEMA)
+        self.database: Final = database
+        self._kind = kind
         self._limits = limits
         self._clock_s = clock_s
-        self.turn: Final = threading.RLock()
-        """Hold this lock during a read-modify-write."""
 
-    def put(self, names: tuple[str, ...], value: bytes) -> None:
-        """Create or replace a file. Raises Refused `staffroom.full`."""
-        _, bytes_max, own_max, files_max = self._limits
+    def put(self, owner: bytes, subject: str, value: bytes) -> None:
+        """Create or replace an item. Raises Refused `staffroom.full`."""
+        life_s, bytes_max, own_max, items_max = self._limits
         if len(value) > bytes_max:
             raise Refused("staffroom.full", f"{len(value)} bytes; the limit is {bytes_max}")
-        with self.turn:
-            found = self.names()
-            own = sum(one[0] == names[0] for one in found)
-            if names not in found and (len(found) >= files_max or own >= own_max):
+        is_current = self._is_current()
+        with self.database.write() as transaction:
+            if rows.first(transaction, ITEMS, self._is_item(owner, subject), is_current) is None and (
+                rows.count(transaction, ITEMS, self._belongs_to(owner), is_current) >= own_max
+                or rows.count(transaction, ITEMS, ITEMS.c.kind == self._kind, is_current) >= items_max
+            ):
                 raise Refused(
-                    "staffroom.full", f"the limits are {own_max} per person and {files_max} in total"
+                    "staffroom.full", f"the limits are {own_max} per person and {items_max} in total"
                 )
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            sealed = boxes.seal_to(self._wallet.encryption_public, value)
-            write_atomically(self._place(names), sealed, SECRET_MODE)
+            save_item(transaction, self._kind, owner, subject, value, int((self._clock_s() + life_s) * 1_000))
 
-    def find(self, names: tuple[str, ...]) -> bytes | None:
-        """Return a file's decrypted contents, or None if it is missing or has expired."""
-        place = self._place(names)
-        with self.turn:
-            if self._has_ended(place):
-                return None
-            try:
-                sealed = read_bounded(place, self._limits.bytes_max + boxes.BOX_OVERHEAD_BYTES)
-            except Refused as refusal:
-                if refusal.code == "config.missing":  # An erasure in another process has just deleted it.
-                    return None
-                raise
-        return boxes.open_sealed(self._wallet.encryption, sealed)
+    def find(self, owner: bytes, subject: str) -> bytes | None:
+        """Return an item, or None if it is missing or has expired."""
+        return self._read(self._is_item(owner, subject)).get(subject)
 
-    def drop(self, names: tuple[str, ...]) -> None:
-        """Delete a file if it exists."""
-        with self.turn:
-            self._place(names).unlink(missing_ok=True)
+    def of(self, owner: bytes) -> dict[str, bytes]:
+        """Return a practitioner's items by subject."""
+        return self._read(self._belongs_to(owner))
 
-    def names(self) -> set[tuple[str, ...]]:
-        """Return the keys of all files, deleting the expired ones."""
-        if not self._folder.is_dir():
-            return set()
-        found = set()
-        with self.turn:
-            for name in names_in(self._folder):
-                place = self._folder / name
-                if not name.endswith(SUFFIX):
-                    continue
-                if self._has_ended(place):
-                    place.unlink(missing_ok=True)
-                else:
-                    found.add(tuple(name.removesuffix(SUFFIX).split(".")))
-        return found
+    def drop(self, owner: bytes, subject: str) -> None:
+        """Delete an item if it exists."""
+        item = _item_id(self.database, self._kind, owner, subject)
+        with self.database.write() as transaction:
+            transaction.execute(ITEMS.delete().where(ITEMS.c.id == item))
+            transaction.execute(MENTIONS.delete().where(MENTIONS.c.item == item))
 
-    def _has_ended(self, place: Path) -> bool:
-        """Return whether a file has expired or does not exist."""
-        try:
-            return place.stat().st_mtime + self._limits.life_s < self._clock_s()
-        except FileNotFoundError:
-            return True
+    def _read(self, condition: sa.ColumnElement[bool]) -> dict[str, bytes]:
+        with self.database.read() as transaction:
+            found = transaction.execute(ITEMS.select().where(condition, self._is_current())).all()
+            transaction.load_keys([row.patient for row in found if row.patient is not None])
+            return dict(filter(None, (_decrypt(transaction, row) for row in found)))
 
-    def _place(self, names: tuple[str, ...]) -> Path:
-        if not all(map(_PART.fullmatch, names)):
-            raise ValueError(f"invalid file name parts: {names}")
-        return self._folder / (".".join(names) + SUFFIX)
+    def _is_item(self, owner: bytes, subject: str) -> sa.ColumnElement[bool]:
+        return ITEMS.c.id == _item_id(self.database, self._kind, owner, subject)
+
+    def _belongs_to(self, owner: bytes) -> sa.ColumnElement[bool]:
+        return ITEMS.c.owner == self.database.lookup("workspace.owner", self._kind, owner)
+
+    def _is_current(self) -> sa.ColumnElement[bool]:
+        return ITEMS.c.until_ms > int(self._clock_s() * 1_000)
+
+
+def save_item(
+    transaction: DatabaseTransaction, kind: str, owner: bytes, subject: str, value: bytes, until_ms: int
+) -> None:
+    """Write an item's rows."""
+    database, item = transaction.database, _item_id(transaction.database, kind, owner, subject)
+    is_about_one = _ID.fullmatch(subject) is not None
+    named = [subject] if is_about_one else dict.fromkeys(_ID.findall(value.decode(errors="replace")))
+    refs = [database.patient_ref(bytes.fromhex(one)) for one in named]
+    layers: Sequence[PatientRef | None] = refs[:LAYERS_MAX] if refs else (None,)
+    if len(refs) > 1:
+        database.keys.create(refs[:LAYERS_MAX])
+    encrypted = msgspec.msgpack.encode((subject, value))
+    for ref in layers:
+        encrypted = transaction.encrypt(ref, encrypted)
+    row = {
+        "id": item,
+        "kind": kind,
+        "owner": database.lookup("workspace.owner", kind, owner),
+        "patient": layers[-1],
+        "layers": len(layers),
+        "value": encrypted,
+        "until_ms": until_ms,
+    }
+    transaction.upsert(ITEMS, row)
+    if not is_about_one:
+        transaction.execute(MENTIONS.delete().where(MENTIONS.c.item == item))
+        transaction.insert(MENTIONS, [{"item": item, "patient": ref, "until_ms": until_ms} for ref in refs])
+
+
+def _item_id(database: Database, kind: str, owner: bytes, subject: str) -> bytes:
+    return database.lookup("workspace.item", kind, owner, subject)
+
+
+def _decrypt(transaction: DatabaseTransaction, row: sa.Row[Any]) -> tuple[str, bytes] | None:
+    """Return an item's subject and value, or None if it comes from a backup and mentions a patient erased since."""
+    value: bytes = row.value
+    try:
+        for _ in range(row.layers):
+            value = transaction.decrypt(value)
+    except Refused as refusal:
+        if refusal.code != "database.erased":
+            raise
+        return None
+    return msgspec.msgpack.decode(value, type=tuple[str, bytes])

@@ -9,14 +9,19 @@ from __future__ import annotations
 from typing import Annotated, Final
 
 import msgspec
+import sqlalchemy as sa
 from msgspec import Meta
 
 from consilium.client.session import new_id
-from consilium.gateway.staff.draft_store import DraftStore, Limits
+from consilium.database import Database, DatabaseTransaction
+from consilium.gateway.shared import rows
+from consilium.gateway.staff.schema import HANDOVER_LINES, HANDOVERS, SCHEMA
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 
-FOLDER: Final = "handovers"
-LIMITS: Final = Limits(life_s=3 * 86_400, bytes_max=256 * 1024, own_max=64, files_max=5_000)
+LIFETIME_MS: Final = 3 * 86_400_000
+HANDOVERS_PER_GIVER_MAX: Final = 64
+HANDOVERS_MAX: Final = 5_000
 
 Id = Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
 
@@ -48,10 +53,11 @@ class Handover(msgspec.Struct, frozen=True):
 
 
 class Handovers:
-    """The handover store. Calls block on disk I/O."""
+    """The handover store. The constructor and all methods block."""
 
-    def __init__(self, shelf: DraftStore) -> None:
-        self._shelf = shelf
+    def __init__(self, database: Database) -> None:
+        database.prepare(SCHEMA)
+        self._database = database
 
     def give(self, giver: bytes, asked: Asked, now_ms: int) -> Handover:
         """Store a handover. Resending an identical unconfirmed one returns the original.
@@ -59,32 +65,85 @@ class Handovers:
         Raises Refused `staffroom.full`.
         """
         said = (giver.hex(), asked.to, None, asked.lines)
-        with self._shelf.turn:
+        with self._database.write() as transaction:
             for one in self.of(giver):
                 if (one.giver, one.taker, one.confirmed_ms, one.lines) == said:
                     return one
+            is_current = HANDOVERS.c.until_ms > wall_ms()
+            is_own = HANDOVERS.c.giver == _person(self._database, giver.hex())
+            if (
+                rows.count(transaction, HANDOVERS, is_current, is_own) >= HANDOVERS_PER_GIVER_MAX
+                or rows.count(transaction, HANDOVERS, is_current) >= HANDOVERS_MAX
+            ):
+                raise Refused(
+                    "staffroom.full",
+                    f"the limits are {HANDOVERS_PER_GIVER_MAX} per person and {HANDOVERS_MAX} in total",
+                )
             made = Handover(new_id().hex(), giver.hex(), asked.to, now_ms, None, asked.lines)
-            self._keep(made)
+            save_handover(transaction, made, wall_ms())
         return made
 
     def confirm(self, taker: bytes, identifier: str, now_ms: int) -> Handover:
         """Record that the recipient has read a handover. Raises Refused `gateway.not_found`."""
-        with self._shelf.turn:
-            found = next((one for one in self.of(taker) if one.id == identifier), None)
+        with self._database.write() as transaction:
+            found = next(iter(self._read(HANDOVERS.c.id == identifier)), None)
             if found is None or found.taker != taker.hex():
                 raise Refused("gateway.not_found", "this handover was not sent to you, or has expired")
             if found.confirmed_ms is not None:
                 return found
             confirmed = msgspec.structs.replace(found, confirmed_ms=now_ms)
-            self._keep(confirmed)
+            save_handover(transaction, confirmed, wall_ms())
         return confirmed
 
     def of(self, person: bytes) -> list[Handover]:
         """Return the handovers that a person sent or received, newest first."""
-        names = [one for one in self._shelf.names() if person.hex() in one[:2]]
-        found = [raw for raw in map(self._shelf.find, names) if raw is not None]
-        handovers = [msgspec.json.decode(raw, type=Handover) for raw in found]
-        return sorted(handovers, key=lambda one: (one.given_ms, one.id), reverse=True)
+        hashed = _person(self._database, person.hex())
+        found = self._read((HANDOVERS.c.giver == hashed) | (HANDOVERS.c.taker == hashed))
+        return sorted(found, key=lambda one: (one.given_ms, one.id), reverse=True)
 
-    def _keep(self, one: Handover) -> None:
-        self._shelf.put((one.giver, one.taker, one.id), msgspec.json.encode(one))
+    def _read(self, condition: sa.ColumnElement[bool]) -> list[Handover]:
+        found = []
+        with self._database.read() as transaction:
+            for row in transaction.execute(
+                HANDOVERS.select().where(condition, HANDOVERS.c.until_ms > wall_ms())
+            ).all():
+                own = HANDOVER_LINES.select().where(HANDOVER_LINES.c.handover == row.id)
+                stored = transaction.execute(own.order_by(HANDOVER_LINES.c.position)).all()
+                transaction.load_keys([line.patient for line in stored])
+                if lines := [transaction.unpack(line.value, Line) for line in stored]:
+                    found.append(
+                        msgspec.structs.replace(transaction.unpack(row.value, Handover), lines=lines)
+                    )
+        return found
+
+
+def save_handover(transaction: DatabaseTransaction, one: Handover, written_ms: int) -> None:
+    """Write a handover's rows. Each line is encrypted under its patient's key."""
+    database, until_ms = transaction.database, written_ms + LIFETIME_MS
+    row = {
+        "id": one.id,
+        "giver": _person(database, one.giver),
+        "taker": _person(database, one.taker),
+        "value": transaction.pack(None, msgspec.structs.replace(one, lines=[])),
+        "until_ms": until_ms,
+    }
+    transaction.upsert(HANDOVERS, row)
+    transaction.execute(HANDOVER_LINES.delete().where(HANDOVER_LINES.c.handover == one.id))
+    refs = [database.patient_ref(bytes.fromhex(line.patient)) for line in one.lines]
+    database.keys.create(refs)
+    transaction.load_keys(refs)
+    lines = [
+        {
+            "handover": one.id,
+            "position": position,
+            "patient": ref,
+            "value": transaction.pack(ref, line),
+            "until_ms": until_ms,
+        }
+        for position, (ref, line) in enumerate(zip(refs, one.lines, strict=True))
+    ]
+    transaction.insert(HANDOVER_LINES, lines)
+
+
+def _person(database: Database, identity: str) -> bytes:
+    return database.lookup("workspace.person", identity)

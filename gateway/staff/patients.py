@@ -9,8 +9,8 @@ from msgspec import Meta
 
 from consilium.gateway.staff.draft_store import DraftStore, Limits
 
-FOLDER: Final = "attended"
-LIMITS: Final = Limits(life_s=16 * 3_600, bytes_max=1_024, own_max=200, files_max=50_000)
+KIND: Final = "attended"
+LIMITS: Final = Limits(life_s=16 * 3_600, bytes_max=1_024, own_max=200, items_max=50_000)
 
 
 class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -22,18 +22,16 @@ class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Patients:
-    """The store of per-shift patient lists. Calls block on disk I/O."""
+    """The store of per-shift patient lists. Calls block."""
 
     def __init__(self, shelf: DraftStore) -> None:
         self._shelf = shelf
 
     def attend(self, practitioner: bytes, patient: Attended) -> None:
         """Add a patient to a practitioner's list. Raises Refused `staffroom.full`."""
-        self._shelf.put((practitioner.hex(), patient.id), msgspec.json.encode(patient))
+        self._shelf.put(practitioner, patient.id, msgspec.json.encode(patient))
 
     def of(self, practitioner: bytes) -> list[Attended]:
         """Return a practitioner's patients, sorted by name."""
-        own = [names for names in self._shelf.names() if names[0] == practitioner.hex()]
-        found = [raw for raw in map(self._shelf.find, own) if raw is not None]
-        patients = [msgspec.json.decode(raw, type=Attended) for raw in found]
+        patients = [msgspec.json.decode(raw, type=Attended) for raw in self._shelf.of(practitioner).values()]
         return sorted(patients, key=lambda one: (one.name, one.id))

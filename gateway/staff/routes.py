@@ -16,11 +16,8 @@ GET    /staff/people                     list your colleagues
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
@@ -28,12 +25,13 @@ from aiohttp import web
 from msgspec import Meta
 
 from consilium.client.session import Session
+from consilium.database import Database
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff import declarations, draft_texts, handovers, patients
 from consilium.gateway.staff.declarations import Declarations
-from consilium.gateway.staff.draft_store import DraftStore, Limits
+from consilium.gateway.staff.draft_store import DraftStore
 from consilium.gateway.staff.draft_texts import DraftTexts
 from consilium.gateway.staff.handovers import Handover, Handovers
 from consilium.gateway.staff.patients import Attended, Patients
@@ -50,7 +48,7 @@ guessing one of the 28⁸ codes in ten minutes is one in six million.
 VERSION_DIGITS_MAX: Final = 15
 
 People = Callable[[], Iterable[tuple[bytes, str]]]
-"""Returns each staff member's id and name. It blocks on disk I/O."""
+"""Returns each staff member's id and name. It blocks."""
 
 
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,21 +59,22 @@ class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StaffWorkspace:
-    """Handles the staff workspace's requests. `folder` is the endpoint's folder."""
+    """Handles the staff workspace's requests. The constructor blocks."""
 
-    def __init__(self, askers: TokenResolver, institution: Session, folder: Path, people: People) -> None:
+    def __init__(
+        self, askers: TokenResolver, institution: Session, database: Database, people: People
+    ) -> None:
         self._askers = askers
         self._people = people
+        self._database = database
         self._clock_ms: Callable[[], int] = lambda: institution.clock_ms
         self._limiter = RateLimiter(CODES_PER_MINUTE_MAX, clock_ms=self._clock_ms)
-        self._declarations = Declarations(institution.chain_id, institution.identity, self._clock_ms)
-
-        def shelf(name: str, limits: Limits) -> DraftStore:
-            return DraftStore(folder / name, institution.wallet, limits)
-
-        self._unfinished = DraftTexts(shelf(draft_texts.FOLDER, draft_texts.LIMITS))
-        self._handovers = Handovers(shelf(handovers.FOLDER, handovers.LIMITS))
-        self._patients = Patients(shelf(patients.FOLDER, patients.LIMITS))
+        self._declarations = Declarations(
+            database, institution.chain_id, institution.identity, self._clock_ms
+        )
+        self._unfinished = DraftTexts(DraftStore(database, draft_texts.KIND, draft_texts.LIMITS))
+        self._handovers = Handovers(database)
+        self._patients = Patients(DraftStore(database, patients.KIND, patients.LIMITS))
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes."""
@@ -101,17 +100,21 @@ class StaffWorkspace:
     async def _declare(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         asked = await read_value(request, declarations.Asked)
-        code, made = self._declarations.begin(asker.session.identity, asker.name, asked)
+        code, made = await self._database.run(
+            self._declarations.begin, asker.session.identity, asker.name, asked
+        )
         return private_json_response({"code": code, "until_ms": made.until_ms}, 201)
 
     async def _waiting(self, request: web.Request) -> web.Response:
         self._require_pace(request)
-        return private_json_response(self._declarations.find(request.match_info["code"]))
+        return private_json_response(
+            await self._database.query(self._declarations.find, request.match_info["code"])
+        )
 
     async def _sign(self, request: web.Request) -> web.Response:
         self._require_pace(request)
         second = await read_value(request, declarations.Second)
-        self._declarations.sign(request.match_info["code"], second)
+        await self._database.run(self._declarations.sign, request.match_info["code"], second)
         return private_json_response({}, 201)
 
     def _require_pace(self, request: web.Request) -> None:
@@ -122,13 +125,13 @@ class StaffWorkspace:
 
     async def _all_unfinished(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        return private_json_response(await asyncio.to_thread(self._unfinished.of, asker.session.identity))
+        return private_json_response(await self._database.query(self._unfinished.of, asker.session.identity))
 
     async def _find(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         about = request.match_info["about"]
         return private_json_response(
-            await asyncio.to_thread(self._unfinished.find, asker.session.identity, about)
+            await self._database.query(self._unfinished.find, asker.session.identity, about)
         )
 
     async def _keep(self, request: web.Request) -> web.Response:
@@ -136,7 +139,7 @@ class StaffWorkspace:
         asked, about = await read_value(request, Kept), request.match_info["about"]
         keep, who = self._unfinished.keep, asker.session.identity
         return private_json_response(
-            await asyncio.to_thread(keep, who, about, asked.text, asked.after, self._clock_ms())
+            await self._database.run(keep, who, about, asked.text, asked.after, self._clock_ms())
         )
 
     async def _drop(self, request: web.Request) -> web.Response:
@@ -146,52 +149,55 @@ class StaffWorkspace:
             raise Refused(
                 "gateway.bad_request", "after: expected the version that you last saw, or 0 for none"
             )
-        await asyncio.to_thread(self._unfinished.drop, asker.session.identity, about, int(after))
+        await self._database.run(self._unfinished.drop, asker.session.identity, about, int(after))
         return private_json_response({})
 
     # --- handovers ----------------------------------------------------------------------------------------------------
 
     async def _attended(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        return private_json_response(await asyncio.to_thread(self._patients.of, asker.session.identity))
+        return private_json_response(await self._database.query(self._patients.of, asker.session.identity))
 
     async def _attend(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         patient = await read_value(request, Attended)
-        await asyncio.to_thread(self._patients.attend, asker.session.identity, patient)
+        await self._database.run(self._patients.attend, asker.session.identity, patient)
         return private_json_response({}, 201)
 
     async def _given(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        return private_json_response(await asyncio.to_thread(self._handovers.of, asker.session.identity))
+        return private_json_response(await self._database.query(self._handovers.of, asker.session.identity))
 
     async def _give(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         asked = await read_value(request, handovers.Asked)
-        people = await asyncio.to_thread(self._people)
+        people = await self._database.query(self._people)
         if asked.to == asker.session.identity.hex() or asked.to not in {who.hex() for who, _ in people}:
             raise Refused("gateway.bad_request", "to: expected a colleague at this institution")
         give = self._handovers.give
         return private_json_response(
-            await asyncio.to_thread(give, asker.session.identity, asked, self._clock_ms()), 201
+            await self._database.run(give, asker.session.identity, asked, self._clock_ms()), 201
         )
 
     async def _confirm(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         confirm, identifier = self._take_over, request.match_info["id"]
-        return private_json_response(await asyncio.to_thread(confirm, asker.session.identity, identifier))
+        return private_json_response(await self._database.run(confirm, asker.session.identity, identifier))
 
     def _take_over(self, taker: bytes, identifier: str) -> Handover:
         """Confirm a handover, and add its patients to the recipient's list."""
         confirmed = self._handovers.confirm(taker, identifier, self._clock_ms())
-        with suppress(Refused):  # A full patient list must not block the handover.
+        try:
             for line in confirmed.lines:
                 self._patients.attend(taker, Attended(line.patient, line.name))
+        except Refused as refusal:
+            if refusal.code != "staffroom.full":  # A full patient list must not block the handover.
+                raise
         return confirmed
 
     async def _colleagues(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        found = dict(await asyncio.to_thread(self._people))
+        found = dict(await self._database.query(self._people))
         others = [{"id": who.hex(), "name": name} for who, name in found.items()]
         return private_json_response([one for one in others if one["id"] != asker.session.identity.hex()])
 

@@ -1,6 +1,6 @@
 """FHIR subscriptions. A notification discloses no more than the subscriber could read with a request.
 
-`hearing` follows the ledger's events and queues the relevant ones on disk. `sources` checks the subscriber's access at
+`hearing` follows the ledger's events and queues the relevant ones durably. `sources` checks the subscriber's access at
 the time of sending, and `sender` delivers notifications in order to the addresses that `webhooks` allows.
 
 An event is numbered when it is sent, so gaps do not reveal events that the subscriber may not see.

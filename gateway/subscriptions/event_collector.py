@@ -1,12 +1,13 @@
 """Queue ledger events and proposed consents for the subscriptions that they may concern.
 
-Events are stored before the cursor advances. The subscriber's access is checked later, at the time of sending.
+Events are stored before the cursor advances. The subscriber's access is checked later, at the time of sending. Every
+gateway follows the events, and the first to see an event queues it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import structlog
@@ -14,9 +15,10 @@ import structlog
 from consilium.client.events import EventCursor
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.rpc.results import EventAt
-from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.consent.drafts import Drafts, ProposalEntry
+from consilium.gateway.shared.upkeep import periodically
 from consilium.gateway.subscriptions import requests, topics
-from consilium.gateway.subscriptions.models import OFF
+from consilium.gateway.subscriptions.models import Subscription
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 
@@ -43,6 +45,7 @@ class EventCollector:
     ) -> None:
         self._rpc = rpc
         self._store = store
+        self._database = store.database
         self._drafts = drafts
         self._clock_ms = clock_ms
         self._news = news
@@ -73,16 +76,16 @@ class EventCollector:
         """Follow ledger events and proposed consents until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
-            group.create_task(self._watch())
+            group.create_task(periodically(SCANNED_S, self._scan_if_subscribed))
 
     # --- the ledger ---
 
     async def _follow(self) -> None:
         silent = False
-        cursor: EventCursor | None = None
         while True:
             try:
-                cursor = cursor or EventCursor(self._rpc, topics.KINDS, after=await self._beginning())
+                after = await self._database.run(self._store.start, await self._after_tip())
+                cursor = EventCursor(self._rpc, topics.KINDS, after=after)
                 self._begun.set()
                 passed = 0
                 async for item in cursor.follow():
@@ -94,33 +97,29 @@ class EventCollector:
                 silent = True
             await asyncio.sleep(LOST_S)
 
-    async def _beginning(self) -> Cursor:
-        """Return the saved cursor, or the current tip if there are no subscriptions."""
-        known = await asyncio.to_thread(self._store.heard)
-        if known is not None and self._store.all():
-            return known
-        begun = await self._after_tip()
-        await asyncio.to_thread(self._store.hear, begun, (), b"", b"", 0)
-        return begun
-
     async def _queue_event(self, item: EventAt, passed: int) -> int:
         """Queue an event. Return the number of irrelevant events since the cursor was last saved."""
         found = topics.concerns(item.event)
-        told = [] if found is None else self._for(found[0], found[1], item.cursor)
+        told = [] if found is None else self._for(await self._active(), found[0], found[1], item.cursor)
         if not told and passed < KEPT_EVERY:
             return passed + 1
         patient, about = (b"", b"") if found is None else found[1:]
-        await asyncio.to_thread(self._store.hear, item.cursor, told, patient, about, item.event.time_ms)
+        await self._database.run(self._store.hear, item.cursor, told, patient, about, item.event.time_ms)
         for one in told:
             self._news(one)
         return 0
 
-    def _for(self, urls: frozenset[str], patient: bytes, cursor: Cursor | None) -> list[str]:
+    async def _active(self) -> list[Subscription]:
+        return [one for _, one in (await self._database.query(self._store.active)).values()]
+
+    def _for(
+        self, active: Iterable[Subscription], urls: frozenset[str], patient: bytes, cursor: Cursor | None
+    ) -> list[str]:
         """Return the ids of the active subscriptions whose topic and patients match an event."""
         found = []
-        for one in self._store.all():
+        for one in active:
             is_new = cursor is None or Cursor.parse(one.since) < cursor
-            if one.asked.topic in urls and one.status != OFF and is_new:
+            if one.asked.topic in urls and is_new:
                 whose = requests.patients(one.asked, one.who.patient, self._base)
                 if whose is None or patient in whose:
                     found.append(one.id)
@@ -128,26 +127,24 @@ class EventCollector:
 
     # --- proposed consents ---
 
-    async def _watch(self) -> None:
-        while True:
-            await asyncio.sleep(SCANNED_S)
-            if any(one.asked.topic == topics.CONSENT.url for one in self._store.all()):
-                try:
-                    await self.scan()
-                except Refused as refusal:
-                    _log.warning("gateway.news_not_heard", code=refusal.code, detail=refusal.detail)
+    async def _scan_if_subscribed(self) -> None:
+        if any(one.asked.topic == topics.CONSENT.url for one in await self._active()):
+            await self.scan()
 
     async def scan(self) -> None:
         """Queue events for the consents proposed since the last scan."""
         async with self._scanning:
-            heard = await asyncio.to_thread(self._store.proposals)
-            waiting = await asyncio.to_thread(self._drafts.waiting)
-            for identifier, patient in waiting.items():
-                if identifier not in heard:
-                    told = self._for(frozenset({topics.CONSENT.url}), patient, None)
-                    now_ms = self._clock_ms()
-                    await asyncio.to_thread(self._store.hear_proposal, identifier, told, patient, now_ms)
-                    for one in told:
-                        self._news(one)
-            if gone := heard - waiting.keys():
-                await asyncio.to_thread(self._store.forget_proposals, gone)
+            last = await self._database.query(self._store.last_proposal)
+            while proposals := await self._database.query(self._drafts.after, last):
+                active = await self._active()
+                topic = frozenset({topics.CONSENT.url})
+                news = [self._for(active, topic, one.patient, None) for one in proposals]
+                await self._database.run(self._queue_proposals, proposals, news)
+                for identifier in set().union(*news):
+                    self._news(identifier)
+                last = proposals[-1].position
+
+    def _queue_proposals(self, proposals: list[ProposalEntry], news: list[list[str]]) -> None:
+        with self._database.write():
+            for one, told in zip(proposals, news, strict=True):
+                self._store.hear_proposal(one.position, one.id, told, one.patient, self._clock_ms())

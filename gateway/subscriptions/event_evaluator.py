@@ -55,14 +55,14 @@ class EventEvaluator:
             finally:
                 QUESTION.reset(asking)
         found = [(f"{entry.type}/{entry.id}", about) for entry, about in news if _may(asker, entry.type)]
-        await asyncio.to_thread(self._store.tell, one.id, waiting, found)
+        await self._store.database.run(self._store.tell, one.id, waiting, found)
 
     async def sift(self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent) -> None:
         """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises the same errors as `look`."""
         async with self._room:
             is_news = await self._sources[one.asked.topic].may_be(asker, waiting.patient, waiting.about)
         if not is_news:
-            await asyncio.to_thread(self._store.tell, one.id, waiting, [])
+            await self._store.database.run(self._store.tell, one.id, waiting, [])
 
     async def standing(
         self, one: Subscription, asker: FhirRequester, events: Sequence[NumberedEvent]

@@ -13,7 +13,6 @@ Source: Subscriptions R5 Backport 1.1.0, operations.html; FHIR R4 http.html#crea
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -42,6 +41,8 @@ from consilium.runtime.clock import wall_s
 
 TYPE: Final = "Subscription"
 EVENTS_PER_ANSWER: Final = 100
+EVENT_DIGITS_MAX: Final = 18
+"""Event numbers have 64 bits, because a restore skips far ahead."""
 LOOKS_PER_ANSWER: Final = 100
 """The maximum number of queued events that one `$events` request processes."""
 WEBSOCKET_PATH: Final = f"{ROOT}/notifications"
@@ -85,6 +86,7 @@ class SubscriptionHandler:
         self._askers = askers
         self._subscribers = subscribers
         self._store = store
+        self._database = store.database
         self._hearing = hearing
         self._sending = sending
         self._looking = looking
@@ -115,7 +117,7 @@ class SubscriptionHandler:
         wanted = self._read(await read_resource(request), who, base_of(request))
         since = str(await self._hearing.position())
         made = Subscription(new_id().hex(), who, wanted, _begun(wanted), "", since)
-        await asyncio.to_thread(self._store.add, made)
+        await self._database.run(self._store.add, made)
         self._sending.changed(made.id)
         place = f"{base_of(request)}/{TYPE}/{made.id}"
         return await fhir_response(request, _resource(made), status=201, headers={hdrs.LOCATION: place})
@@ -129,7 +131,7 @@ class SubscriptionHandler:
             wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
         status = OFF if resource.get("status") == OFF else _begun(wanted)
         since = str(await self._hearing.position()) if known.status == OFF else known.since
-        made = await asyncio.to_thread(self._store.change, known.id, wanted, status, since)
+        made = await self._database.run(self._store.change, known.id, wanted, status, since)
         if made is None:
             raise _unknown()
         self._sending.changed(made.id)
@@ -146,7 +148,7 @@ class SubscriptionHandler:
     async def remove(self, request: web.Request) -> web.StreamResponse:
         """Delete a subscription."""
         _, _, known = await self._own(request)
-        await asyncio.to_thread(self._store.remove, known.id)
+        await self._database.run(self._store.remove, known.id)
         self._sending.changed(known.id)
         return web.Response(status=204)
 
@@ -178,7 +180,10 @@ class SubscriptionHandler:
         """Return a subscription's past and pending events that the requester may still see."""
         asker, _, known = await self._own(request)
         wanted = await read_parameters(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
-        since, until = wanted.number("eventsSinceNumber") or 0, wanted.number("eventsUntilNumber")
+        since, until = (
+            wanted.number("eventsSinceNumber", EVENT_DIGITS_MAX) or 0,
+            wanted.number("eventsUntilNumber", EVENT_DIGITS_MAX),
+        )
         content = wanted.one("content") or known.asked.content
         if content not in (requests.EMPTY, requests.ID_ONLY, requests.FULL):
             raise Refused(
@@ -186,13 +191,14 @@ class SubscriptionHandler:
                 f"content must be {requests.EMPTY}, {requests.ID_ONLY} or {requests.FULL}",
             )
         for _ in range(LOOKS_PER_ANSWER):
-            waiting = await asyncio.to_thread(self._store.waiting, known.id)
+            waiting = await self._database.query(self._store.waiting, known.id)
             if waiting is None:
                 break
             await self._looking.look(known, asker, waiting)
-        known = self._store.find(known.id) or known
+        current = await self._database.query(self._store.find, known.id)
+        known = current or known
         last = known.told if until is None else until
-        kept = await asyncio.to_thread(self._store.events, known.id, since, last, EVENTS_PER_ANSWER)
+        kept = await self._database.query(self._store.events, known.id, since, last, EVENTS_PER_ANSWER)
         found = await self._looking.standing(known, asker, kept)
         body = await self._looking.notification(known, asker, notifications.QUERY_EVENTS, found, content)
         return await fhir_response(request, msgspec.Raw(body))
@@ -203,13 +209,13 @@ class SubscriptionHandler:
         wanted = await read_parameters(request, {"id", "ids"})
         one = request.match_info.get("id")
         ids = {one} if one else {*wanted.listed("id"), *wanted.listed("ids")}
-        own = [known.id for known in self._store.all() if known.who.owner == who.owner]
+        own = [known.id for known in await self._owned_by(who)]
         found = [known for known in own if known in ids or not ids]
         if not found or not ids <= {*found}:
             raise _unknown()
         base = base_of(request)
         parameters = [
-            {"name": "token", "valueString": self._lines.word(found)},
+            {"name": "token", "valueString": await self._lines.word(found)},
             {"name": "expiration", "valueDateTime": requests.instant(int((wall_s() + WORD_S) * 1_000))},
             *({"name": "subscription", "valueString": known} for known in found),
             {
@@ -228,9 +234,8 @@ class SubscriptionHandler:
         url = wanted.one("url")
         found = [
             one
-            for one in self._store.all()
-            if one.who.owner == who.owner
-            and (not ids or one.id in ids)
+            for one in await self._owned_by(who)
+            if (not ids or one.id in ids)
             and (not statuses or one.status in statuses)
             and url in (None, one.asked.endpoint)
         ]
@@ -241,13 +246,17 @@ class SubscriptionHandler:
     async def _who(self, request: web.Request) -> tuple[FhirRequester, Subscriber]:
         asker = await authenticate_request(request, self._askers)
         token = request.headers[hdrs.AUTHORIZATION].partition(" ")[2].strip()
-        client = self._subscribers.client_of(token)
+        client = await self._subscribers.client_of(token)
         return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose)
+
+    async def _owned_by(self, who: Subscriber) -> list[Subscription]:
+        found = await self._database.query(self._store.of, who.practitioner)
+        return [one for one in found if one.who.owner == who.owner]
 
     async def _own(self, request: web.Request) -> tuple[FhirRequester, Subscriber, Subscription]:
         """Return the requester and their subscription. Raises `gateway.not_found` if it is missing or not theirs."""
         asker, who = await self._who(request)
-        known = self._store.find(request.match_info["id"])
+        known = await self._database.query(self._store.find, request.match_info["id"])
         if known is None or known.who.owner != who.owner:
             raise _unknown()
         return asker, who, known

@@ -2,6 +2,8 @@
 
 After TRIES_MAX consecutive failures, the subscription's status becomes `error`. When its owner restarts it,
 delivery resumes with the first undelivered event.
+
+The gateway that holds the lease calls the webhooks. A WebSocket is served by the gateway to which it is connected.
 """
 
 from __future__ import annotations
@@ -15,10 +17,11 @@ from typing import Final, Protocol
 import structlog
 
 from consilium.gateway.core.subscribers import Subscribers, automated_requester
+from consilium.gateway.shared.leases import Lease
 from consilium.gateway.subscriptions import notifications
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
 from consilium.gateway.subscriptions.models import ACTIVE, ERROR, OFF, REQUESTED, Subscription
-from consilium.gateway.subscriptions.requests import Asked
+from consilium.gateway.subscriptions.requests import HOOK, Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
@@ -31,6 +34,10 @@ AWAY_S: Final = 1.0
 """The initial retry delay while the ledger is unavailable. It doubles each time."""
 CHECKED_S: Final = 60.0
 """How often an idle subscriber's authorisation is checked."""
+POLL_S: Final = 0.5
+"""How often the sender looks for the changes and events that other gateways have stored."""
+RELEASE_TIMEOUT_S: Final = 2.0
+LEASE: Final = "webhooks"
 GONE: Final = "The subscriber is no longer authorised: they logged out, or the application was unregistered."
 
 _log = structlog.get_logger("gateway")
@@ -75,7 +82,7 @@ class _DeliveryState:
 
 
 class NotificationSender:
-    """Runs one delivery task per active subscription."""
+    """Runs one delivery task for each active subscription that this gateway is responsible for."""
 
     def __init__(
         self,
@@ -92,6 +99,10 @@ class NotificationSender:
         self._clock_ms = clock_ms
         self._bells: dict[str, _Signals] = {}
         self._added = asyncio.Event()
+        self._database = store.database
+        self._lease = Lease(store.database, LEASE)
+        self._revisions: dict[str, int] = {}
+        self._position = 0
 
     def news(self, identifier: str) -> None:
         """Wake a subscription's task because an event was queued."""
@@ -107,26 +118,68 @@ class NotificationSender:
 
     async def run(self) -> None:
         """Start and run the delivery tasks until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            while True:
-                self._added.clear()
-                for one in self._store.all():
-                    if one.status != OFF and one.id not in self._bells:
-                        bell = self._bells[one.id] = _Signals()
-                        group.create_task(self._serve(one.id, bell), name="gateway.subscription")
-                await self._added.wait()
+        failure = ""
+        try:
+            async with asyncio.TaskGroup() as group:
+                while True:
+                    self._added.clear()
+                    try:
+                        for identifier in await self._poll():
+                            bell = self._bells[identifier] = _Signals()
+                            group.create_task(self._serve(identifier, bell), name="gateway.subscription")
+                        failure = ""
+                    except Refused as refusal:
+                        if refusal.code != failure:
+                            _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
+                        failure = refusal.code
+                    await _wait_for(self._added, POLL_S)
+        finally:
+            with contextlib.suppress(Refused, TimeoutError):  # Otherwise the lease expires.
+                async with asyncio.timeout(RELEASE_TIMEOUT_S):
+                    await self._database.run(self._lease.release)
+
+    async def _poll(self) -> list[str]:
+        """Renew the lease and wake the tasks that have work. Return the subscriptions that need a task."""
+        active = await self._database.query(self._store.active)
+        revisions = {identifier: revision for identifier, (revision, _) in active.items()}
+        for identifier, bell in self._bells.items():
+            if revisions.get(identifier) != self._revisions.get(identifier):
+                bell.changed.set()
+                bell.news.set()
+        self._revisions = revisions
+        if not active:
+            return []
+        had_lease = self._lease.is_held
+        await self._database.run(self._lease.renew)
+        if self._lease.is_held and not had_lease:  # The previous holder may have left undelivered events.
+            for identifier in self._bells:
+                self.changed(identifier)
+        for identifier, position in (
+            await self._database.query(self._store.queued_after, self._position)
+        ).items():
+            self._position = max(self._position, position)
+            self.news(identifier)
+        return [
+            one.id for _, one in active.values() if one.id not in self._bells and self._is_responsible(one)
+        ]
+
+    def _is_responsible(self, one: Subscription) -> bool:
+        """Return whether this gateway serves a subscription. The lease holder also tends unconnected WebSockets."""
+        return self._lease.is_held or (one.asked.channel != HOOK and self._channels.is_open(one))
 
     async def _serve(self, identifier: str, bell: _Signals) -> None:
         try:
             courier = _DeliveryState(bell)
-            while True:
+            is_served = True
+            while is_served:
                 bell.news.clear()
                 bell.changed.clear()
-                one = self._store.find(identifier)
-                if one is None or one.status == OFF:
-                    break
                 try:
-                    await self._step(one, courier)
+                    one = await self._database.query(self._store.find, identifier)
+                    if one is None or one.status == OFF or not self._is_responsible(one):
+                        is_served = False
+                    else:
+                        await self._step(one, courier)
                 except Refused as refusal:
                     if refusal.code != courier.refused:
                         _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
@@ -138,10 +191,10 @@ class NotificationSender:
             self._added.set()  # The subscription may have been reactivated meanwhile.
 
     async def _step(self, one: Subscription, courier: _DeliveryState) -> None:
-        """Send one notification, or wait for one. Raises Refused if the ledger is unavailable."""
+        """Send one notification, or wait for one. Raises Refused if the ledger or the database is unavailable."""
         if one.asked.end_ms is not None and one.asked.end_ms <= self._clock_ms():
             await self._set_status(one, OFF, "The subscription has reached its end time.")
-        elif not self._subscribers.stands(one.who):
+        elif not await self._subscribers.stands(one.who):
             await self._set_status(one, OFF, GONE)
         elif one.status == ERROR or not self._channels.is_open(one):
             await self._pause(one, courier, CHECKED_S)
@@ -155,8 +208,8 @@ class NotificationSender:
     async def _deliver_next(self, one: Subscription, courier: _DeliveryState) -> None:
         """Resend undelivered events, or else process the next queued event, or else send a heartbeat if one is due."""
         limit = one.asked.events_at_once
-        events = await asyncio.to_thread(self._store.unsent, one.id, limit)
-        waiting = None if events else await asyncio.to_thread(self._store.waiting, one.id)
+        events = await self._database.query(self._store.unsent, one.id, limit)
+        waiting = None if events else await self._database.query(self._store.waiting, one.id)
         if not events and waiting is None:
             quiet_s = courier.quiet_s(one.asked.heartbeat_s)
             if quiet_s > 0:
@@ -173,16 +226,16 @@ class NotificationSender:
         asker = automated_requester(asker, one.who)
         if waiting is not None:
             await self._looking.look(one, asker, waiting)
-            events = await asyncio.to_thread(self._store.unsent, one.id, limit)
+            events = await self._database.query(self._store.unsent, one.id, limit)
         else:
             known, events = events, await self._looking.standing(one, asker, events)
             if gone := [event.number for event in known if event not in events]:
-                await asyncio.to_thread(self._store.forget, one.id, gone)
-        fresh = self._store.find(one.id)  # Reload it to get the updated event count.
+                await self._database.run(self._store.forget, one.id, gone)
+        fresh = await self._database.query(self._store.find, one.id)  # This has the new event count.
         if events and fresh is not None:
             body = await self._looking.notification(fresh, asker, notifications.EVENTS, events)
             if await self._sent(fresh, courier, body):
-                await asyncio.to_thread(self._store.sent, one.id, [event.number for event in events])
+                await self._database.run(self._store.sent, one.id, [event.number for event in events])
 
     async def _sent(self, one: Subscription, courier: _DeliveryState, body: bytes) -> bool:
         """Post a notification and return whether it was delivered.
@@ -192,6 +245,8 @@ class NotificationSender:
         courier.refused, courier.away_s = "", AWAY_S
         if one.asked != courier.asked:
             courier.asked, courier.failures = one.asked, 0
+        if not self._is_responsible(one):
+            return False
         failure = await self._channels.post(one, body)
         if not failure:
             courier.failures, courier.sent_s = 0, monotonic_s()
@@ -219,7 +274,7 @@ class NotificationSender:
             asker = None
             while not bell.changed.is_set() and monotonic_s() < end_s:
                 bell.news.clear()
-                waiting = await asyncio.to_thread(self._store.waiting, one.id, courier.sifted)
+                waiting = await self._database.query(self._store.waiting, one.id, courier.sifted)
                 if waiting is None:
                     await _wait_for(bell.news, end_s - monotonic_s())
                     continue
@@ -231,7 +286,7 @@ class NotificationSender:
         await _wait_for(bell.changed, end_s - monotonic_s())
 
     async def _set_status(self, one: Subscription, status: str, why: str = "") -> None:
-        await asyncio.to_thread(self._store.say, one, status, why)
+        await self._database.run(self._store.say, one, status, why)
 
 
 async def _wait_for(bell: asyncio.Event, within_s: float) -> None:

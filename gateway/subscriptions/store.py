@@ -1,137 +1,126 @@
-"""The database of subscriptions and their event queues, in one file with mode 0600.
+"""The store of subscriptions and their event queues, which all of an institution's gateways share.
 
-Queuing an event and advancing the cursor are one transaction, as are dequeuing and numbering it. A crash therefore
-loses nothing, and a resent event keeps its number. Subscription settings are encrypted, because webhook headers may
-hold credentials.
+Queuing an event and advancing the cursor are one transaction, as are dequeuing and numbering it. Neither a crash nor a
+second gateway can therefore lose an event or number it twice, and a resent event keeps its number.
 """
 
 from __future__ import annotations
 
-import sqlite3
 import threading
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
+import sqlalchemy as sa
 
-from consilium.client.crypto import boxes
 from consilium.client.rpc import Cursor
-from consilium.gateway.core.subscribers import Subscriber
+from consilium.database import Database, DatabaseTransaction
+from consilium.gateway.shared import rows
 from consilium.gateway.subscriptions.models import OFF, NumberedEvent, QueuedEvent, Subscription
 from consilium.gateway.subscriptions.requests import Asked
-from consilium.ledger.crypto import Tag
+from consilium.gateway.subscriptions.schema import (
+    CONNECTIONS,
+    EVENT_NUMBERS,
+    EVENTS,
+    PROGRESS,
+    QUEUE,
+    QUEUED_PROPOSALS,
+    REVISION,
+    SCHEMA,
+    SUBSCRIPTIONS,
+    delete_subscription,
+    save_subscription,
+)
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import SECRET_MODE
 
-STORE_FILE: Final = "subscriptions.sqlite"
-LOCK_TIMEOUT_S: Final = 10.0
 SUBSCRIPTIONS_MAX: Final = 5_000
 SUBSCRIPTIONS_PER_PERSON_MAX: Final = 64
 QUEUE_MAX: Final = 10_000
 """A subscription whose queue exceeds this length is switched off."""
 EVENTS_KEPT_MAX: Final = 1_000
 """The number of delivered events kept for `$events`."""
+LEDGER: Final = "ledger"
+PROPOSALS: Final = "proposals"
 
-_SECRET: Final = Tag("consilium/subscriptions/1")
-_TABLES: Final = """
-CREATE TABLE IF NOT EXISTS subscription (
-    id TEXT PRIMARY KEY, who BLOB NOT NULL, asked BLOB NOT NULL, status TEXT NOT NULL, error TEXT NOT NULL,
-    since TEXT NOT NULL, told INTEGER NOT NULL
-);
-CREATE TABLE IF NOT EXISTS waiting (
-    place INTEGER PRIMARY KEY AUTOINCREMENT, subscription TEXT NOT NULL, patient BLOB NOT NULL, about BLOB NOT NULL,
-    time_ms INTEGER NOT NULL
-);
-CREATE INDEX IF NOT EXISTS waiting_of ON waiting (subscription, place);
-CREATE TABLE IF NOT EXISTS event (
-    subscription TEXT NOT NULL, number INTEGER NOT NULL, patient BLOB NOT NULL, about BLOB NOT NULL,
-    focus TEXT NOT NULL, time_ms INTEGER NOT NULL, sent INTEGER NOT NULL, PRIMARY KEY (subscription, number)
-);
-CREATE TABLE IF NOT EXISTS heard (what TEXT PRIMARY KEY, cursor TEXT NOT NULL);
-CREATE TABLE IF NOT EXISTS proposal (id TEXT PRIMARY KEY);
-"""
-_EVENTS: Final = "SELECT number, patient, about, focus, time_ms FROM event WHERE subscription = ?"
+_IS_UNSENT: Final = EVENTS.c.sent == sa.false()
+_SUBSCRIPTIONS: Final = (
+    sa.select(SUBSCRIPTIONS.c.value, EVENT_NUMBERS.c.last)
+    .join(EVENT_NUMBERS, EVENT_NUMBERS.c.subscription == SUBSCRIPTIONS.c.id)
+    .order_by(SUBSCRIPTIONS.c.position)
+)
 
 
 class Store:
-    """The subscription database.
+    """The subscription store. The constructor and all methods block, and raise Refused `database.*`."""
 
-    Methods are thread-safe, may block, and raise Refused `gateway.subscriptions_unusable`.
-    """
+    def __init__(self, database: Database) -> None:
+        database.prepare(SCHEMA)
+        self.database: Final = database
+        self._reloading = threading.Lock()
+        self._revision: str | None = None
+        self._active: dict[str, tuple[int, Subscription]] = {}
 
-    def __init__(self, folder: Path, root: bytes) -> None:
-        """Open the database. `root` is the root secret of the institution's wallet."""
-        self._path = folder / STORE_FILE
-        self._secret = _SECRET.digest(root)
-        self._turn = threading.Lock()
-        self._known: dict[str, Subscription] = {}
-        self._changed: dict[str, Subscription | None] = {}
-        """The current transaction's changes, applied to the cache on commit."""
-        with self._mapped_errors():
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._path.touch(SECRET_MODE)
-            self._disk = sqlite3.connect(self._path, timeout=LOCK_TIMEOUT_S, check_same_thread=False)
-            self._disk.execute("PRAGMA synchronous = FULL")
-            self._disk.execute("PRAGMA secure_delete = ON")
-            self._disk.executescript(_TABLES)
-        with self._changing() as disk:
-            for identifier, who, asked, *rest in disk.execute(
-                "SELECT id, who, asked, status, error, since, told FROM subscription ORDER BY rowid"
-            ):
-                self._known[identifier] = Subscription(
-                    identifier,
-                    msgspec.json.decode(who, type=Subscriber),
-                    msgspec.json.decode(boxes.unlock(self._secret, asked), type=Asked),
-                    *rest,
+    # --- subscriptions ------------------------------------------------------------------------------------------------
+
+    def active(self) -> dict[str, tuple[int, Subscription]]:
+        """Map the id of each subscription that is not switched off to its revision and its settings.
+
+        Only changed subscriptions are read again, so `told` may be outdated. Do not call this inside a transaction.
+        """
+        with self._reloading, self.database.read() as transaction:
+            if (revision := _progress(transaction, REVISION)) != self._revision:
+                revisions = sa.select(SUBSCRIPTIONS.c.id, SUBSCRIPTIONS.c.revision).where(
+                    SUBSCRIPTIONS.c.status != OFF
                 )
-
-    def close(self) -> None:
-        """Close the database."""
-        with self._turn:
-            self._disk.close()
-
-    # --- subscriptions, cached in memory ------------------------------------------------------------------------------
-
-    def all(self) -> list[Subscription]:
-        """Return all subscriptions in creation order."""
-        return list(self._known.values())
+                found = {}
+                for row in transaction.execute(revisions.order_by(SUBSCRIPTIONS.c.position)).all():
+                    known = self._active.get(row.id)
+                    if known is None or known[0] != row.revision:
+                        known = (row.revision, _subscriptions(transaction, SUBSCRIPTIONS.c.id == row.id)[0])
+                    found[row.id] = known
+                self._active, self._revision = found, revision
+            return self._active
 
     def find(self, identifier: str) -> Subscription | None:
         """Return a subscription by id, or None."""
-        return self._known.get(identifier)
+        with self.database.read() as transaction:
+            return next(iter(_subscriptions(transaction, SUBSCRIPTIONS.c.id == identifier)), None)
+
+    def of(self, practitioner: bytes) -> list[Subscription]:
+        """Return a practitioner's subscriptions in creation order."""
+        with self.database.read() as transaction:
+            return _subscriptions(transaction, self._belongs_to(practitioner))
 
     def add(self, one: Subscription) -> None:
         """Store a subscription, evicting a switched-off one if necessary.
 
         Raises Refused `gateway.subscriptions_full`.
         """
-        with self._changing() as disk:
-            off = [known for known in self._known.values() if known.status == OFF]
-            own = [known for known in self._known.values() if known.who.practitioner == one.who.practitioner]
-            if len(own) >= SUBSCRIPTIONS_PER_PERSON_MAX:
-                over = [known for known in own if known.status == OFF]
-            else:
-                over = off if len(self._known) >= SUBSCRIPTIONS_MAX else []
-            is_full = len(own) >= SUBSCRIPTIONS_PER_PERSON_MAX or len(self._known) >= SUBSCRIPTIONS_MAX
-            if is_full and not over:
-                told = (
-                    f"the limits are {SUBSCRIPTIONS_PER_PERSON_MAX} per person and {SUBSCRIPTIONS_MAX} in "
-                    "total"
-                )
-                raise Refused("gateway.subscriptions_full", told)
-            for known in over[:1]:
-                self._remove(disk, known.id)
-            self._write(disk, one)
+        limits = (
+            (self._belongs_to(one.who.practitioner), SUBSCRIPTIONS_PER_PERSON_MAX),
+            (sa.true(), SUBSCRIPTIONS_MAX),
+        )
+        with self.database.write() as transaction:
+            for scope, limit in limits:
+                if rows.count(transaction, SUBSCRIPTIONS, scope) < limit:
+                    continue
+                off = sa.select(SUBSCRIPTIONS.c.id).where(scope, SUBSCRIPTIONS.c.status == OFF)
+                if (
+                    oldest := transaction.execute(off.order_by(SUBSCRIPTIONS.c.position).limit(1)).scalar()
+                ) is None:
+                    raise Refused(
+                        "gateway.subscriptions_full",
+                        f"the limits are {SUBSCRIPTIONS_PER_PERSON_MAX} per person and {SUBSCRIPTIONS_MAX} in total",
+                    )
+                delete_subscription(transaction, oldest)
+            save_subscription(transaction, one)
 
     def change(self, identifier: str, asked: Asked, status: str, since: str) -> Subscription | None:
         """Replace a subscription's settings and return it, or return None if it no longer exists."""
-        with self._changing() as disk:
-            known = self._known.get(identifier)
-            if known is not None:
+        with self.database.write() as transaction:
+            if (known := self.find(identifier)) is not None:
                 known = msgspec.structs.replace(known, asked=asked, status=status, error="", since=since)
-                self._write(disk, known)
+                save_subscription(transaction, known)
         return known
 
     def say(self, one: Subscription, status: str, error: str = "") -> None:
@@ -139,164 +128,195 @@ class Store:
 
         Switching it off clears its queue.
         """
-        with self._changing() as disk:
-            known = self._known.get(one.id)
+        with self.database.write() as transaction:
+            known = self.find(one.id)
             if known is not None and (known.asked, known.status) == (one.asked, one.status):
-                self._set_status(disk, one.id, status, error)
+                save_subscription(transaction, msgspec.structs.replace(known, status=status, error=error))
 
     def remove(self, identifier: str) -> None:
         """Delete a subscription and its events."""
-        with self._changing() as disk:
-            self._remove(disk, identifier)
+        with self.database.write() as transaction:
+            delete_subscription(transaction, identifier)
 
     # --- queuing ------------------------------------------------------------------------------------------------------
 
     def heard(self) -> Cursor | None:
         """Return the saved event cursor, or None."""
-        with self._changing() as disk:
-            row = disk.execute("SELECT cursor FROM heard WHERE what = 'ledger'").fetchone()
-        return None if row is None else Cursor.parse(row[0])
+        with self.database.read() as transaction:
+            saved = _progress(transaction, LEDGER)
+        return None if saved is None else Cursor.parse(saved)
+
+    def start(self, tip: Cursor) -> Cursor:
+        """Return the cursor from which to follow the ledger: the saved one, or `tip` if there is no subscription."""
+        with self.database.write() as transaction:
+            saved = self.heard()
+            if saved is None or (saved < tip and rows.first(transaction, SUBSCRIPTIONS) is None):
+                transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(tip)})
+                return tip
+        return saved
 
     def hear(self, cursor: Cursor, news: Iterable[str], patient: bytes, about: bytes, time_ms: int) -> None:
-        """Queue an event for the subscriptions in `news`, and save the cursor."""
-        with self._changing() as disk:
-            self._add(disk, news, patient, about, time_ms)
-            disk.execute("INSERT OR REPLACE INTO heard VALUES ('ledger', ?)", (str(cursor),))
+        """Queue an event for the subscriptions in `news` and save the cursor, unless another gateway has done so."""
+        with self.database.write() as transaction:
+            if (saved := self.heard()) is None or saved < cursor:
+                self._add(transaction, news, patient, about, time_ms)
+                transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(cursor)})
 
-    def proposals(self) -> set[str]:
-        """Return the ids of the proposed consents that were already queued."""
-        with self._changing() as disk:
-            return {one for (one,) in disk.execute("SELECT id FROM proposal")}
+    def last_proposal(self) -> int:
+        """Return the position of the last proposed consent that was queued, or 0."""
+        with self.database.read() as transaction:
+            return int(_progress(transaction, PROPOSALS) or 0)
 
-    def hear_proposal(self, identifier: str, news: Iterable[str], patient: bytes, time_ms: int) -> None:
-        """Queue a proposed consent for the subscriptions in `news`, and mark it as seen."""
-        with self._changing() as disk:
-            self._add(disk, news, patient, bytes.fromhex(identifier), time_ms)
-            disk.execute("INSERT OR IGNORE INTO proposal VALUES (?)", (identifier,))
-
-    def forget_proposals(self, identifiers: Iterable[str]) -> None:
-        """Forget proposals that no longer exist."""
-        with self._changing() as disk:
-            disk.executemany("DELETE FROM proposal WHERE id = ?", [(one,) for one in identifiers])
+    def hear_proposal(
+        self, position: int, identifier: str, news: Iterable[str], patient: bytes, time_ms: int
+    ) -> None:
+        """Queue a proposed consent for the subscriptions in `news`, unless it has been queued before."""
+        with self.database.write() as transaction:
+            if position <= self.last_proposal():
+                return
+            if not transaction.execute(
+                QUEUED_PROPOSALS.delete().where(QUEUED_PROPOSALS.c.id == identifier)
+            ).rowcount:
+                self._add(transaction, news, patient, bytes.fromhex(identifier), time_ms)
+            transaction.upsert(PROGRESS, {"name": PROPOSALS, "value": str(position)})
 
     def _add(
-        self, disk: sqlite3.Connection, news: Iterable[str], patient: bytes, about: bytes, time_ms: int
+        self,
+        transaction: DatabaseTransaction,
+        news: Iterable[str],
+        patient: bytes,
+        about: bytes,
+        time_ms: int,
     ) -> None:
         for identifier in news:
-            (count,) = disk.execute(
-                "SELECT (SELECT count(*) FROM waiting WHERE subscription = ?1) + "
-                "(SELECT count(*) FROM event WHERE subscription = ?1 AND sent = 0)",
-                (identifier,),
-            ).fetchone()
-            if count >= QUEUE_MAX:
-                self._set_status(
-                    disk, identifier, OFF, f"More than {QUEUE_MAX} events were waiting for delivery."
-                )
+            if (known := self.find(identifier)) is None or known.status == OFF:
+                continue
+            queued = rows.count(transaction, QUEUE, QUEUE.c.subscription == identifier)
+            unsent = rows.count(transaction, EVENTS, EVENTS.c.subscription == identifier, _IS_UNSENT)
+            if queued + unsent >= QUEUE_MAX:
+                self.say(known, OFF, f"More than {QUEUE_MAX} events were waiting for delivery.")
             else:
-                disk.execute(
-                    "INSERT INTO waiting (subscription, patient, about, time_ms) VALUES (?, ?, ?, ?)",
-                    (identifier, patient, about, time_ms),
-                )
+                enqueue(transaction, identifier, patient, about, time_ms)
 
     # --- delivery -----------------------------------------------------------------------------------------------------
 
+    def queued_after(self, position: int) -> dict[str, int]:
+        """Map each subscription that has queued events after a position to the position of its last one."""
+        last = sa.select(QUEUE.c.subscription, sa.func.max(QUEUE.c.position).label("last")).where(
+            QUEUE.c.position > position
+        )
+        with self.database.read() as transaction:
+            return {
+                row.subscription: row.last for row in transaction.execute(last.group_by(QUEUE.c.subscription))
+            }
+
     def waiting(self, identifier: str, after: int = 0) -> QueuedEvent | None:
         """Return a subscription's oldest queued event after a queue position, or None."""
-        with self._changing() as disk:
-            row = disk.execute(
-                "SELECT place, patient, about, time_ms FROM waiting WHERE subscription = ? AND place > ? "
-                "ORDER BY place LIMIT 1",
-                (identifier, after),
-            ).fetchone()
-        return None if row is None else QueuedEvent(*row)
+        later = QUEUE.select().where(QUEUE.c.subscription == identifier, QUEUE.c.position > after)
+        with self.database.read() as transaction:
+            if (row := transaction.execute(later.order_by(QUEUE.c.position).limit(1)).first()) is None:
+                return None
+            return QueuedEvent(row.position, *transaction.unpack(row.value, tuple[bytes, bytes, int]))
 
     def tell(self, identifier: str, looked_at: QueuedEvent, news: Sequence[tuple[str, bytes]]) -> None:
         """Dequeue an event, and number each of its `news`: a focus reference and a ledger id."""
-        with self._changing() as disk:
-            known = self._known.get(identifier)
-            taken = disk.execute("DELETE FROM waiting WHERE place = ?", (looked_at.place,)).rowcount
-            if known is None or not taken or not news:
+        with self.database.write() as transaction:
+            taken = transaction.execute(QUEUE.delete().where(QUEUE.c.position == looked_at.place)).rowcount
+            if not taken or not news or (known := self.find(identifier)) is None:
                 return
             for number, (focus, about) in enumerate(news, known.told + 1):
-                row = (identifier, number, looked_at.patient, about, focus, looked_at.time_ms)
-                disk.execute("INSERT INTO event VALUES (?, ?, ?, ?, ?, ?, 0)", row)
-            self._write(disk, msgspec.structs.replace(known, told=known.told + len(news)))
+                event = NumberedEvent(number, looked_at.patient, about, focus, looked_at.time_ms)
+                save_event(transaction, identifier, event, is_sent=False)
+            transaction.upsert(EVENT_NUMBERS, {"subscription": identifier, "last": known.told + len(news)})
 
     def unsent(self, identifier: str, limit: int) -> list[NumberedEvent]:
         """Return the numbered events that are not delivered yet, oldest first."""
-        with self._changing() as disk:
-            rows = disk.execute(f"{_EVENTS} AND sent = 0 ORDER BY number LIMIT ?", (identifier, limit))
-            return [NumberedEvent(*row) for row in rows]
+        return self._events(identifier, _IS_UNSENT, limit)
 
     def events(self, identifier: str, since: int, until: int, limit: int) -> list[NumberedEvent]:
         """Return the stored events in an inclusive range of numbers."""
-        with self._changing() as disk:
-            rows = disk.execute(
-                f"{_EVENTS} AND number BETWEEN ? AND ? ORDER BY number LIMIT ?",
-                (identifier, since, until, limit),
-            )
-            return [NumberedEvent(*row) for row in rows]
+        return self._events(identifier, EVENTS.c.number.between(since, until), limit)
 
-    def sent(self, identifier: str, numbers: Iterable[int]) -> None:
-        """Mark subscription events as delivered, and delete delivered events older than the last EVENTS_KEPT_MAX."""
-        with self._changing() as disk:
-            places = [(identifier, one) for one in numbers]
-            disk.executemany("UPDATE event SET sent = 1 WHERE subscription = ? AND number = ?", places)
-            disk.execute(
-                "DELETE FROM event WHERE subscription = ?1 AND sent = 1 AND number <= "
-                "(SELECT max(number) FROM event WHERE subscription = ?1) - ?2",
-                (identifier, EVENTS_KEPT_MAX),
+    def sent(self, identifier: str, numbers: Sequence[int]) -> None:
+        """Mark events as delivered, and delete delivered events older than the last EVENTS_KEPT_MAX."""
+        is_own = EVENTS.c.subscription == identifier
+        with self.database.write() as transaction:
+            transaction.execute(EVENTS.update().where(is_own, EVENTS.c.number.in_(numbers)).values(sent=True))
+            last = transaction.execute(sa.select(sa.func.max(EVENTS.c.number)).where(is_own)).scalar() or 0
+            transaction.execute(
+                EVENTS.delete().where(is_own, EVENTS.c.sent, EVENTS.c.number <= last - EVENTS_KEPT_MAX)
             )
 
-    def forget(self, identifier: str, numbers: Iterable[int]) -> None:
+    def forget(self, identifier: str, numbers: Sequence[int]) -> None:
         """Delete events that the subscriber may no longer see."""
-        with self._changing() as disk:
-            places = [(identifier, one) for one in numbers]
-            disk.executemany("DELETE FROM event WHERE subscription = ? AND number = ?", places)
+        with self.database.write() as transaction:
+            transaction.execute(
+                EVENTS.delete().where(EVENTS.c.subscription == identifier, EVENTS.c.number.in_(numbers))
+            )
 
-    # --- internals ----------------------------------------------------------------------------------------------------
+    def connect(self, identifier: str, gateway: str) -> None:
+        """Record the gateway that has a subscription's newest WebSocket."""
+        with self.database.write() as transaction:
+            if self.find(identifier) is not None:
+                transaction.upsert(CONNECTIONS, {"subscription": identifier, "gateway": gateway})
 
-    def _write(self, disk: sqlite3.Connection, one: Subscription) -> None:
-        who, asked = msgspec.json.encode(one.who), boxes.lock(self._secret, msgspec.json.encode(one.asked))
-        disk.execute(
-            "INSERT OR IGNORE INTO subscription VALUES (?, ?, ?, '', '', '', 0)", (one.id, who, asked)
+    def is_connected(self, identifier: str, gateway: str) -> bool:
+        """Return whether a gateway has a subscription's newest WebSocket."""
+        with self.database.read() as transaction:
+            row = rows.first(transaction, CONNECTIONS, CONNECTIONS.c.subscription == identifier)
+        return row is not None and row.gateway == gateway
+
+    def _events(self, identifier: str, condition: sa.ColumnElement[bool], limit: int) -> list[NumberedEvent]:
+        matching = EVENTS.select().where(EVENTS.c.subscription == identifier, condition)
+        with self.database.read() as transaction:
+            return [
+                NumberedEvent(row.number, *transaction.unpack(row.value, tuple[bytes, bytes, str, int]))
+                for row in transaction.execute(matching.order_by(EVENTS.c.number).limit(limit)).all()
+            ]
+
+    def _belongs_to(self, practitioner: bytes) -> sa.ColumnElement[bool]:
+        return SUBSCRIPTIONS.c.practitioner == self.database.lookup(
+            "subscriptions.practitioner", practitioner
         )
-        disk.execute(
-            "UPDATE subscription SET who = ?, asked = ?, status = ?, error = ?, since = ?, told = ? WHERE id = ?",
-            (who, asked, one.status, one.error, one.since, one.told, one.id),
-        )
-        self._changed[one.id] = one
 
-    def _remove(self, disk: sqlite3.Connection, identifier: str) -> None:
-        disk.execute("DELETE FROM subscription WHERE id = ?", (identifier,))
-        disk.execute("DELETE FROM waiting WHERE subscription = ?", (identifier,))
-        disk.execute("DELETE FROM event WHERE subscription = ?", (identifier,))
-        self._changed[identifier] = None
 
-    def _set_status(self, disk: sqlite3.Connection, identifier: str, status: str, error: str) -> None:
-        known = self._known.get(identifier)
-        if known is not None:
-            self._write(disk, msgspec.structs.replace(known, status=status, error=error))
-        if status == OFF:
-            disk.execute("DELETE FROM waiting WHERE subscription = ?", (identifier,))
-            disk.execute("DELETE FROM event WHERE subscription = ? AND sent = 0", (identifier,))
+def enqueue(
+    transaction: DatabaseTransaction, identifier: str, patient: bytes, about: bytes, time_ms: int
+) -> None:
+    """Append an event to a subscription's queue."""
+    ref = transaction.database.patient_ref(patient)
+    row = {
+        "position": transaction.next_number("subscriptions.queue"),
+        "subscription": identifier,
+        "patient": ref,
+        "value": transaction.pack(ref, (patient, about, time_ms)),
+    }
+    transaction.insert(QUEUE, row)
 
-    @contextmanager
-    def _changing(self) -> Iterator[sqlite3.Connection]:
-        """Run a transaction, and update the in-memory cache after it commits."""
-        with self._turn:
-            self._changed = {}
-            with self._mapped_errors(), self._disk:
-                yield self._disk
-            for identifier, one in self._changed.items():
-                if one is None:
-                    self._known.pop(identifier, None)
-                else:
-                    self._known[identifier] = one
 
-    @contextmanager
-    def _mapped_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except (OSError, sqlite3.Error) as error:
-            raise Refused("gateway.subscriptions_unusable", f"{self._path}: {error}") from None
+def save_event(
+    transaction: DatabaseTransaction, identifier: str, event: NumberedEvent, *, is_sent: bool
+) -> None:
+    """Write a numbered event's row."""
+    ref = transaction.database.patient_ref(event.patient)
+    value = transaction.pack(ref, event[1:])
+    row = {
+        "subscription": identifier,
+        "number": event.number,
+        "patient": ref,
+        "value": value,
+        "sent": is_sent,
+    }
+    transaction.insert(EVENTS, row)
+
+
+def _subscriptions(transaction: DatabaseTransaction, condition: sa.ColumnElement[bool]) -> list[Subscription]:
+    return [
+        msgspec.structs.replace(transaction.unpack(row.value, Subscription), told=row.last)
+        for row in transaction.execute(_SUBSCRIPTIONS.where(condition)).all()
+    ]
+
+
+def _progress(transaction: DatabaseTransaction, name: str) -> str | None:
+    row = rows.first(transaction, PROGRESS, PROGRESS.c.name == name)
+    return None if row is None else str(row.value)

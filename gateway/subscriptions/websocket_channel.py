@@ -17,8 +17,11 @@ from typing import Final
 from aiohttp import WSCloseCode, WSMsgType, web
 from aiohttp.abc import AbstractStreamWriter
 
+from consilium.gateway.shared.expiring_map import ExpiringMap
+from consilium.gateway.shared.leases import new_holder
+from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
-from consilium.runtime.clock import monotonic_s
+from consilium.runtime.clock import wall_ms
 
 BIND: Final = "bind-with-token"
 WORD_BYTES: Final = 32
@@ -60,25 +63,27 @@ class WebSocketChannel:
     `greeting` builds the handshake notification, and `bound` is called after binding.
     """
 
-    def __init__(self, greeting: Callable[[str], Awaitable[bytes]], bound: Callable[[str], None]) -> None:
+    def __init__(
+        self, store: Store, greeting: Callable[[str], Awaitable[bytes]], bound: Callable[[str], None]
+    ) -> None:
+        self._store = store
+        self._database = store.database
+        self._gateway = new_holder()
         self._greeting = greeting
         self._bound = bound
-        self._words: dict[str, tuple[float, Sequence[str]]] = {}
-        """Maps each binding token to its expiry and subscriptions."""
+        self._tokens = ExpiringMap(
+            store.database, "binding tokens", list[str], WORDS_MAX, wall_ms, "gateway.subscriptions_full"
+        )
         self._open: dict[str, SubscriptionSocket] = {}
         self._lines: set[SubscriptionSocket] = set()
 
-    def word(self, subscriptions: Sequence[str]) -> str:
-        """Issue a single-use binding token for these subscriptions."""
-        now_s = monotonic_s()
-        self._words = {word: known for word, known in self._words.items() if known[0] > now_s}
-        if len(self._words) >= WORDS_MAX:
-            raise Refused(
-                "gateway.subscriptions_full", f"at most {WORDS_MAX} binding tokens can be outstanding"
-            )
-        word = secrets.token_urlsafe(WORD_BYTES)
-        self._words[word] = (now_s + WORD_S, tuple(subscriptions))
-        return word
+    async def word(self, subscriptions: Sequence[str]) -> str:
+        """Issue a single-use binding token for these subscriptions, which every gateway accepts."""
+        token = secrets.token_urlsafe(WORD_BYTES)
+        await self._database.run(
+            self._tokens.add, token, list(subscriptions), wall_ms() + int(WORD_S * 1_000)
+        )
+        return token
 
     def has(self, subscription: str) -> bool:
         """Return whether a subscription has a connection."""
@@ -87,6 +92,10 @@ class WebSocketChannel:
     async def post(self, subscription: str, body: bytes) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
         line = self._open.get(subscription)
+        if not await self._database.query(self._store.is_connected, subscription, self._gateway):
+            if self._open.get(subscription) is line:  # The client has reconnected to another gateway.
+                self._open.pop(subscription, None)
+            return "No WebSocket is connected."
         try:
             async with asyncio.timeout(SENT_S):
                 if line is not None:
@@ -116,7 +125,7 @@ class WebSocketChannel:
                     said = await line.receive(None if mine else SILENT_S)
                     if said.type is not WSMsgType.TEXT:
                         break
-                    if not (wanted := self._take(said.data)):
+                    if not (wanted := await self._take(said.data)):
                         break
                     for one in wanted:
                         self._open[one] = line
@@ -125,6 +134,8 @@ class WebSocketChannel:
                         self._bound(one)
         except (ConnectionError, TimeoutError):
             pass
+        except Refused:
+            await line.close(code=WSCloseCode.TRY_AGAIN_LATER)
         finally:
             self._lines.discard(line)
             for one in mine:
@@ -133,8 +144,16 @@ class WebSocketChannel:
             with contextlib.suppress(ConnectionError):
                 await line.close()
 
-    def _take(self, said: str) -> Sequence[str]:
+    async def _take(self, said: str) -> Sequence[str]:
         """Consume a `bind-with-token` command and return its subscriptions, or none if it is invalid."""
-        command, _, word = said.partition(":")
-        until_s, wanted = self._words.pop(word.strip(), (0.0, ()))
-        return wanted if command.strip() == BIND and until_s > monotonic_s() else ()
+        command, _, token = said.partition(":")
+        return await self._database.run(self._bind, token.strip()) if command.strip() == BIND else ()
+
+    def _bind(self, token: str) -> Sequence[str]:
+        if self._tokens.find(token) is None:
+            return ()
+        with self._database.write():
+            subscriptions = self._tokens.take(token) or []
+            for one in subscriptions:
+                self._store.connect(one, self._gateway)
+        return subscriptions

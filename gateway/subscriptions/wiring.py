@@ -1,6 +1,6 @@
 """Assemble the subscription components for the endpoint.
 
-subscriptions = Subscriptions(folder, root, rpc, …)
+subscriptions = Subscriptions(database, rpc, …)
 app.add_routes(subscriptions.routes)
 await subscriptions.run()          # until it is cancelled
 """
@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from pathlib import Path
 
 from consilium.client.rpc import RpcClient
+from consilium.database import Database
 from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import Drafts
@@ -41,14 +41,13 @@ from consilium.gateway.subscriptions.websocket_channel import WebSocketChannel
 class Subscriptions:
     """The subscription service.
 
-    `root` is the institution's wallet secret, and `base` the endpoint's URL. `networks` are the private networks
+    `base` is the endpoint's URL. `networks` are the private networks
     allowed for webhooks, and `is_tried` (development mode) also allows loopback.
     """
 
     def __init__(
         self,
-        folder: Path,
-        root: bytes,
+        database: Database,
         rpc: RpcClient,
         askers: TokenResolver,
         subscribers: Subscribers,
@@ -61,7 +60,7 @@ class Subscriptions:
         networks: Sequence[str],
         is_tried: bool,
     ) -> None:
-        """Open the store and build the components. Raises Refused `gateway.subscriptions_unusable`."""
+        """Open the store and build the components. This blocks, and raises Refused `database.*`."""
         ledger = LedgerAccessPredictor(rpc)
         sources: dict[str, Source] = {
             topics.RECORD.url: Records(charts, ledger),
@@ -69,15 +68,17 @@ class Subscriptions:
             topics.ACCESS.url: AccessLogSource(accountings, ledger),
             topics.CONSENT.url: Proposals(Consents(drafts)),
         }
-        self._store = Store(folder, root)
+        self._store = Store(database)
         self._hooks = WebhookClient(networks, is_tried=is_tried)
         looking = EventEvaluator(self._store, sources, base, clock_ms)
 
         async def greeting(identifier: str) -> bytes:
-            one = self._store.find(identifier)
+            one = await database.query(self._store.find, identifier)
             return b"{}" if one is None else await looking.notification(one, None, notifications.HANDSHAKE)
 
-        self._lines = lines = WebSocketChannel(greeting, lambda identifier: self._sending.changed(identifier))
+        self._lines = lines = WebSocketChannel(
+            self._store, greeting, lambda identifier: self._sending.changed(identifier)
+        )
         self._sending = NotificationSender(
             self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms
         )
@@ -95,7 +96,6 @@ class Subscriptions:
         finally:
             await self._lines.close()
             await self._hooks.close()
-            self._store.close()
 
 
 class _Channels:

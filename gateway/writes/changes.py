@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import parse_qsl
@@ -102,9 +103,15 @@ class ResourceWriter:
             before = await self.current(asker, brought.kind, identifier, version)
             return await self.replace(asker, brought, before)
 
-    def alone(self, kind: str, identifier: str) -> asyncio.Lock:
-        """Return the lock that serialises updates of one resource."""
-        return self._locks.setdefault((kind, identifier), asyncio.Lock())
+    @asynccontextmanager
+    async def alone(self, kind: str, identifier: str) -> AsyncIterator[None]:
+        """Hold the lock that serialises updates of one resource, among all gateways."""
+        shared = self._fresh.shared
+        async with (
+            self._locks.setdefault((kind, identifier), asyncio.Lock()),
+            nullcontext() if shared is None else shared.exclusive(kind, identifier),
+        ):
+            yield
 
     async def current(
         self, asker: FhirRequester, kind: str, identifier: str, version: str | None
@@ -151,7 +158,7 @@ class ResourceWriter:
         if record is None or kept is None:
             told_ = f"{brought.kind}: it names no patient, and records are kept in patients' charts"
             raise as_http_error(Refused("bundle.no_patient", told_))
-        return self._fresh.note(asker, kept.patient, record, brought.kind, brought.raw, key, before)
+        return await self._fresh.note(asker, kept.patient, record, brought.kind, brought.raw, key, before)
 
     async def take(self, asker: FhirRequester, key: bytes, *changes: Change) -> tuple[bytes | None, ...]:
         """Queue changes as one batch, and return their record ids."""

@@ -1,6 +1,7 @@
 """Read-your-writes: serve accepted resources to their writer until they appear in a chart.
 
-They are cached in memory, and recovered from the ingestion queue after a restart.
+They are cached in memory, and recovered from the ingestion queue after a restart. If several gateways serve the
+institution, the database takes the place of that cache.
 """
 
 from __future__ import annotations
@@ -13,7 +14,9 @@ from typing import Final
 
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.writes.shared_writes import AcceptedWrite, SharedWrites
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 
@@ -40,7 +43,9 @@ class PendingWrites:
         chain_id: bytes,
         institution: bytes,
         clock_ms: Callable[[], int],
+        shared: SharedWrites | None = None,
     ) -> None:
+        self.shared = shared
         self._road = road
         self._charts = charts
         self._chain_id = chain_id
@@ -49,7 +54,7 @@ class PendingWrites:
         self._known: OrderedDict[tuple[bytes, str, str], CurrentVersion] = OrderedDict()
         self._bytes = 0
 
-    def note(
+    async def note(
         self,
         asker: FhirRequester,
         patient: bytes,
@@ -62,14 +67,13 @@ class PendingWrites:
         """Cache an accepted resource. `before` is the version that it replaces."""
         first = record if before is None or not before.record else bytes.fromhex(before.id)
         number = 1 if before is None or not before.record else int(before.version) + 1
-        written = ChartRecord(
-            record, self.institution, self._clock_ms(), raw, kind, first=first, number=number
-        )
-        arranged = assemble_chart(self._chain_id, patient, self.institution, [written])
-        entry = next(one for one in arranged.entries if one.record == record)
-        found = CurrentVersion(patient, entry, delivery)
-        self._forget((asker.session.identity, kind, entry.id))
-        self._known[asker.session.identity, kind, entry.id] = found
+        write = AcceptedWrite(patient, record, first, number, kind, raw, self._clock_ms(), delivery)
+        found = self._version_of(write)
+        if self.shared is not None:
+            await self.shared.put(asker.session.identity, found.entry.id, write)
+            return found
+        self._forget((asker.session.identity, kind, found.entry.id))
+        self._known[asker.session.identity, kind, found.entry.id] = found
         self._bytes += len(raw)
         while self._bytes > FRESH_BYTES_MAX:
             self._forget(next(iter(self._known)))
@@ -84,6 +88,8 @@ class PendingWrites:
         """Return the requester's recent write, from the chart once it is anchored, or None if there is none."""
         key = (asker.session.identity, kind, identifier)
         known = self._known.get(key)
+        if self.shared is not None and (write := await self.shared.find(*key)) is not None:
+            known = self._version_of(write)
         if known is None:
             known = await self._from_queue(asker, kind, identifier)
             if known is None or known.delivery is None:
@@ -106,12 +112,13 @@ class PendingWrites:
         """Return the current version that the requester may read, from pending writes or open charts, or None."""
         if (fresh := await self.find(asker, kind, identifier)) is not None:
             return fresh
-        charts = self._charts.opened(asker)
+        charts: list[OpenChart] = []
         if kind == "Patient" and len(identifier) == RECORD_CHARS:
             with contextlib.suppress(ValueError):
                 charts = [await self._charts.open(asker, bytes.fromhex(identifier))]
         elif asker.patient is not None:
             charts = [await self._charts.open(asker, asker.patient)]
+        charts = charts or await opened_anywhere(self._charts, asker, containing(kind, identifier))
         for chart in charts:
             if (entry := chart.find(kind, identifier)) is not None:
                 return CurrentVersion(chart.patient, entry)
@@ -133,10 +140,24 @@ class PendingWrites:
         if kept.resource is not None:
             if kept.recorder != asker.session.identity:
                 return None
-            return self.note(asker, kept.patient, record, kind, kept.resource, kept.taken.key)
+            return await self.note(asker, kept.patient, record, kind, kept.resource, kept.taken.key)
         chart = await self._charts.open(asker, kept.patient)
         entry = _of_record(chart, kept.record)
         return None if entry is None or entry.type != kind else CurrentVersion(kept.patient, entry)
+
+    def _version_of(self, write: AcceptedWrite) -> CurrentVersion:
+        record = ChartRecord(
+            write.record,
+            self.institution,
+            write.accepted_ms,
+            write.raw,
+            write.kind,
+            first=write.first,
+            number=write.number,
+        )
+        arranged = assemble_chart(self._chain_id, write.patient, self.institution, [record])
+        entry = next(one for one in arranged.entries if one.record == write.record)
+        return CurrentVersion(write.patient, entry, write.delivery)
 
     def _forget(self, key: tuple[bytes, str, str]) -> None:
         gone = self._known.pop(key, None)

@@ -15,10 +15,7 @@ from consilium.config.loader import Config
 from consilium.config.staff_names import StaffNames
 from consilium.contracts.access import readings
 from consilium.contracts.kernel.private_data_kinds import LetterKind
-from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
-from consilium.gateway.app import erasure as endpoint
-from consilium.gateway.core.settings import FOLDER as ENDPOINT_FOLDER
 from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
 from consilium.node.consensus.membership import reaches_quorum
@@ -195,13 +192,6 @@ class Institution:
         if self._summaries is not None:
             self._summaries.forget()
         self.patients.sweep()
-        if self._wallet is not None:
-            state = self._chain.state
-
-            def is_erased(patient: bytes) -> bool:
-                return patient_erased(state, patient)
-
-            endpoint.clear_erased(self._config.data_dir / ENDPOINT_FOLDER, self._wallet, is_erased)
 
 
 def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:

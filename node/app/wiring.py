@@ -474,7 +474,9 @@ class _Node:
                 *VaultStreams(self._custody.vault, self._break, self._vault_room).routes,
                 *ReleasedFiles(service.release_file, self._custody.vault, self._break).routes,
                 *DocumentRoutes(store, self._break).routes,
-                *Pages(parts.genesis, endpoint=partial(gateway_address.read, config.data_dir)).routes,
+                *Pages(
+                    parts.genesis, endpoint=partial(gateway_address.read, config.data_dir, config.gateway.url)
+                ).routes,
             ),
         )
         self._metrics.at(store.tip.height)

@@ -6,18 +6,16 @@ import asyncio
 import json
 import os
 import signal
-import sqlite3
 import time
-from contextlib import closing
 
 import pytest
 
 from consilium import sdk
+from consilium.cli.gateway.database import database_of
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.subscriptions import requests, topics
-from consilium.gateway.subscriptions.store import STORE_FILE
+from consilium.gateway.subscriptions.store import Store
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import Endpoint, endpoint_of
 from tests.cluster.test_fhir_endpoint import CLINIC, Ward
@@ -52,16 +50,12 @@ async def record(ward: Ward, code: str) -> int:
 
 async def looked_at(ward: Ward, height: int) -> None:
     """Wait until the clinic's endpoint has decided about all news up to a block: that counts at that moment."""
-    path = ward.cluster.nodes[CLINIC].config().data_dir / FOLDER / STORE_FILE
-    async with asyncio.timeout(60):
-        while True:
-            with closing(sqlite3.connect(path)) as store:
-                heard = [Cursor.parse(one) for (one,) in store.execute("SELECT cursor FROM heard")]
-                waits = store.execute("SELECT 1 FROM waiting").fetchone()
+    with await asyncio.to_thread(database_of, ward.cluster.nodes[CLINIC].path) as database:
+        store = Store(database)
+        async with asyncio.timeout(60):
             # The first stored position, with index -1, lies before its block.
-            if any(one >= Cursor(height, 0) for one in heard) and waits is None:
-                return
-            await asyncio.sleep(0.1)
+            while store.heard() < Cursor(height, 0) or store.queued_after(0):  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
 
 
 async def code_of(taker: Hook, status: int = 200) -> tuple[int, str]:

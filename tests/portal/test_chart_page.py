@@ -10,6 +10,7 @@ from typing import Any, Final
 import pytest
 
 from consilium import sdk
+from consilium.cli.gateway.database import database_of
 from consilium.client.wallet import Wallet
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from tests.cluster.desk import Desk
@@ -58,8 +59,8 @@ async def test_a_chart_is_found_asked_for_and_read(
         for one, name in ((ada, "Ada Lovelace"), (ben, "Ben Olsen"))
     ]
     ward = {"resourceType": "Group", "id": "ward-3", "type": "person", "actual": True, "name": "Ward 3"}
-    lists = PatientListStore(consilium_cluster.nodes[CLINIC].path / "data" / "gateway" / "lists")
-    lists.write("Group", "ward-3", {**ward, "member": people})
+    with database_of(consilium_cluster.nodes[CLINIC].path) as database:
+        PatientListStore(database).write("Group", "ward-3", {**ward, "member": people})
 
     async with endpoint_with(consilium_cluster, CLINIC, Wallet.create("Dr Lee", "practitioner")):
         await log_in(visitor, consilium_cluster, CLINIC, "Dr Lee")

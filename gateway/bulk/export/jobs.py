@@ -1,241 +1,258 @@
 """Run bulk export jobs and delete their files.
 
-    exports = Exports(folder, charts, clock_ms)
-    export = exports.begin(asker, order)
-    exports.find(asker, export.id).is_whole
+    exports = Exports(database, charts, clock_ms)
+    export = await exports.begin(asker, order)
+    (await exports.find(asker, export.id)).files
 
-Only the requester can download the files. They are deleted after an hour, on request, or when the process exits.
-Files with other institutions' records are deleted as soon as the chart cache reports that a decision may have ended
-(`Follower`).
+Jobs and files are in the database, so any gateway can report on a job and serve its files. If a job's gateway stops,
+the next gateway that the requester polls restarts the job, with that request's authority.
+
+Only the requester can download the files. They are deleted after an hour, or on request. Files with other institutions'
+records are deleted as soon as any gateway's chart cache reports that a decision may have ended (`EvictionListener`).
 """
 
 from __future__ import annotations
 
 import asyncio
-import shutil
-from collections.abc import Callable, Collection, Sequence
+import contextlib
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import partial
-from pathlib import Path
 from secrets import token_urlsafe
 from typing import Final
 
 import structlog
 
+from consilium.database import Database, errors
+from consilium.formats.fhir import definitions
 from consilium.gateway.bulk.export.copies import ExportableEntry, ExportPolicy
-from consilium.gateway.bulk.export.tables import Format
+from consilium.gateway.bulk.export.store import KEPT_MS, Export, ExportRequest, ExportStore
+from consilium.gateway.bulk.export.tables import format_of
 from consilium.gateway.bulk.export.writing import Files
 from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, open_readable_charts
 from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
-KEPT_MS: Final = 60 * 60 * 1000
-"""How long finished files are kept."""
 AT_ONCE_MAX: Final = 2
-"""The number of exports that run concurrently. Others wait."""
-EXPORTS_MAX: Final = 32
-"""The maximum number of waiting, running and finished exports."""
+"""The number of exports that one gateway runs concurrently. Others wait."""
 ID_BYTES: Final = 16
+PENDING_EVICTIONS_MAX: Final = 10_000
+"""If more evictions wait for the database, other institutions' records are removed from all exports."""
+RELEASE_TIMEOUT_S: Final = 2.0
 
 _log = structlog.get_logger("gateway")
 
 
-@dataclass(frozen=True, slots=True)
-class ExportRequest:
-    """An export request. Empty `types` means all types. `request` is the kick-off URL."""
-
-    request: str
-    patients: Sequence[bytes]
-    format: Format
-    types: Collection[str] = ()
-    since_ms: int = 0
-
-
 @dataclass(slots=True, eq=False)
-class Export:
-    """An export job. `done_ms` is None until it finishes, and `refusal` holds the error if it failed."""
+class _Run:
+    """This gateway's attempt at a job. `others_of` are the patients whose charts have other institutions' records."""
 
     id: str
     asker: FhirRequester
     order: ExportRequest
-    begun_ms: int
-    files: Files
-    asked: int = 0
-    """The number of patients processed."""
-    done_ms: int | None = None
-    refusal: Refused | None = None
     others_of: set[bytes] = field(default_factory=set)
-    """Patients for whom the files hold, or will hold, other institutions' records."""
     others_until_ms: int | None = None
-    """The earliest expiry of the decisions that allowed other institutions' records."""
     others_ended: bool = False
-    """Whether other institutions' records have been removed, or will be when the job finishes."""
-    task: asyncio.Task[None] | None = None
-
-    @property
-    def is_whole(self) -> bool:
-        """Whether the export finished successfully."""
-        return self.done_ms is not None and self.refusal is None
-
-    @property
-    def ends_ms(self) -> int:
-        """When the files are deleted. Files with other institutions' records may be deleted earlier."""
-        return (self.done_ms or self.begun_ms) + KEPT_MS
 
 
 class Exports:
-    """The export jobs of one endpoint. Leftover files in `folder` are deleted at start-up."""
+    """An institution's export jobs, as one gateway runs and serves them. The constructor blocks."""
 
     def __init__(
-        self, folder: Path, charts: Charts, clock_ms: Callable[[], int], institution: bytes = b""
+        self, database: Database, charts: Charts, clock_ms: Callable[[], int], institution: bytes = b""
     ) -> None:
-        self._folder = folder
+        self._database = database
+        self._store = ExportStore(database, clock_ms)
         self._charts = charts
         self._clock_ms = clock_ms
         self._institution = institution
-        self._exports: dict[str, Export] = {}
+        self._runs: dict[_Run, asyncio.Task[None]] = {}
         self._room = asyncio.Semaphore(AT_ONCE_MAX)
-        self._removing: set[asyncio.Task[None]] = set()
-        shutil.rmtree(folder, ignore_errors=True)
+        self._stored_others = False
+        self._concerned: set[bytes] = set()
+        """The patients and readers whose evictions the database does not have yet."""
+        self._erased: set[bytes] = set()
+        self._saving = asyncio.Lock()
 
-    def begin(self, asker: FhirRequester, order: ExportRequest) -> Export:
-        """Start an export. Raises Refused `gateway.too_often` if EXPORTS_MAX is reached."""
-        self.close_ended()
-        if len(self._exports) >= EXPORTS_MAX:
-            told = f"the limit of {EXPORTS_MAX} exports is reached: delete one, or try again later"
-            raise Refused("gateway.too_often", told)
-        identifier = token_urlsafe(ID_BYTES)
-        files = Files(self._folder / identifier, order.format)
-        export = Export(identifier, asker, order, self._clock_ms(), files)
-        self._exports[identifier] = export
-        export.task = asyncio.create_task(self._run(export), name="gateway.export")
-        export.task.add_done_callback(partial(_ended, export=export))
+    async def begin(self, asker: FhirRequester, order: ExportRequest) -> Export:
+        """Start an export. Raises Refused `gateway.too_often` if there are too many."""
+        await self._save_evictions()
+        now_ms = self._clock_ms()
+        export = Export(
+            id=token_urlsafe(ID_BYTES),
+            requester=asker.whose,
+            reach=self._reach(asker),
+            request=order.request,
+            format=order.format,
+            patients=len(order.patients),
+            begun_ms=now_ms,
+            ends_ms=now_ms + KEPT_MS,
+        )
+        await self._database.run(self._store.add, export, order)
+        self._start(_Run(export.run, asker, order))
         return export
 
-    def find(self, asker: FhirRequester, identifier: str) -> Export:
-        """Return one of the requester's exports. Raises Refused `gateway.not_found`."""
-        self.close_ended()
-        found = self._exports.get(identifier)
-        if found is None or found.asker.whose != asker.whose:
+    async def find(self, asker: FhirRequester, identifier: str) -> Export:
+        """Return one of the requester's exports, and restart it if it is abandoned.
+
+        Raises Refused `gateway.not_found`.
+        """
+        await self._save_evictions()
+        await self._database.run(self._store.expire)
+        found = await self._database.query(self._store.find, identifier)
+        if found is None or found.requester != asker.whose:
             raise Refused("gateway.not_found", "the export does not exist or has expired")
+        self._stored_others |= found.has_others
+        is_running_here = any(run.id == found.run for run in self._runs)
+        may_restart = found.is_abandoned and not is_running_here and found.reach == self._reach(asker)
+        if may_restart and (restarted := await self._database.run(self._store.restart, identifier)):
+            found, order = restarted
+            self._start(_Run(found.run, asker, order))
         return found
 
+    async def read(self, export: Export, name: str, offset: int) -> bytes:
+        """Return the next bytes of a file, or nothing if it has been deleted."""
+        return await self._database.query(self._store.read, export.run, name, offset)
+
     async def remove(self, export: Export) -> None:
-        """Cancel an export and delete its files."""
-        self._exports.pop(export.id, None)
-        if export.task is not None:
-            export.task.cancel()
-            await asyncio.wait([export.task])
-        await asyncio.to_thread(export.files.remove)
+        """Cancel an export and discard its files. A run at another gateway ends at its next write."""
+        await self._database.run(self._store.remove, export.id)
+        for run, task in self._runs.items():
+            if run.id == export.run:
+                task.cancel()
+
+    async def renew(self) -> None:
+        """Renew the leases of this gateway's runs, and end those whose job is gone. Call this every second or two."""
+        for run, task in list(self._runs.items()):
+            try:
+                await self._database.run(self._store.renew, run.id)
+            except Refused as refusal:
+                if refusal.code != "gateway.not_found":
+                    raise
+                task.cancel()
+
+    async def sweep(self) -> None:
+        """Apply the evictions, and delete expired and discarded files. Call this every second."""
+        await self._save_evictions()
+        await self._database.run(self._store.expire)
+        self._stored_others = any(one.has_others for one in await self._database.query(self._store.all))
+        while await self._database.run(self._store.purge):
+            await self._save_evictions()
 
     async def close(self) -> None:
-        """Cancel all exports and delete their files."""
-        for export in list(self._exports.values()):
-            await self.remove(export)
-        await asyncio.gather(*self._removing, return_exceptions=True)
+        """Stop this gateway's runs, and leave their jobs to the other gateways."""
+        runs = dict(self._runs)
+        for task in runs.values():
+            task.cancel()
+        await asyncio.gather(*runs.values(), return_exceptions=True)
+        with contextlib.suppress(Refused, TimeoutError):  # Otherwise the leases expire.
+            async with asyncio.timeout(RELEASE_TIMEOUT_S):
+                await self._save_evictions()
+                for run in runs:
+                    await self._database.run(self._store.renew, run.id, release=True)
+
+    # --- evictions ----------------------------------------------------------------------------------------------------
 
     @property
     def has_others(self) -> bool:
         """Whether any export holds other institutions' records."""
-        return any(one.others_of and not one.others_ended for one in self._exports.values())
-
-    # --- ending -----------------------------------------------------------------------------------------------------
+        return self._stored_others or any(run.others_of and not run.others_ended for run in self._runs)
 
     def close_ended(self) -> None:
-        """Delete expired exports and files. Call this every second."""
-        now_ms = self._clock_ms()
-        for export in list(self._exports.values()):
-            if export.done_ms is None:
-                continue
-            if export.others_until_ms is not None and export.others_until_ms <= now_ms:
-                self._end_others(export)
-            if export.ends_ms <= now_ms:
-                self._forget(export)
+        """Do nothing. Expiry needs the database, so `find` and `sweep` apply it."""
 
     def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
         """Remove other institutions' records from the exports that involve a patient, reader or institution.
 
         If the patient's records were `erased`, delete those exports completely.
         """
-        for export in list(self._exports.values()):
-            if erased and concerned in export.order.patients:
-                self._forget(export)
-                continue
-            readers = (export.asker.session.identity, self._institution)
-            if concerned in readers or concerned in export.others_of:
-                self._end_others(export)
+        if erased and len(self._erased) < PENDING_EVICTIONS_MAX:  # The node's erasure deletes them too.
+            self._erased.add(concerned)
+        is_full = len(self._concerned) >= PENDING_EVICTIONS_MAX
+        self._concerned.add(self._institution if is_full else concerned)
+        for run in self._runs:
+            if run.others_of and concerned in (run.asker.session.identity, self._institution, *run.others_of):
+                run.others_ended = True
 
     def close_others(self) -> None:
         """Remove other institutions' records from all exports, because revocations can no longer be detected."""
-        for export in self._exports.values():
-            self._end_others(export)
+        self.close_of(self._institution)
 
-    def _forget(self, export: Export) -> None:
-        """Cancel an export and delete its files in the background."""
-        del self._exports[export.id]
-        if export.task is not None:
-            export.task.cancel()
-        self._later(export.files.remove)
+    async def _save_evictions(self) -> None:
+        async with self._saving:
+            concerned, erased = self._concerned, self._erased
+            if not concerned:
+                return
+            self._concerned, self._erased = set(), set()
+            try:
+                await self._database.run(
+                    self._store.revoke, None if self._institution in concerned else concerned, erased
+                )
+            except BaseException:
+                self._concerned |= concerned
+                self._erased |= erased
+                raise
 
-    def _end_others(self, export: Export) -> None:
-        """Remove other institutions' records from an export now, or when it finishes."""
-        if export.done_ms is None:
-            export.others_ended = export.others_ended or bool(export.others_of)
-        elif export.files.hide_others():
-            export.others_ended = True
-            self._later(export.files.remove_hidden)
+    # --- running ------------------------------------------------------------------------------------------------------
 
-    def _later(self, remove: Callable[[], None]) -> None:
-        """Run a deletion in a worker thread, because large files take time to delete."""
-        removing = asyncio.create_task(asyncio.to_thread(remove))
-        self._removing.add(removing)
-        removing.add_done_callback(self._removing.discard)
+    def _reach(self, asker: FhirRequester) -> bytes:
+        readable = [one for one in sorted(definitions.resource_types()) if asker.scopes.may("r", one)]
+        return self._database.lookup("exports.reach", asker.patient or b"", *readable)
 
-    # --- running ----------------------------------------------------------------------------------------------------
+    def _start(self, run: _Run) -> None:
+        task = self._runs[run] = asyncio.create_task(self._run(run), name="gateway.export")
+        task.add_done_callback(lambda _: self._runs.pop(run))
 
-    async def _run(self, export: Export) -> None:
+    async def _run(self, run: _Run) -> None:
         try:
             async with self._room:
-                await self._write(export)
-            await asyncio.to_thread(export.files.close)
+                await self._write(run)
+            return
         except Refused as refusal:
             _log.warning("gateway.export_refused", code=refusal.code, detail=refusal.detail)
-            export.refusal = refusal
-            self._later(export.files.remove)
-        export.done_ms = self._clock_ms()
-        if export.others_ended and export.files.hide_others():
-            self._later(export.files.remove_hidden)
+            failure = refusal
+        except Exception as error:  # noqa: BLE001
+            # A crashed export must fail too, so that its client stops polling.
+            _log.exception("gateway.export_failed")
+            failure = Refused("cli.internal", type(error).__name__)
+        # After an outage, the lease expires and a poll restarts the job.
+        if failure.code not in errors.TRANSIENT:
+            with contextlib.suppress(Refused):
+                await self._database.run(self._store.fail, run.id, failure)
 
-    async def _write(self, export: Export) -> None:
-        order, copies = export.order, ExportPolicy(export.asker, export.begun_ms)
-        async for some in open_readable_charts(self._charts, export.asker, order.patients):
-            for chart in some:  # Register the charts before any await, so that no revocation is missed.
-                _note_others(export, chart)
+    async def _write(self, run: _Run) -> None:
+        database, store = self._database, self._store
+        files, copies = Files(format_of(run.order.format)), ExportPolicy(run.asker, self._clock_ms())
+        processed = 0
+        async for some in open_readable_charts(self._charts, run.asker, run.order.patients):
+            # Register the charts before any await, so that no revocation is missed.
+            others_of = [chart.patient for chart in some if _note_others(run, chart)]
+            if not await database.run(store.advance, run.id, processed, others_of, run.others_until_ms):
+                run.others_ended = True
             for chart in some:
-                taken = [one for one in await copies.of(chart) if _takes(export, one)]
-                await asyncio.to_thread(export.files.add, taken, chart.patient)
-            export.asked = min(export.asked + OPENED_AT_ONCE, len(order.patients))
+                taken = [one for one in await copies.of(chart) if _takes(run, one)]
+                await database.run(
+                    store.append, run.id, await asyncio.to_thread(files.add, taken, chart.patient)
+                )
+            processed += OPENED_AT_ONCE
+        await database.run(store.append, run.id, await asyncio.to_thread(files.close))
+        self._stored_others |= bool(run.others_of)
+        await database.run(store.finish, run.id, files.listed, others_ended=run.others_ended)
 
 
-def _ended(task: asyncio.Task[None], export: Export) -> None:
-    """Mark a crashed export as failed, so that its client stops polling."""
-    if not task.cancelled() and (error := task.exception()) is not None:
-        _log.error("gateway.export_failed", exc_info=error)
-        export.refusal = Refused("cli.internal", type(error).__name__)
-        export.done_ms = export.begun_ms
+def _note_others(run: _Run, chart: OpenChart) -> bool:
+    """Register a chart that has other institutions' records, and return whether it has any."""
+    if not any(one.decision is not None for one in chart):
+        return False
+    run.others_of.add(chart.patient)
+    run.others_until_ms = min(chart.until_ms, run.others_until_ms or chart.until_ms)
+    return True
 
 
-def _note_others(export: Export, chart: OpenChart) -> None:
-    if any(one.decision is not None for one in chart):
-        export.others_of.add(chart.patient)
-        export.others_until_ms = min(chart.until_ms, export.others_until_ms or chart.until_ms)
-
-
-def _takes(export: Export, copy: ExportableEntry) -> bool:
-    entry, order = copy.entry, export.order
-    if export.others_ended and entry.decision is not None:
+def _takes(run: _Run, copy: ExportableEntry) -> bool:
+    entry, order = copy.entry, run.order
+    if run.others_ended and entry.decision is not None:
         return False
     is_wanted = not order.types or entry.type in order.types
     is_new = copy.since_ms >= order.since_ms
-    return is_wanted and is_new and export.asker.scopes.may("r", entry.type)
+    return is_wanted and is_new and run.asker.scopes.may("r", entry.type)

@@ -6,10 +6,8 @@ commonly queried fields, plus the full JSON in `resource`. Rows are written in g
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from decimal import Decimal
-from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
 import msgspec
@@ -21,7 +19,6 @@ from consilium.gateway.rest.bundles import raw
 from consilium.gateway.rest.responses import decode, encode
 from consilium.ingest.validation.periods import data_period
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import SECRET_MODE
 
 DELETE_BY: Final = "urn:consilium:delete-by"
 """The extension of `meta` with the date by which a copy must be deleted."""
@@ -33,36 +30,35 @@ _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
 class Table(Protocol):
-    """A writer for one export file. Methods block on disk I/O."""
+    """A writer for one export file. It writes to a buffer, which its owner may empty between calls."""
 
     def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Append a resource and return its size in bytes."""
         ...
 
     def close(self) -> None:
-        """Finish and close the file."""
+        """Finish the file."""
         ...
 
 
 class Ndjson:
     """Writes an NDJSON file."""
 
-    def __init__(self, path: Path) -> None:
-        self._file = _created(path)
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
 
     def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Append a resource as one line."""
         return self._file.write(exported_json(copy) + b"\n")
 
     def close(self) -> None:
-        """Close the file."""
-        self._file.close()
+        """Do nothing, because every line is complete."""
 
 
 class Parquet:
     """Writes a Parquet file. Raises Refused `gateway.no_format` if pyarrow is not installed."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, file: BinaryIO) -> None:
         arrow, self._parquet = _arrow()
         moment = arrow.timestamp("ms", tz="UTC")
         self._table = arrow.Table
@@ -76,8 +72,7 @@ class Parquet:
                 ("resource", arrow.string()),
             ]
         )
-        self._file = _created(path)
-        self._writer = self._parquet.ParquetWriter(self._file, self._schema, compression="zstd")
+        self._writer = self._parquet.ParquetWriter(file, self._schema, compression="zstd")
         self._rows: list[dict[str, Any]] = []
         self._bytes = 0
 
@@ -91,13 +86,10 @@ class Parquet:
         return len(body)
 
     def close(self) -> None:
-        """Write the buffered rows and close the file."""
-        try:
-            if self._rows:
-                self._write()
-            self._writer.close()
-        finally:
-            self._file.close()
+        """Write the buffered rows and the file's footer."""
+        if self._rows:
+            self._write()
+        self._writer.close()
 
     def _write(self) -> None:
         self._writer.write_table(self._table.from_pylist(self._rows, schema=self._schema))
@@ -105,15 +97,16 @@ class Parquet:
 
 
 class Format(msgspec.Struct, frozen=True):
-    """An export format: its media type, file suffix and writer."""
+    """An export format: its media type, file suffix and writer. A buffered writer mixes several patients' records."""
 
     media_type: str
     suffix: str
-    open: Callable[[Path], Table]
+    open: Callable[[BinaryIO], Table]
+    is_buffered: bool = False
 
 
 NDJSON: Final = Format("application/fhir+ndjson", "ndjson", Ndjson)
-PARQUET: Final = Format("application/vnd.apache.parquet", "parquet", Parquet)
+PARQUET: Final = Format("application/vnd.apache.parquet", "parquet", Parquet, is_buffered=True)
 FORMATS: Final = {
     **dict.fromkeys(("application/fhir+ndjson", "application/ndjson", "ndjson"), NDJSON),
     **dict.fromkeys(("application/vnd.apache.parquet", "parquet"), PARQUET),
@@ -166,11 +159,6 @@ def _columns(copy: ExportableEntry, patient: bytes) -> dict[str, Any]:
         "value": float(value) if isinstance(value, int | float | Decimal) else None,
         "unit": text(quantity.get("unit")) or text(quantity.get("code")) or None,
     }
-
-
-def _created(path: Path) -> BinaryIO:
-    """Create a file that only its owner can read."""
-    return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, SECRET_MODE), "wb")
 
 
 def _arrow() -> tuple[Any, Any]:

@@ -5,12 +5,14 @@ Source: HL7 FHIR Bulk Data Access 2.0.0, Export.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from aiohttp import hdrs, web
 
 from consilium.client.operations.charts.accounting_export import instant
-from consilium.gateway.bulk.export.jobs import Export, ExportRequest, Exports
+from consilium.gateway.bulk.export.jobs import Exports
+from consilium.gateway.bulk.export.store import Export, ExportRequest
 from consilium.gateway.bulk.export.tables import NDJSON, format_of
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID, patients_on
@@ -53,24 +55,24 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
         order = ExportRequest(
             request=self_of(request),
             patients=patients,
-            format=format_of(asked.one("_outputFormat")),
+            format=format_of(asked.one("_outputFormat")).media_type,
             types=frozenset(asked.listed("_type")),
             since_ms=0 if since is None else since.start_ms or 0,
         )
-        export = exports.begin(asker, order)
+        export = await exports.begin(asker, order)
         return web.Response(status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _address(request, export)})
 
     async def find(request: web.Request) -> Export:
-        return exports.find(await parts.asker(request, "r", "Group"), request.match_info["export"])
+        return await exports.find(await parts.asker(request, "r", "Group"), request.match_info["export"])
 
     async def poll(request: web.Request) -> web.StreamResponse:
         export = await find(request)
         if export.done_ms is None:
-            progress = f"{export.asked} of {len(export.order.patients)} patients"
+            progress = f"{export.processed} of {export.patients} patients"
             headers = {**PRIVATE, hdrs.RETRY_AFTER: str(RETRY_AFTER_S), "X-Progress": progress}
             return web.Response(status=202, headers=headers)
-        if export.refusal is not None:
-            raise HttpError(export.refusal.code, export.refusal.detail, FAILED)
+        if export.error is not None:
+            raise HttpError(*export.error, FAILED)
         return web.Response(
             body=encode(_manifest(export, _address(request, export))),
             content_type="application/json",
@@ -79,16 +81,15 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
 
     async def fetch(request: web.Request) -> web.StreamResponse:
         export, name = await find(request), request.match_info["file"]
-        if not export.is_whole:
+        if export.done_ms is None or export.error is not None:
             raise Refused("gateway.not_found", "the export has no files yet")
         if name == NOTES:
             ended = [outcome_of("warning", "expired", ENDED)] if export.others_ended else []
             lines = b"".join(encode(one) + b"\n" for one in (partial_results.outcome(), *ended))
             return web.Response(body=lines, content_type=NDJSON.media_type, headers=PRIVATE)
-        try:
-            return FileDownload(export.files.path(name), export.order.format.media_type)
-        except OSError:  # The file was deleted just now.
-            raise Refused("gateway.not_found", "the export file has expired") from None
+        if (file := export.files.get(name)) is None:
+            raise Refused("gateway.not_found", "the export file does not exist or has expired")
+        return FileDownload(request, file.size_bytes, export.format, partial(exports.read, export, name))
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await exports.remove(await find(request))
@@ -110,14 +111,14 @@ def _address(request: web.Request, export: Export) -> str:
 
 def _manifest(export: Export, address: str) -> dict[str, Any]:
     output = []
-    for name, file in sorted(export.files.shown.items()):
+    for name, file in sorted(export.files.items()):
         told: dict[str, Any] = {"type": file.type, "url": f"{address}/{name}", "count": file.count}
         if file.delete_by_ms is not None:
             told["extension"] = {"deleteBy": instant(file.delete_by_ms)}
         output.append(told)
     return {
         "transactionTime": instant(export.begun_ms),
-        "request": export.order.request,
+        "request": export.request,
         "requiresAccessToken": True,
         "output": output,
         "deleted": [],

@@ -9,7 +9,6 @@ nothing is added to any access log.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -28,7 +27,6 @@ from consilium.gateway.rest.responses import fhir_response
 from consilium.ledger.errors import Refused
 
 _OPERATION: Final = "urn:consilium:operation:"
-MEMBERS: Final = ("member", "entry")
 ABOUT_A_PERSON: Final = ("name", "birthDate", "gender")
 
 SERVED: Final = DeclaredCapabilities(
@@ -45,7 +43,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
     async def every(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", KINDS[0])
         _require_many(asker, KINDS[0])
-        found = await asyncio.to_thread(_without_members, lists)
+        found = await lists.database.query(lists.all)
         base = base_of(request)
         entries = [
             {
@@ -67,7 +65,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
                 listed = lists.read(kind, request.match_info["id"])
                 return named_members(listed, parts.known, parts.systems, parts.clock_ms())
 
-            found = await asyncio.to_thread(read)
+            found = await lists.database.query(read)
             opened = {
                 one.patient: one.find("Patient", one.patient.hex()) for one in parts.charts.opened(asker)
             }
@@ -94,17 +92,6 @@ def _require_many(asker: FhirRequester, kind: str) -> None:
     if asker.patient is not None:
         told = f"{kind}.r: the application was launched for one patient, so it cannot read patient lists"
         raise Refused("gateway.out_of_scope", told)
-
-
-def _without_members(lists: PatientListStore) -> list[dict[str, Any]]:
-    found = []
-    for kind, identifier in lists.all():
-        try:
-            one = lists.read(kind, identifier)
-        except Refused:  # The list was deleted concurrently.
-            continue
-        found.append({name: value for name, value in one.items() if name not in MEMBERS})
-    return found
 
 
 def _person(patient: bytes, called: str, known: Mapping[str, Any] | None) -> dict[str, Any]:

@@ -41,7 +41,7 @@ async def patients_on(
     def read() -> list[bytes]:
         return members(lists.read(kind, identifier), parts.known, parts.systems, parts.clock_ms())
 
-    return await asyncio.to_thread(read)
+    return await lists.database.query(read)
 
 
 def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteDef]:
@@ -56,7 +56,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
                 )
                 raise Refused("gateway.out_of_scope", told)
             return await fhir_response(
-                request, await asyncio.to_thread(lists.read, kind, request.match_info["id"])
+                request, await lists.database.query(lists.read, kind, request.match_info["id"])
             )
 
         async def write(request: web.Request) -> web.StreamResponse:
@@ -65,13 +65,13 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
             require_list(resource, kind)
             await asyncio.to_thread(_require_valid, resource, identifier)
             resource = {**resource, "id": identifier}
-            is_new = await asyncio.to_thread(lists.write, kind, identifier, resource)
+            is_new = await lists.database.run(lists.write, kind, identifier, resource)
             headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{kind}/{identifier}"}
             return await fhir_response(request, resource, status=201 if is_new else 200, headers=headers)
 
         async def remove(request: web.Request) -> web.StreamResponse:
             await parts.asker(request, "d", kind)
-            await asyncio.to_thread(lists.remove, kind, request.match_info["id"])
+            await lists.database.run(lists.remove, kind, request.match_info["id"])
             return web.Response(status=204)
 
         async def everything(request: web.Request) -> web.StreamResponse:

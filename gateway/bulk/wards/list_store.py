@@ -1,74 +1,125 @@
-"""Store patient lists as files in the gateway's folder.
-
-The lists reveal who is on which ward, so only the gateway's user can read the files.
-"""
+"""The store of a hospital's patient lists."""
 
 from __future__ import annotations
 
-import os
-import re
-from collections.abc import Mapping
-from pathlib import Path
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-import msgspec
-
+from consilium.database import Database, DatabaseTransaction
+from consilium.gateway.bulk.wards.members import MEMBER_FIELDS, KnownPatients, NoKnownPatients, subject_of
+from consilium.gateway.bulk.wards.schema import LISTS, MEMBERS, SCHEMA
 from consilium.gateway.rest.responses import decode, encode
+from consilium.gateway.shared import rows
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import SECRET_MODE, names_in, write_atomically
 
 LISTS_MAX: Final = 1_000
 LIST_BYTES_MAX: Final = 1024 * 1024
-FOLDER_MODE: Final = 0o700
-
-_ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}")
 
 
 class PatientListStore:
-    """A file store for patient lists. Methods block on disk I/O."""
+    """The Groups and Lists of an institution. The constructor and all methods block.
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    `known` and `systems` assign members who are given by record number to their patients.
+    """
+
+    def __init__(
+        self, database: Database, known: KnownPatients | None = None, systems: Sequence[str] = ()
+    ) -> None:
+        database.prepare(SCHEMA)
+        self.database: Final = database
+        self._known = known or NoKnownPatients()
+        self._systems = systems
 
     def read(self, kind: str, identifier: str) -> Mapping[str, Any]:
         """Return a stored list. Raises Refused `gateway.not_found`."""
-        try:
-            raw = self._path(kind, identifier).read_bytes()
-            found = decode(raw)
-        except (OSError, msgspec.DecodeError):
-            raise _unknown(kind, identifier) from None
-        if not isinstance(found, dict):
-            raise _unknown(kind, identifier)
-        return found
+        key = _key(self.database, kind, identifier)
+        with self.database.read() as transaction:
+            if (row := rows.first(transaction, LISTS, LISTS.c.id == key)) is None:
+                raise Refused(
+                    "gateway.not_found", f"{kind}/{identifier} is not a patient list of this hospital"
+                )
+            resource: dict[str, Any] = decode(transaction.unpack(row.value, tuple[str, str, bytes])[2])
+            for page in transaction.pages(MEMBERS, MEMBERS.c.list == key):
+                transaction.load_keys([one.patient for one in page if one.patient is not None])
+                for one in page:
+                    field, member = transaction.unpack(one.value, tuple[str, bytes])
+                    resource[field].append(decode(member))
+        return {name: value for name, value in resource.items() if value or name not in MEMBER_FIELDS}
 
-    def all(self) -> list[tuple[str, str]]:
-        """Return the resource type and id of every list."""
-        names = sorted(name for name in names_in(self._folder) if name.endswith(".json"))
-        found = (name.removesuffix(".json").partition("-") for name in names)
-        return [(kind, identifier) for kind, _, identifier in found]
+    def all(self) -> list[dict[str, Any]]:
+        """Return every list without its members, ordered by resource type and id."""
+        with self.database.read() as transaction:
+            found = [
+                transaction.unpack(row.value, tuple[str, str, bytes])
+                for page in transaction.pages(LISTS)
+                for row in page
+            ]
+        return [
+            {name: value for name, value in decode(raw).items() if name not in MEMBER_FIELDS}
+            for _, _, raw in sorted(found)
+        ]
 
     def write(self, kind: str, identifier: str, resource: Mapping[str, Any]) -> bool:
         """Create or replace a list, and return whether it is new. Raises Refused `gateway.bad_request`."""
-        path = self._path(kind, identifier)
-        raw = encode(resource)
-        if len(raw) > LIST_BYTES_MAX:
-            raise Refused("gateway.bad_request", f"{len(raw)} bytes; a list has at most {LIST_BYTES_MAX}")
-        self._folder.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
-        is_new = not path.exists()
-        if is_new and len(os.listdir(self._folder)) >= LISTS_MAX:
-            raise Refused("gateway.bad_request", f"there are {LISTS_MAX} lists already: delete one")
-        write_atomically(path, raw, SECRET_MODE)
+        if (size := len(encode(resource))) > LIST_BYTES_MAX:
+            raise Refused("gateway.bad_request", f"{size} bytes; a list has at most {LIST_BYTES_MAX}")
+        members = member_rows(self.database, resource, self._known, self._systems)
+        with self.database.write() as transaction:
+            is_new = (
+                rows.first(transaction, LISTS, LISTS.c.id == _key(self.database, kind, identifier)) is None
+            )
+            if is_new and rows.count(transaction, LISTS) >= LISTS_MAX:
+                raise Refused("gateway.bad_request", f"there are {LISTS_MAX} lists already: delete one")
+            save_list(transaction, kind, identifier, resource, members)
         return is_new
 
     def remove(self, kind: str, identifier: str) -> None:
         """Delete a list if it exists."""
-        self._path(kind, identifier).unlink(missing_ok=True)
-
-    def _path(self, kind: str, identifier: str) -> Path:
-        if not _ID.fullmatch(identifier):
-            raise _unknown(kind, identifier)
-        return self._folder / f"{kind}-{identifier}.json"
+        key = _key(self.database, kind, identifier)
+        with self.database.write() as transaction:
+            transaction.execute(LISTS.delete().where(LISTS.c.id == key))
+            transaction.execute(MEMBERS.delete().where(MEMBERS.c.list == key))
 
 
-def _unknown(kind: str, identifier: str) -> Refused:
-    return Refused("gateway.not_found", f"{kind}/{identifier} is not a patient list of this hospital")
+def member_rows(
+    database: Database, resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]
+) -> list[dict[str, Any]]:
+    """Return the rows of a list's members, not yet encrypted. The lookups in `known` need no write lock."""
+    found: list[dict[str, Any]] = []
+    for field in MEMBER_FIELDS:
+        for member in resource.get(field) or ():
+            patient, number = subject_of(member, known, systems)
+            row = {
+                "position": len(found),
+                "patient": None if patient is None else database.patient_ref(patient),
+                "record_number": None if number is None else database.lookup("lists.record_number", number),
+                "value": (field, encode(member)),
+            }
+            found.append(row)
+    return found
+
+
+def save_list(
+    transaction: DatabaseTransaction,
+    kind: str,
+    identifier: str,
+    resource: Mapping[str, Any],
+    members: Sequence[dict[str, Any]],
+) -> None:
+    """Write a list's rows. `members` is the result of `member_rows`."""
+    key = _key(transaction.database, kind, identifier)
+    head = {name: [] if name in MEMBER_FIELDS else value for name, value in resource.items()}
+    transaction.upsert(LISTS, {"id": key, "value": transaction.pack(None, (kind, identifier, encode(head)))})
+    transaction.execute(MEMBERS.delete().where(MEMBERS.c.list == key))
+    for batch in rows.batches(members):
+        refs = [row["patient"] for row in batch if row["patient"] is not None]
+        transaction.database.keys.create(refs)
+        transaction.load_keys(refs)
+        transaction.insert(
+            MEMBERS,
+            [{**row, "list": key, "value": transaction.pack(row["patient"], row["value"])} for row in batch],
+        )
+
+
+def _key(database: Database, kind: str, identifier: str) -> bytes:
+    return database.lookup("lists.id", kind, identifier)

@@ -18,6 +18,7 @@ from consilium.ledger.errors import Refused
 MEMBERS_MAX: Final = 5_000
 """The maximum number of members in a list."""
 KINDS: Final = ("Group", "List")
+MEMBER_FIELDS: Final = ("member", "entry")
 
 _MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
 _ID_CHARS: Final = 32
@@ -108,22 +109,40 @@ def _is_current(period: Any, now_ms: int) -> bool:
     return end_ms is None or end_ms > now_ms
 
 
+def subject_of(
+    member: Any, known: KnownPatients, systems: Sequence[str]
+) -> tuple[bytes | None, PatientKey | None]:
+    """Return a member's account if exactly one matches, and the key of its record number if it has one. This blocks."""
+    for element in parts(member):
+        for reference in parts(element.get("entity") or element.get("item")):
+            found, keys = _identities(reference, known, systems), _named_by(reference, systems)[1]
+            return (found[0] if len(found) == 1 else None), next(iter(keys), None)
+    return None, None
+
+
 def _identities(reference: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]) -> list[bytes]:
+    identity, keys = _named_by(reference, systems)
+    if identity is not None:
+        return [identity]
+    return sorted({one.identity for key in keys for one in known.known_by(key)} - {b""})
+
+
+def _named_by(
+    reference: Mapping[str, Any], systems: Sequence[str]
+) -> tuple[bytes | None, Sequence[PatientKey]]:
+    """Return the ledger id in a reference, or else the keys of its record number."""
     named = text(reference.get("reference")).rpartition("Patient/")
     if named[1] and (identity := _identity(named[2])) is not None:
-        return [identity]
+        return identity, ()
     for identifier in parts(reference.get("identifier")):
         system, value = text(identifier.get("system")), text(identifier.get("value"))
         if system == IDENTITY_SYSTEM:
-            identity = _identity(value)
-            return [] if identity is None else [identity]
+            return _identity(value), ()
         if system and value:
             # An identifier in a list is treated as a medical record number, whatever its type.
             asked = {"identifier": [{"type": _MEDICAL_RECORD, "system": system, "value": value}]}
-            keys = says_who(asked, systems=systems).keys
-            found = {one.identity for key in keys for one in known.known_by(key)} - {b""}
-            return sorted(found)
-    return []
+            return None, list(says_who(asked, systems=systems).keys)
+    return None, ()
 
 
 def _identity(written: str) -> bytes | None:

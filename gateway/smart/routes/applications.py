@@ -5,9 +5,9 @@ Source: RFC 6749, section 5.2; RFC 7009; RFC 7662.
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -18,15 +18,14 @@ from joserfc import jws
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
-from consilium.gateway.rest.values import private_json_response
-from consilium.gateway.smart.clients import Clients
+from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.keysets import Fetcher, key_set
 from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
 from consilium.gateway.smart.logins import require_plain
 from consilium.gateway.smart.oauth import OAuthResponse, Request
 from consilium.gateway.smart.patients import Patients
-from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response
+from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response, unavailable
 from consilium.gateway.smart.server import Server
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.ledger.errors import Refused
@@ -40,7 +39,7 @@ REVOCATION: Final = "revocation"
 
 
 class Applications:
-    """Handles clients' OAuth requests. Authlib calls block on disk I/O, so they run in a thread, one at a time."""
+    """Handles clients' OAuth requests."""
 
     def __init__(
         self,
@@ -55,7 +54,7 @@ class Applications:
         self._shifts = shifts
         self._patients = patients
         self._fetcher = fetcher
-        self._turn = asyncio.Lock()
+        self._database = server.store.database
         self._tokens = RateLimiter(TOKENS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
 
     def routes(self) -> list[web.RouteDef]:
@@ -74,8 +73,7 @@ class Applications:
             except OAuth2Error as error:
                 return to_http_response(self._server.handle_error_response(None, error))
             except Refused as refusal:
-                told = {"error": "temporarily_unavailable", "error_description": refusal.words}
-                return private_json_response(told, 503, {hdrs.RETRY_AFTER: "5"})
+                return unavailable(refusal)
 
         return answer
 
@@ -99,22 +97,21 @@ class Applications:
             await self._keys_of(client, kid) if "client_assertion" in data else None,
             await self._patients.find(data.get("patient", "")) if name == LAUNCH else None,
         )
-        ends = self._whose(data.get("token", "")) if name == REVOCATION else None
-        async with self._turn:
-            if name == TOKEN:
-                answer: OAuthResponse = await asyncio.to_thread(self._server.create_token_response, asked)
-            else:
-                answer = await asyncio.to_thread(self._server.create_endpoint_response, name, asked)
+        ends = await self._whose(data.get("token", "")) if name == REVOCATION else None
+        if name == TOKEN:
+            answer = await self._server.transact(partial(self._server.create_token_response, asked))
+        else:
+            answer = await self._server.transact(partial(self._server.create_endpoint_response, name, asked))
         if ends is not None:
             await self._shifts.end(ends)
         return answer
 
-    def _whose(self, token: str) -> bytes | None:
-        known = self._server.store.token(token)
+    async def _whose(self, token: str) -> bytes | None:
+        known = await self._database.query(self._server.store.token, token)
         return None if known is None else known.grant.practitioner
 
     async def _keys_of(self, identifier: str, kid: str | None) -> KeySet | None:
-        client = self._clients.find(identifier)
+        client = await self._database.query(self._clients.find, identifier)
         if client is None or client.is_public:
             return None
         try:

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from aiohttp import web
+from aiohttp import hdrs, web
 from authlib.oauth2.rfc6749 import InvalidRequestError
 
+from consilium.gateway.rest.outcomes import RETRY_AFTER_S, public_refusal
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart.oauth import OAuthResponse
+from consilium.ledger.errors import Refused
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -22,6 +24,12 @@ def parameters(found: Any) -> dict[str, str]:
             raise InvalidRequestError("A parameter is repeated or is a file upload.")
         data[name] = value
     return data
+
+
+def unavailable(refusal: Refused) -> web.Response:
+    """Return the OAuth error that tells a client to retry later."""
+    body = {"error": "temporarily_unavailable", "error_description": public_refusal(refusal).words}
+    return private_json_response(body, 503, {hdrs.RETRY_AFTER: str(RETRY_AFTER_S)})
 
 
 def to_http_response(answer: OAuthResponse) -> web.Response:

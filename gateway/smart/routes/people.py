@@ -5,7 +5,6 @@ Source: SMART App Launch 2.2.0, app-launch.html; OpenID Connect Back-Channel Log
 
 from __future__ import annotations
 
-import asyncio
 import math
 import secrets
 from typing import Final
@@ -14,12 +13,13 @@ from urllib.parse import urlsplit
 from aiohttp import hdrs, web
 from authlib.oauth2 import OAuth2Error
 
+from consilium.gateway.rest.outcomes import RETRY_AFTER_S, is_outage, public_refusal
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart import demo, pages
 from consilium.gateway.smart.error_descriptions import sanitise_description, sentence_of
 from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, PatientPrompt
 from consilium.gateway.smart.oauth import OAuthResponse
-from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response
+from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response, unavailable
 from consilium.gateway.smart.server import Server
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
@@ -59,7 +59,7 @@ class _Browsers:
                 429,
             )
         data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)
-        browser = request.cookies.get(COOKIE) or secrets.token_urlsafe(BROWSER_BYTES)
+        browser = _browser(request) or secrets.token_urlsafe(BROWSER_BYTES)
         response = to_http_response(await self._logins.begin(data, browser))
         response.set_cookie(
             COOKIE,
@@ -74,11 +74,11 @@ class _Browsers:
 
     async def callback(self, request: web.Request) -> web.Response:
         data = parameters(request.query)
-        return _next(await self._logins.returned(data, request.cookies.get(COOKIE, "")))
+        return _next(await self._logins.returned(data, _browser(request)))
 
     async def patient(self, request: web.Request) -> web.Response:
         data = parameters(await request.post())
-        return _next(await self._logins.chosen(data, request.cookies.get(COOKIE, "")))
+        return _next(await self._logins.chosen(data, _browser(request)))
 
     async def logout(self, request: web.Request) -> web.Response:
         """Handle the identity provider's back-channel logout request (`backchannel_logout_uri`)."""
@@ -88,16 +88,24 @@ class _Browsers:
         except OAuth2Error as error:
             return to_http_response(self._server.handle_error_response(None, error))
         except Refused as refusal:
+            if is_outage(refusal):
+                return unavailable(refusal)
             told = {"error": "invalid_request", "error_description": sanitise_description(refusal.words)}
             return private_json_response(told, 400)
         return private_json_response({})
 
     async def who_are_you(self, request: web.Request) -> web.Response:
         demo.require_loopback_request(request)
-        people = await asyncio.to_thread(self._server.store.people)
+        people = await self._server.store.database.query(self._server.store.people)
         return pages.demo_login_page(
             request.query.get("state", ""), [(one.subject, one.name or one.subject) for one in people]
         )
+
+
+def _browser(request: web.Request) -> str:
+    """Return the login cookie, or an empty string if it is missing or cannot be one that the endpoint set."""
+    cookie = request.cookies.get(COOKIE, "")
+    return cookie if cookie.isascii() else ""
 
 
 def _next(found: OAuthResponse | PatientPrompt) -> web.Response:
@@ -113,6 +121,10 @@ def _shown(handler: Handler) -> Handler:
         except OAuth2Error as error:
             return pages.failed(sentence_of(error))
         except Refused as refusal:
-            return pages.failed(refusal.words, refusal.entry.remedy)
+            if not is_outage(refusal):
+                return pages.failed(refusal.words, refusal.entry.remedy)
+            page = pages.failed(public_refusal(refusal).words, "Try again later.", 503)
+            page.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
+            return page
 
     return handle

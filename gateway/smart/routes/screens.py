@@ -18,10 +18,10 @@ def routes(at_portal: TokenAskers, screens: BrowserSessions) -> list[web.RouteDe
     """Return the routes. `at_portal` accepts only the portal's tokens, so no other application gets a signing key."""
 
     async def tell(request: web.Request) -> web.Response:
-        return private_json_response(await screens.about(at_portal.known(bearer(request)).grant))
+        return private_json_response(await screens.about((await at_portal.known(bearer(request))).grant))
 
     async def begin(request: web.Request) -> web.Response:
-        grant = at_portal.known(bearer(request)).grant
+        grant = (await at_portal.known(bearer(request))).grant
         await screens.begin(grant, await read_value(request, Asked))
         return private_json_response({}, 201)
 

@@ -1,4 +1,4 @@
-"""The FHIR endpoint's process: what it says of its configuration before it starts, and that there is one for a node."""
+"""The FHIR endpoint's process: what it says of its configuration before it starts."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import pytest
 from structlog.testing import capture_logs
 
 from consilium.config.sections import GatewaySection
-from consilium.gateway.app.endpoint_process import _exclusive_lock
 from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
 from consilium.ledger.errors import Refused
 
@@ -72,12 +71,3 @@ def test_the_log_says_that_messages_do_too() -> None:
     with capture_logs() as said:
         warn_of_plain_http(GatewaySection(mllp_port=2575, mllp_host="0.0.0.0", mllp_senders=["10.2.0.7"]))
     assert [one["event"] for one in said] == ["gateway.plain_mllp"]
-
-
-def test_a_node_has_one_endpoint(tmp_path) -> None:
-    with _exclusive_lock(tmp_path):
-        with pytest.raises(Refused) as refused, _exclusive_lock(tmp_path):
-            pass
-        assert refused.value.code == "store.locked"
-    with _exclusive_lock(tmp_path):
-        pass

@@ -22,5 +22,5 @@ async def test_it_says_why_the_node_is_silent(error: Exception, told: str) -> No
     async def status() -> None:
         raise error
 
-    found = await _health(SimpleNamespace(status=status), OpenCharts([], clock_ms=lambda: 0))
+    found = await _health(SimpleNamespace(status=status), OpenCharts([], clock_ms=lambda: 0), None)
     assert (found["healthy"], found["reason"]) == (False, told)

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
-import stat
 from types import SimpleNamespace
 
 import pytest
 
 from consilium.contracts.access import access
 from consilium.contracts.access.consent import CONSENTS
-from consilium.gateway.bulk.export import jobs, writing
+from consilium.gateway.bulk.export import store, writing
 from consilium.gateway.bulk.export.copies import COPY_MS
-from consilium.gateway.bulk.export.jobs import KEPT_MS, Exports
+from consilium.gateway.bulk.export.jobs import Exports
+from consilium.gateway.bulk.export.schema import CHUNKS, SCHEMA
+from consilium.gateway.bulk.export.store import KEPT_MS
 from consilium.gateway.bulk.export.tables import DELETE_BY
 from consilium.gateway.bulk.routes import bulk_export, patient_lists
 from consilium.gateway.bulk.wards.list_store import PatientListStore
@@ -31,6 +32,7 @@ from tests.unit.gateway.bulk.some_charts import (
     a_chart,
     an_entry,
 )
+from tests.unit.gateway.stored import count, stored_bytes
 
 pytestmark = pytest.mark.integration
 
@@ -81,39 +83,47 @@ class Clock:
 
 
 @pytest.fixture
-def exports_of(serve, tmp_path):
+async def exports_of(serve, database):
     """Serves a ward with three patients, and its exports."""
-    made = SimpleNamespace(clock=Clock(), folder=tmp_path / "exports")
+    made = SimpleNamespace(clock=Clock(), database=database)
+
+    started = []
 
     async def start(charts, *, basis="consent", **more):
         askers = FakeAskers(**more)
         askers.one = type(askers.one)(Ledger(basis), **more)
-        lists = PatientListStore(tmp_path / "lists")
+        lists = PatientListStore(database)
         members = [{"entity": {"reference": f"Patient/{one.hex()}"}} for one in (ADA, BEN, CAI)]
         lists.write("Group", "ward-3", {"resourceType": "Group", "member": members})
 
         def routes(parts):
-            made.exports = Exports(made.folder, charts, made.clock)
+            made.exports = Exports(database, charts, made.clock)
+            started.append(made.exports)
             return [*bulk_export.routes(parts, lists, made.exports), *patient_lists.routes(parts, lists)]
 
         made.askers = askers
         made.client = await serve(charts, routes, askers=askers)
         return made
 
-    return start
+    yield start
+    for one in started:
+        await one.close()
 
 
 async def exported(made, **asked) -> tuple[str, dict]:
     async with made.client.get(EXPORT, params=asked, headers=ASYNC) as answer:
         assert answer.status == 202, await answer.text()
         address = answer.headers["Content-Location"].removeprefix("https://north.example")
-    for _ in range(1_000):
+    return address, await finished(made, address)
+
+
+async def finished(made, address: str) -> dict:
+    while True:
         async with made.client.get(address) as answer:
             if answer.status == 200:
-                return address, await answer.json()
+                return await answer.json()
             assert (answer.status, "Retry-After" in answer.headers) == (202, True), await answer.text()
-        await asyncio.sleep(0.005)
-    raise AssertionError("the export does not end")
+        await asyncio.gather(*made.exports._runs.values())
 
 
 async def fetched(made, manifest: dict, name: str) -> list[dict]:
@@ -141,13 +151,14 @@ async def test_charts_go_out_as_files_and_are_deleted(exports_of):
     assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 2}
     assert manifest["requiresAccessToken"] is True
     assert [one["id"] for one in await fetched(made, manifest, "Patient.ndjson")] == [ADA.hex(), BEN.hex()]
-    (folder,) = made.folder.iterdir()
-    assert {stat.S_IMODE(one.stat().st_mode) for one in folder.iterdir()} == {0o600}
+    stored = stored_bytes(made.database)
+    assert not [one for one in (b"Sodium", b"Observation", ADA, ADA.hex().encode()) if one in stored]
     async with made.client.delete(address) as answer:
         assert answer.status == 202
     async with made.client.get(address) as answer:
         assert answer.status == 404
-    assert list(made.folder.iterdir()) == []
+    await made.exports.sweep()
+    assert count(made.database, CHUNKS) == 0
 
 
 async def test_a_long_file_comes_whole_and_in_parts(exports_of, caplog):
@@ -156,9 +167,19 @@ async def test_a_long_file_comes_whole_and_in_parts(exports_of, caplog):
     address, manifest = await exported(made)
     for _ in range(2):  # over one connection
         assert len(await fetched(made, manifest, "Observation.ndjson")) == len(many)
-    part = {"Range": "bytes=0-9"}
-    async with made.client.get(f"{address}/Observation.ndjson", headers=part) as answer:
-        assert (answer.status, len(await answer.read())) == (206, 10)
+    file = f"{address}/Observation.ndjson"
+    whole = await (await made.client.get(file)).read()
+    ranges = {
+        "0-9": (206, whole[:10]),
+        "200000-900000": (206, whole[200_000:900_001]),
+        "-7": (206, whole[-7:]),
+        f"{len(whole)}-": (416, b""),
+        "x": (416, b""),
+    }
+    for wanted, expected in ranges.items():
+        async with made.client.get(file, headers={"Range": f"bytes={wanted}"}) as answer:
+            assert (answer.status, await answer.read()) == expected
+    assert (await made.client.head(file)).content_length == len(whole)
     assert not caplog.records
 
 
@@ -210,16 +231,18 @@ async def test_what_a_consent_opens_is_new_since_then(exports_of):
     assert names((await exported(made, _since="2025-06-15T15:06:00Z"))[1]) == {}
 
 
-async def test_parquet_is_read_by_others(exports_of):
+async def test_parquet_is_read_by_others(exports_of, tmp_path):
     duckdb = pytest.importorskip("duckdb")
     pytest.importorskip("pyarrow")
     made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
-    _, manifest = await exported(made, _outputFormat="parquet")
+    address, manifest = await exported(made, _outputFormat="parquet")
     assert names(manifest)["Observation.parquet"] == 1
-    (folder,) = made.folder.iterdir()
+    for name in names(manifest):
+        async with made.client.get(f"{address}/{name}") as answer:
+            (tmp_path / name).write_bytes(await answer.read())
     columns = "id, code, value, unit, delete_by is null, starts::date::text"
     status = "json_extract_string(resource, '$.status')"
-    files = f"read_parquet('{folder}/Observation*.parquet')"
+    files = f"read_parquet('{tmp_path}/Observation*.parquet')"
     rows = duckdb.sql(f"select {columns}, {status} from {files} order by id").fetchall()
     assert rows == [
         ("o1", "2951-2", 140.5, "mmol/L", True, "2024-05-01", "final"),
@@ -233,8 +256,8 @@ async def test_files_go_after_an_hour(exports_of):
     made.clock.now_ms += KEPT_MS
     async with made.client.get(address) as answer:
         assert answer.status == 404
-    await made.exports.close()
-    assert list(made.folder.iterdir()) == []
+    await made.exports.sweep()
+    assert count(made.database, CHUNKS) == 0
 
 
 async def test_others_records_go_when_a_decision_may_have_ended(exports_of):
@@ -277,8 +300,8 @@ async def test_no_copy_outlives_an_erasure(exports_of):
     made.exports.close_of(ADA, erased=True)
     async with made.client.get(address) as answer:
         assert answer.status == 404
-    await made.exports.close()
-    assert list(made.folder.iterdir()) == []
+    await made.exports.sweep()
+    assert count(made.database, CHUNKS) == 0
 
 
 async def test_nobody_reads_anothers_export(exports_of):
@@ -295,17 +318,14 @@ async def test_nobody_reads_anothers_export(exports_of):
 async def test_an_export_that_fails_says_why(exports_of, monkeypatch):
     monkeypatch.setattr(writing, "EXPORT_BYTES_MAX", 10)
     made = await exports_of(FakeCharts(a_chart()))
-    export = None
-    monkeypatch.setattr(jobs, "Files", lambda folder, form: writing.Files(folder, form, 10))
     async with made.client.get(EXPORT, headers=ASYNC) as answer:
         address = answer.headers["Content-Location"].removeprefix("https://north.example")
-        export = made.exports.find(made.askers.one, address.rpartition("/")[2])
-    await asyncio.wait([export.task])
+    await asyncio.gather(*made.exports._runs.values())
     async with made.client.get(address) as answer:
         assert answer.status == 500
         assert (await answer.json())["issue"][0]["details"]["coding"][0]["code"] == "gateway.too_costly"
-    await made.exports.close()
-    assert list(made.folder.iterdir()) == []
+    await made.exports.sweep()
+    assert count(made.database, CHUNKS) == 0
 
 
 @pytest.mark.parametrize(
@@ -325,8 +345,60 @@ async def test_what_is_not_understood_is_refused(exports_of, asked, headers, sta
 
 
 async def test_there_is_an_end_of_exports(exports_of, monkeypatch):
-    monkeypatch.setattr(jobs, "EXPORTS_MAX", 1)
+    monkeypatch.setattr(store, "EXPORTS_MAX", 1)
     made = await exports_of(FakeCharts())
     await exported(made)
     async with made.client.get(EXPORT, headers=ASYNC) as answer:
         assert answer.status == 429
+
+
+async def test_another_gateway_restarts_an_abandoned_export_for_an_equal_token(exports_of, monkeypatch):
+    monkeypatch.setattr("consilium.gateway.bulk.wards.list_charts.OPENED_AT_ONCE", 1)
+    charts = FakeCharts(a_chart(a_result(1), patient=ADA), a_chart(a_result(3), patient=CAI))
+    open_many, halfway = charts.open_many, asyncio.Event()
+
+    async def stall(asker, patients):
+        if patients == [BEN] and not halfway.is_set():
+            halfway.set()
+            await asyncio.Event().wait()
+        return await open_many(asker, patients)
+
+    charts.open_many = stall
+    made = await exports_of(charts)
+    async with made.client.get(EXPORT, headers=ASYNC) as answer:
+        address = answer.headers["Content-Location"].removeprefix("https://north.example")
+    await halfway.wait()
+    await made.exports.close()
+
+    made = await exports_of(charts, scopes=Only("Group", "Patient"))
+    assert (await made.client.get(address)).status == 202
+    assert not made.exports._runs
+    made = await exports_of(charts)
+    manifest = await finished(made, address)
+    await made.exports.sweep()
+    assert [one["id"] for one in await fetched(made, manifest, "Observation.ndjson")] == ["o1", "o3"]
+    assert count(made.database, CHUNKS) == 4
+
+
+async def test_a_revocation_that_one_gateway_sees_applies_at_all(exports_of):
+    charts = FakeCharts(a_chart(a_result(1), OTHERS))
+    made = await exports_of(charts)
+    address, _ = await exported(made)
+    other = Exports(made.database, charts, made.clock)
+    await other.sweep()
+    assert other.has_others
+    other.close_of(ADA)
+    await other.sweep()
+    assert (await made.client.get(f"{address}/Observation.others.ndjson")).status == 404
+    assert count(made.database, CHUNKS) == 2
+
+
+@pytest.mark.parametrize("output", ["ndjson", "parquet"])
+async def test_the_databases_erasure_deletes_the_export_and_the_patients_records(exports_of, output):
+    if output == "parquet":
+        pytest.importorskip("pyarrow")
+    made = await exports_of(FakeCharts(a_chart(a_result(1))))
+    address, _ = await exported(made, _outputFormat=output)
+    made.database.erase(ADA, [SCHEMA])
+    assert count(made.database, CHUNKS) == 0
+    assert (await made.client.get(address)).status == 404

@@ -17,8 +17,8 @@ WARD = {"resourceType": "Group", "type": "person", "actual": True, "name": "Ward
 
 
 @pytest.fixture
-def people(serve, tmp_path):
-    lists = PatientListStore(tmp_path / "lists")
+def people(serve, database):
+    lists = PatientListStore(database)
 
     def routes(parts):
         return [*list_members.routes(parts, lists), *patient_lists.routes(parts, lists)]

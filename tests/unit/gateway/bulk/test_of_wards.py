@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import stat
 from functools import partial
 
 import pytest
@@ -15,6 +14,7 @@ from consilium.gateway.bulk.wards.members import MEMBERS_MAX
 from consilium.gateway.smart import scopes
 from consilium.ingest.validation.patient_identifiers import says_who
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, CAI, FakeAskers, FakeCharts, Known, a_chart
+from tests.unit.gateway.stored import stored_bytes
 
 pytestmark = pytest.mark.integration
 
@@ -31,8 +31,8 @@ def a_ward(*members: dict | bytes, **more: object) -> dict:
 
 
 @pytest.fixture
-def lists(tmp_path) -> PatientListStore:
-    return PatientListStore(tmp_path / "lists")
+def lists(database) -> PatientListStore:
+    return PatientListStore(database)
 
 
 @pytest.fixture
@@ -56,10 +56,9 @@ async def test_an_application_for_one_patient_does_not_learn_who_else_is_there(w
             assert ADA.hex() not in await answer.text()
 
 
-async def test_a_list_is_written_read_and_deleted(ward, lists, tmp_path):
+async def test_a_list_is_written_read_and_deleted(ward, lists, database):
     client = await ward(FakeCharts(), ADA)
-    (kept,) = (tmp_path / "lists").iterdir()
-    assert stat.S_IMODE(kept.stat().st_mode) == 0o600
+    assert ADA.hex().encode() not in stored_bytes(database)
     async with client.put(WARD, json=a_ward(BEN)) as answer:
         assert answer.status == 200
     async with client.get(WARD) as answer:

@@ -61,7 +61,7 @@ class Endpoint:
 
 
 @pytest.fixture
-async def endpoint(tmp_path: Path) -> AsyncIterator[Endpoint]:
+async def endpoint(database) -> AsyncIterator[Endpoint]:
     async with network() as care:
         dora, sam = await staff(care.south, "dora"), await staff(care.south, "sam")
         for one in (dora, sam):
@@ -78,7 +78,7 @@ async def endpoint(tmp_path: Path) -> AsyncIterator[Endpoint]:
         made = Endpoint(
             care, None, {"dora": FhirRequester(on_shift), "petra": FhirRequester(care.patient)}, dora, sam
         )  # type: ignore[arg-type]
-        app = application(routes(made, Drafts(tmp_path / "consents"), made.accountings))
+        app = application(routes(made, Drafts(database), made.accountings))
         async with TestClient(TestServer(app)) as made.http:
             yield made
 

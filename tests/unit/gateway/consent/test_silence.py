@@ -47,7 +47,7 @@ class One:
 
 
 @pytest.mark.parametrize("purpose", ["TREAT", "BTG"])
-async def test_hidden_records_change_no_byte(tmp_path: Any, purpose: str) -> None:
+async def test_hidden_records_change_no_byte(database, purpose: str) -> None:
     async with network() as care:
         await care.import_notes(3)
         await consent.grant(
@@ -64,7 +64,7 @@ async def test_hidden_records_change_no_byte(tmp_path: Any, purpose: str) -> Non
         async def health() -> dict[str, Any]:
             return {"healthy": True}
 
-        deciding = routes(dora, Drafts(tmp_path), AccountingCache())
+        deciding = routes(dora, Drafts(database), AccountingCache())
         app = application(routes_of(dora, charts, health, deciding), base="https://clinic.example/fhir")
         async with TestClient(TestServer(app)) as http:
             for path in ASKED:

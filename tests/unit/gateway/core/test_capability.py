@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -51,19 +50,21 @@ ELSEWHERE = {
 
 
 @pytest.fixture
-def app(tmp_path: Path) -> web.Application:
+def app(database) -> web.Application:
     """All parts, as `running.serve` puts them together."""
     askers, charts = FakeAskers(), FakeCharts([])
 
     async def health() -> dict[str, Any]:
         return {}
 
-    lists = BulkOperations(Hospital(tmp_path), charts, HOSPITAL, lambda: RECORDED_MS)
-    decisions = deciding.routes(askers, Drafts(tmp_path), AccountingCache())
-    news = subscriptions_of(tmp_path, askers, charts)
+    lists = BulkOperations(Hospital(database), charts, HOSPITAL, lambda: RECORDED_MS)
+    decisions = deciding.routes(askers, Drafts(database), AccountingCache())
+    news = subscriptions_of(database, askers, charts)
     road: Any = None
     written = writing.routes(askers, charts, road, PendingWrites(road, charts, HOSPITAL, HOSPITAL, lambda: 0))
-    return application(routes_of(askers, charts, health, news, decisions, lists.routes(askers), written))
+    return application(
+        routes_of(askers, charts, health, news, decisions, lists.routes(askers, charts), written)
+    )
 
 
 async def is_served(app: web.Application, method: str, path: str) -> bool:

@@ -8,6 +8,6 @@ from tests.unit.gateway.smart.hospital import hospital
 
 
 @pytest.fixture
-async def north(tmp_path):
-    async with hospital(tmp_path / "gateway") as made:
+async def north(database):
+    async with hospital(database) as made:
         yield made

@@ -10,7 +10,6 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
@@ -22,12 +21,14 @@ from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
 
 from consilium.config.simulated_clock import reach
+from consilium.database import Database
 from consilium.gateway.bulk import wiring
-from consilium.gateway.smart.clients import Client, Clients
-from consilium.gateway.smart.wiring import SIGNING_FILE, Smart, open_smart_server
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import Client
+from consilium.gateway.smart.signing_key import save_signing_key
+from consilium.gateway.smart.wiring import Smart, open_smart_server
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import create_secret
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import EVERY_ROLE, MemoryNetwork, empty_network
 
@@ -129,7 +130,7 @@ class Hospital:
     clients: Clients
     smart: Smart
     http: aiohttp.ClientSession
-    folder: Path
+    database: Database
     named: list[tuple[bytes, str]]
     """What the endpoint told of people whom it enrolled."""
 
@@ -212,7 +213,7 @@ class Hospital:
         return open_smart_server(
             settings(self.provider),
             self.care.north,
-            wiring.Hospital(self.folder),
+            wiring.Hospital(self.database),
             fhir=self.fhir,
             host="127.0.0.1",
         )
@@ -260,15 +261,16 @@ def settings(provider: Provider, **changed: Any) -> Any:
 
 
 @asynccontextmanager
-async def hospital(folder: Path, **changed: Any) -> AsyncIterator[Hospital]:
+async def hospital(database: Database, **changed: Any) -> AsyncIterator[Hospital]:
     """An application `app` is registered, public."""
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         care = await enter(empty_network(EVERY_ROLE))
         care.node.clock.wall_ms = int(time.time() * 1_000)
         await reach([care.north], care.node.clock.now_ms())
-        folder.mkdir()  # noqa: ASYNC240
-        create_secret(folder / SIGNING_FILE, json.dumps(RSA.as_dict(private=True)))
+        clients = Clients(database)
+        with database.write() as transaction:
+            save_signing_key(transaction, RSA)
         provider = Provider()
         provider.issuer = await enter(serving(provider.routes()))
         bound = socket.create_server(("127.0.0.1", 0))
@@ -278,7 +280,7 @@ async def hospital(folder: Path, **changed: Any) -> AsyncIterator[Hospital]:
             open_smart_server(
                 settings(provider, **changed),
                 care.north,
-                wiring.Hospital(folder, known=Imported(), systems=[MRN]),
+                wiring.Hospital(database, known=Imported(), systems=[MRN]),
                 fhir=f"{url}/fhir",
                 host="127.0.0.1",
                 pages=(BACK,),
@@ -287,6 +289,5 @@ async def hospital(folder: Path, **changed: Any) -> AsyncIterator[Hospital]:
         )
         await enter(serving(smart.routes, bound))
         http = await enter(aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)))
-        clients = Clients(folder)
         clients.add(Client("app", "A growth chart", (BACK,), launch="http://127.0.0.1/launch"))
-        yield Hospital(url, care, provider, clients, smart, http, folder, named)
+        yield Hospital(url, care, provider, clients, smart, http, database, named)

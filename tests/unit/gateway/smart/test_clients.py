@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from joserfc.jwk import ECKey, OctKey
 
-from consilium.gateway.smart.clients import Client, Clients, is_safe
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import Client, is_safe
 from consilium.gateway.smart.keysets import key_set
 from consilium.ledger.errors import Refused
 
@@ -20,8 +21,8 @@ def code_of(call, *given) -> str:
     return caught.value.code
 
 
-def test_what_one_registers_another_finds(tmp_path) -> None:
-    running, command = Clients(tmp_path / "gateway"), Clients(tmp_path / "gateway")
+def test_what_one_registers_another_finds(database) -> None:
+    running, command = Clients(database), Clients(database)
     assert running.all() == {}
     command.add(Client("growth", "Growth chart", BACK))
     assert running.find("growth") == Client("growth", "Growth chart", BACK)
@@ -29,12 +30,15 @@ def test_what_one_registers_another_finds(tmp_path) -> None:
     command.remove("growth")
     assert running.find("growth") is None
     assert code_of(command.remove, "growth") == "smart.unknown_client"
-    assert (tmp_path / "gateway" / "clients.json").stat().st_mode & 0o777 == 0o600
 
 
-def test_a_file_that_somebody_broke_is_named(tmp_path) -> None:
-    (tmp_path / "clients.json").write_text('{"clients": [{"id": "a"}]}')
-    assert code_of(Clients(tmp_path).all) == "config.malformed"
+async def test_the_origins_of_redirect_uris_are_allowed_while_their_client_exists(database) -> None:
+    clients = Clients(database, ["https://portal.example/"])
+    clients.add(Client("growth", "Growth chart", BACK))
+    origins = ("https://growth.example", "https://portal.example", "https://other.example", "\udcff")
+    assert [await clients.allows_origin(one) for one in origins] == [True, True, False, False]
+    clients.remove("growth")
+    assert not await clients.allows_origin(origins[0])
 
 
 @pytest.mark.parametrize(
@@ -56,9 +60,9 @@ def test_a_file_that_somebody_broke_is_named(tmp_path) -> None:
         Client("a", "A", BACK, scope="patient/*.reads"),
     ],
 )
-def test_what_cannot_work_is_not_registered(tmp_path, client) -> None:
-    assert code_of(Clients(tmp_path).add, client) == "smart.bad_client"
-    assert not (tmp_path / "clients.json").exists()
+def test_what_cannot_work_is_not_registered(database, client) -> None:
+    assert code_of(Clients(database).add, client) == "smart.bad_client"
+    assert Clients(database).all() == {}
 
 
 @pytest.mark.parametrize(

@@ -223,8 +223,8 @@ async def test_a_login_takes_minutes_and_not_hours(north) -> None:
     assert "unknown, or has taken more than 10 minutes" in found.page
 
 
-async def test_somebody_unknown_is_enrolled_only_where_that_is_allowed(tmp_path) -> None:
-    async with hospital(tmp_path / "gateway", enrols_staff=False) as north:
+async def test_somebody_unknown_is_enrolled_only_where_that_is_allowed(database) -> None:
+    async with hospital(database, enrols_staff=False) as north:
         found = await north.authorize()
         assert found.error == "access_denied"
         assert "consilium gateway staff add" in found.error_description
@@ -255,8 +255,8 @@ async def test_who_was_logged_out_on_the_ledger_logs_in_again(north) -> None:
     assert after.wallet.signing.public != before.wallet.signing.public
 
 
-async def test_a_restart_logs_nobody_out(tmp_path) -> None:
-    async with hospital(tmp_path / "gateway") as north:
+async def test_a_restart_logs_nobody_out(database) -> None:
+    async with hospital(database) as north:
         tokens = await north.login()
         before = await north.smart.askers.asker(tokens["access_token"])
         async with north.again() as smart:
@@ -265,8 +265,8 @@ async def test_a_restart_logs_nobody_out(tmp_path) -> None:
             assert after.session.wallet.signing.public == before.session.wallet.signing.public
 
 
-async def test_the_demo_asks_for_no_password_and_is_for_this_computer_alone(tmp_path) -> None:
-    async with hospital(tmp_path / "gateway", demo=True) as north:
+async def test_the_demo_asks_for_no_password_and_is_for_this_computer_alone(database) -> None:
+    async with hospital(database, demo=True) as north:
         await north.smart.staff.find("grace", "Grace")
         asked = await north.authorize()
         assert "it asks for no password" in asked.page

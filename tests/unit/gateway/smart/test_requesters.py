@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from consilium.gateway.smart.clients import PORTAL, Client, Clients
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import PORTAL, Client
 from consilium.gateway.smart.requesters import TokenAskers
 from consilium.gateway.smart.store import ACCESS, Grant, Store
 from consilium.ledger.errors import Refused
@@ -20,8 +20,8 @@ class FakeShifts:
         return SimpleNamespace(identity=practitioner)
 
 
-async def test_no_other_application_does_what_the_portal_does(tmp_path: Path) -> None:
-    clients, store = Clients(tmp_path, ["https://portal.example/"]), Store(tmp_path, lambda: 0)
+async def test_no_other_application_does_what_the_portal_does(database) -> None:
+    clients, store = Clients(database, ["https://portal.example/"]), Store(database, lambda: 0)
     clients.add(Client("app", "App", redirects=("https://app.example/back",)))
     for client in (PORTAL, "app"):
         grant = Grant(client.encode(), client, LEE, "user/*.cruds", None, 1_000, subject="lee")

@@ -1,28 +1,83 @@
-"""What stands in the file of logins is answered from memory, also while another process changes the file."""
+"""The login store: what one process changes applies at once in the others."""
 
-from __future__ import annotations
+import pytest
 
-from pathlib import Path
-
+from consilium.database import suspensions
+from consilium.gateway.smart import store as logins
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import Client
+from consilium.gateway.smart.schema import CLIENT_ACCESS, SCHEMA, TOKENS
+from consilium.gateway.smart.signing_key import load_signing_key, replace_signing_key
 from consilium.gateway.smart.store import ACCESS, Grant, Person, Store
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.stored import count
 
 UNTIL_MS = 1_000
+ADA = b"A" * 16
+APP = Client("app", "App", ("https://app.example/back",))
 
 
-def test_a_token_stands_while_a_command_changes_the_file(tmp_path: Path) -> None:
-    store = Store(tmp_path, lambda: 0)
-    grant = Grant(b"grant", "app", b"lee", "user/*.rs", None, UNTIL_MS, subject="lee")
-    store.add_tokens(grant, {ACCESS: ("token", grant.scope, UNTIL_MS)}, None)
-    store.sweep()
-    known: list[bool] = []
-    store._disk.set_trace_callback(lambda statement: known.append(store.token("token") is not None))
+def log_in(store, token, patient=None, until_ms=UNTIL_MS, **fields):
+    grant = Grant(token.encode(), "app", b"lee", "user/*.rs", patient, UNTIL_MS, subject="lee", **fields)
+    store.add_tokens(grant, {ACCESS: (token, grant.scope, until_ms)}, None)
 
-    command = Store(tmp_path, lambda: 0)
+
+def test_a_command_revokes_only_the_tokens_of_the_person_whom_it_changes(database):
+    gateway, command = Store(database, lambda: 0), Store(database, lambda: 0)
+    log_in(gateway, "token")
     command.put_person(Person("kim", b"kim", "Kim"))
-    store.sweep()
-    assert len(known) > 3
-    assert all(known)
-
+    assert gateway.token("token") is not None
     command.put_person(Person("lee", b"lee", "Lee"))
-    store.sweep()
+    assert gateway.token("token") is None
+
+
+def test_registering_a_removed_client_again_does_not_revive_its_tokens(database):
+    store, clients = Store(database, lambda: 0), Clients(database)
+    clients.add(APP)
+    log_in(store, "token")
+    clients.remove("app")
+    clients.add(APP)
     assert store.token("token") is None
+
+
+def test_a_grant_ends_with_its_last_token_and_the_oldest_makes_room(database, monkeypatch):
+    monkeypatch.setattr(logins, "GRANTS_PER_PERSON_MAX", 2)
+    now = [0]
+    store = Store(database, lambda: now[0])
+    for token in ("c", "b", "a"):
+        log_in(store, token, until_ms=500)
+    assert [one.id for one in store.grants_of(b"lee")] == [b"b", b"a"]
+    assert store.sweep() == set()
+    now[0] = 500
+    assert store.grants_of(b"lee") == []
+    assert (store.sweep(), store.sweep(), count(database, TOKENS)) == ({b"lee"}, set(), 0)
+
+
+def test_an_erasure_ends_the_logins_for_that_patient(database):
+    store = Store(database, lambda: 0)
+    log_in(store, "launched", ADA)
+    log_in(store, "general")
+    database.erase(ADA, [SCHEMA])
+    assert [store.token(one) is None for one in ("launched", "general")] == [True, False]
+
+
+@pytest.mark.parametrize("has_journal", [True, False])
+def test_a_restore_without_the_journal_suspends_all_clients_until_they_are_confirmed(database, has_journal):
+    clients = Clients(database, ["https://portal.example/"])
+    clients.add(APP)
+    with database.write() as transaction:
+        notices = [sentence for hook in SCHEMA.restore_hooks for sentence in hook(transaction, has_journal)]
+    assert len(notices) == (not has_journal)
+    if not has_journal:
+        for identifier in clients.all():
+            with pytest.raises(Refused, match=r"smart\.suspended"):
+                clients.find(identifier)
+        with database.write() as transaction:
+            assert suspensions.confirm(transaction, CLIENT_ACCESS)
+    assert clients.find("app") == APP
+
+
+def test_all_gateways_sign_with_one_key_until_it_is_replaced(database):
+    first = load_signing_key(database)
+    assert load_signing_key(database).as_dict(private=True) == first.as_dict(private=True)
+    assert replace_signing_key(database).kid == load_signing_key(database).kid != first.kid

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from consilium.gateway.core.subscribers import Subscriber
-from consilium.gateway.smart.clients import Client, Clients
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.store import ACCESS, Grant, Store
 from consilium.gateway.smart.subscriber_access import SubscriberAccess
 from consilium.ledger.errors import Refused
@@ -28,20 +28,20 @@ class FakeShifts:
         return SimpleNamespace(identity=practitioner)
 
 
-async def test_a_person_stands_while_logged_in(tmp_path: Path) -> None:
-    clients, store, shifts = Clients(tmp_path), Store(tmp_path, lambda: 0), FakeShifts()
+async def test_a_person_stands_while_logged_in(database) -> None:
+    clients, store, shifts = Clients(database), Store(database, lambda: 0), FakeShifts()
     clients.add(Client("app", "App", redirects=("https://app.example/back",)))
     standing = SubscriberAccess(clients, store, shifts)  # type: ignore[arg-type]
     grant = Grant(b"grant", "app", LEE, "patient/Observation.rs", ADA, 1_000, subject="lee")
     store.add_tokens(grant, {ACCESS: ("token", grant.scope, 1_000)}, None)
-    who = Subscriber(LEE, standing.client_of("token"), ADA, "TREAT")
+    who = Subscriber(LEE, await standing.client_of("token"), ADA, "TREAT")
     found = await standing.again(who)
     assert found is not None
     assert (found.session.identity, found.patient, found.automated) == (LEE, ADA, True)
     assert found.scopes.may("r", "Observation")
     assert not found.scopes.may("r", "Condition")
-    assert not standing.stands(Subscriber(LEE, "app", None))
-    assert not standing.stands(Subscriber(ADA, "app", ADA))
+    assert not await standing.stands(Subscriber(LEE, "app", None))
+    assert not await standing.stands(Subscriber(ADA, "app", ADA))
 
     shifts.refusal = Refused("identity.suspended")
     assert await standing.again(who) is None
@@ -50,15 +50,15 @@ async def test_a_person_stands_while_logged_in(tmp_path: Path) -> None:
         await standing.again(who)
 
     store.end(grant)
-    assert not standing.stands(who)
+    assert not await standing.stands(who)
 
 
-async def test_a_service_stands_while_it_is_registered(tmp_path: Path) -> None:
-    clients, store = Clients(tmp_path), Store(tmp_path, lambda: 0)
+async def test_a_service_stands_while_it_is_registered(database) -> None:
+    clients, store = Clients(database), Store(database, lambda: 0)
     clients.add(Client("night", "Night", scope="system/*.rs", jwks=KEYS, answers=LEE.hex()))
     standing = SubscriberAccess(clients, store, FakeShifts())  # type: ignore[arg-type]
     who = Subscriber(LEE, "night")
     assert await standing.again(who)
-    assert not standing.stands(Subscriber(ADA, "night"))
+    assert not await standing.stands(Subscriber(ADA, "night"))
     clients.remove("night")
     assert await standing.again(who) is None

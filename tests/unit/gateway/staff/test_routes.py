@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -20,12 +19,14 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.access.emergency import Declare
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
-from consilium.gateway.staff import draft_store, draft_texts, erasure
+from consilium.gateway.staff import draft_store
 from consilium.gateway.staff.patients import Patients
 from consilium.gateway.staff.routes import StaffWorkspace
+from consilium.gateway.staff.schema import SCHEMA
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, later, network, staff
+from tests.unit.gateway.stored import stored_bytes
 
 pytestmark = pytest.mark.integration
 
@@ -39,7 +40,7 @@ class Room:
     care: MemoryNetwork
     dora: Wallet
     sam: Wallet
-    folder: Path
+    database: Any
     http: TestClient[Any, Any] = field(init=False)
 
     def session(self, who: Wallet) -> Session:
@@ -62,11 +63,11 @@ class Room:
 
 
 @pytest.fixture
-async def room(tmp_path: Path) -> AsyncIterator[Room]:
+async def room(database) -> AsyncIterator[Room]:
     async with network() as care:
-        made = Room(care, await staff(care.south, "dora"), await staff(care.south, "sam"), tmp_path)
+        made = Room(care, await staff(care.south, "dora"), await staff(care.south, "sam"), database)
         people = [(made.dora.identity, "Dora"), (made.sam.identity, "Sam")]
-        routes = StaffWorkspace(made, care.south, tmp_path, lambda: people).routes()
+        routes = StaffWorkspace(made, care.south, database, lambda: people).routes()
         async with TestClient(TestServer(application(routes))) as made.http:
             yield made
 
@@ -115,10 +116,7 @@ async def test_what_was_written_is_there_again_for_its_writer_alone(room: Room) 
     assert await room.ask("GET", "unfinished") == [PATIENT]
     assert await room.ask("GET", f"unfinished/{PATIENT}") == first
     assert await room.ask("GET", f"unfinished/{PATIENT}", token="sam") is None
-    files = list((room.folder / draft_texts.FOLDER).iterdir())
-    assert len(files) == 1
-    assert b"Slept" not in files[0].read_bytes()
-    assert files[0].stat().st_mode & 0o777 == 0o600
+    assert b"Slept" not in stored_bytes(room.database)
     await room.ask("DELETE", f"unfinished/{PATIENT}?after=1")
     assert await room.ask("GET", f"unfinished/{PATIENT}") is None
 
@@ -186,7 +184,7 @@ async def test_what_is_about_an_erased_patient_is_gone(room: Room) -> None:
     await room.ask("POST", "unfinished/handover", {"text": json.dumps(lines), "after": 0})
     await room.ask("POST", "handovers", {"to": sam, "lines": lines}, 201)
     await room.ask("POST", "handovers", {"to": sam, "lines": lines[:1]}, 201)
-    erasure.clear_erased(room.folder, room.care.south.wallet, lambda one: one.hex() == PATIENT)
+    room.database.erase(bytes.fromhex(PATIENT), [SCHEMA])
     assert [one["id"] for one in await room.ask("GET", "patients")] == [other]
     assert await room.ask("GET", "unfinished") == [other]
     (handover,) = await room.ask("GET", "handovers", token="sam")
@@ -196,18 +194,17 @@ async def test_what_is_about_an_erased_patient_is_gone(room: Room) -> None:
 async def test_what_is_kept_ends_and_is_bounded(room: Room) -> None:
     now_s = [0.0]
     kept = draft_store.DraftStore(
-        room.folder / "small",
-        room.care.south.wallet,
-        draft_store.Limits(life_s=60, bytes_max=8, own_max=1, files_max=2),
+        room.database,
+        "small",
+        draft_store.Limits(life_s=60, bytes_max=8, own_max=1, items_max=2),
         lambda: now_s[0],
     )
-    kept.put(("a", "1"), b"one")
-    for names, value in ((("a", "2"), b"two"), (("b", "1"), b"far too long")):
+    kept.put(b"a", "1", b"one")
+    for names, value in (((b"a", "2"), b"two"), ((b"b", "1"), b"far too long")):
         with pytest.raises(Refused, match=r"staffroom\.full"):
-            kept.put(names, value)
-    written_s = (room.folder / "small" / "a.1.sealed").stat().st_mtime
-    now_s[0] = written_s + 59
-    assert kept.find(("a", "1")) == b"one"
-    now_s[0] = written_s + 61
-    assert kept.find(("a", "1")) is None
-    assert kept.names() == set()
+            kept.put(*names, value)
+    now_s[0] = 59
+    assert kept.find(b"a", "1") == b"one"
+    now_s[0] = 61
+    assert kept.find(b"a", "1") is None
+    assert kept.of(b"a") == {}

@@ -1,6 +1,6 @@
 """Subscriptions over charts in memory, with a ledger and a hook that a test moves by hand.
 
-async with desk(tmp_path) as one:
+async with desk(database) as one:
     made = await one.subscribe(topics.RECORD, content="id-only")
     await one.happens(one.record(3))
     assert (await one.hook.next())["type"] == "event-notification"
@@ -13,7 +13,6 @@ import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import cache
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -122,10 +121,10 @@ class Subscribers:
         self.askers = askers
         self.gone = False
 
-    def client_of(self, token: str) -> str:
+    async def client_of(self, token: str) -> str:
         return "app"
 
-    def stands(self, who: Subscriber) -> bool:
+    async def stands(self, who: Subscriber) -> bool:
         return not self.gone
 
     async def again(self, who: Subscriber) -> FhirRequester | None:
@@ -187,8 +186,8 @@ async def hook() -> AsyncIterator[tuple[Hook, str]]:
 class Desk:
     """An endpoint that takes subscriptions. `charts`, `ledger` and `subscribers` may be changed by the test."""
 
-    def __init__(self, folder: Path, rpc: FakeRpc, ledger: FakeLedger, taker: Hook, address: str) -> None:
-        self.folder, self.rpc, self.ledger = folder, rpc, ledger
+    def __init__(self, database: Any, rpc: FakeRpc, ledger: FakeLedger, taker: Hook, address: str) -> None:
+        self.database, self.rpc, self.ledger = database, rpc, ledger
         self.hook, self.address = taker, address
         self.endpoint: FhirEndpoint
         self.subscribers: Subscribers
@@ -233,18 +232,17 @@ class Desk:
 
 
 def parts_of(
-    folder: Path, rpc: Any, askers: FakeAskers, subscribers: Subscribers, charts: Any
+    database: Any, rpc: Any, askers: FakeAskers, subscribers: Subscribers, charts: Any
 ) -> wiring.Subscriptions:
     """Subscriptions as `running.serve` makes them."""
     return wiring.Subscriptions(
-        folder,
-        bytes(32),
+        database,
         rpc,
         askers,
         subscribers,
         charts,
         SimpleNamespace(),  # type: ignore[arg-type]
-        Drafts(folder / "consents"),
+        Drafts(database),
         lambda: RECORDED_MS + 1_000,
         base="http://here/fhir",
         networks=[],
@@ -252,14 +250,14 @@ def parts_of(
     )
 
 
-def subscriptions_of(folder: Path, askers: FakeAskers, charts: FakeCharts) -> list[web.RouteDef]:
+def subscriptions_of(database: Any, askers: FakeAskers, charts: FakeCharts) -> list[web.RouteDef]:
     """Their routes, with nobody who hears or sends."""
-    return parts_of(folder, None, askers, Subscribers(askers), charts).routes
+    return parts_of(database, None, askers, Subscribers(askers), charts).routes
 
 
 @asynccontextmanager
 async def desk(
-    folder: Path,
+    database: Any,
     monkeypatch: Any,
     rpc: FakeRpc | None = None,
     ledger: FakeLedger | None = None,
@@ -269,7 +267,7 @@ async def desk(
     rpc, ledger = rpc or FakeRpc(), ledger or FakeLedger()
     async with AsyncExitStack() as stack:
         taker, address = at or await stack.enter_async_context(hook())
-        one = Desk(folder, rpc, ledger, taker, address)
+        one = Desk(database, rpc, ledger, taker, address)
         monkeypatch.setattr(wiring, "LedgerAccessPredictor", lambda _: ledger)
         monkeypatch.setattr(sender, "BACKOFF", sender.BACKOFF._replace(first_s=0.01))
 
@@ -279,7 +277,7 @@ async def desk(
 
             askers.one.session.identity_of = identity_of  # type: ignore[method-assign]
             one.subscribers = Subscribers(askers)
-            one.parts = parts_of(folder, rpc, askers, one.subscribers, charts)
+            one.parts = parts_of(database, rpc, askers, one.subscribers, charts)
             return one.parts.routes
 
         charts = NewsCharts([_chart()])

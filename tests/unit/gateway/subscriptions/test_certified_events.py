@@ -10,9 +10,9 @@ pytestmark = pytest.mark.integration
 
 
 async def test_an_event_from_before_a_subscription_is_not_news_when_it_is_certified_later(
-    tmp_path, monkeypatch
+    database, monkeypatch
 ):
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         waiting, certified_height = asyncio.Event(), one.rpc.certified_height
 
         async def observed(at_least):

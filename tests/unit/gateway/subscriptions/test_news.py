@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 import random
-from pathlib import Path
 
 import pytest
 
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.consent.consents import Consents
-from consilium.gateway.consent.drafts import PREFIX
+from consilium.gateway.consent.drafts import PREFIX, Drafts
 from consilium.gateway.subscriptions import sender, topics
 from consilium.gateway.subscriptions.store import Store
 from tests.unit.gateway.endpoints import CLINIC, PATIENT, chart_of, written_of
+from tests.unit.gateway.stored import stored_bytes
 from tests.unit.gateway.subscriptions.desk import FakeLedger, FakeRpc, desk, hook, said
 
 pytestmark = pytest.mark.integration
@@ -23,18 +23,14 @@ OTHER = b"O" * 16
 UUID = "0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01"
 
 
-def on_disk(folder: Path) -> bytes:
-    return b"".join(path.read_bytes() for path in folder.glob("*.sqlite*"))
-
-
-async def test_a_new_record_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_a_new_record_is_told(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe(headers=("Authorization: Bearer secret",))
         assert made["status"] == "requested"
         assert "secret" not in json.dumps(made)
         _, body, headers = await one.hook.got.get()
         assert headers["Authorization"] == "Bearer secret"
-        assert b"secret" not in on_disk(tmp_path)
+        assert b"secret" not in stored_bytes(database)
         assert body["entry"][0]["resource"]["parameter"][3]["valueCode"] == "handshake"
         await one.until(made, "active")
         first, second = one.record(3), one.record(4)
@@ -44,8 +40,8 @@ async def test_a_new_record_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         assert told["events-since-subscription-start"] == "2"
 
 
-async def test_what_may_not_be_read_leaves_no_gap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_what_may_not_be_read_leaves_no_gap(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
         shut = one.record(1)
@@ -59,9 +55,9 @@ async def test_what_may_not_be_read_leaves_no_gap(tmp_path: Path, monkeypatch: p
 
 
 async def test_a_hook_that_fails_gets_the_same_numbers_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(), "active")
         one.hook.answers = [500, 503]
         await one.happens(one.record(1))
@@ -73,8 +69,8 @@ async def test_a_hook_that_fails_gets_the_same_numbers_again(
         assert [number for number, _ in (await one.hook.next())["events"]] == [2]
 
 
-async def test_what_is_killed_goes_on_where_it_was(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_what_is_killed_goes_on_where_it_was(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
         one.hook.answers = [500] * 1_000
@@ -83,7 +79,7 @@ async def test_what_is_killed_goes_on_where_it_was(tmp_path: Path, monkeypatch: 
         await one.happens(one.record(2))
         rpc, ledger = one.rpc, one.ledger
     begun = rpc.asked[-1]
-    async with desk(tmp_path, monkeypatch, rpc, ledger) as later:
+    async with desk(database, monkeypatch, rpc, ledger) as later:
         # the address of the first hook is gone: the owner names another
         resource = await later.endpoint.get(f"Subscription/{made['id']}")
         resource["channel"]["endpoint"] = later.address
@@ -98,10 +94,10 @@ async def test_what_is_killed_goes_on_where_it_was(tmp_path: Path, monkeypatch: 
 
 
 async def test_a_hook_that_fails_for_long_is_in_error_and_misses_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sender, "TRIES_MAX", 2)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
         one.hook.answers = [500, 500]
@@ -124,8 +120,8 @@ def _numbers(bundle: dict) -> list[str]:
     return [one["part"][0]["valueString"] for one in given if one["name"] == "notification-event"]
 
 
-async def test_who_has_left_hears_nothing_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_who_has_left_hears_nothing_more(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
         one.subscribers.gone = True
@@ -136,9 +132,9 @@ async def test_who_has_left_hears_nothing_more(tmp_path: Path, monkeypatch: pyte
 
 
 async def test_a_consent_that_ended_ends_what_would_be_sent_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(), "active")
         one.hook.answers = [500]
         await one.happens(one.record(1))
@@ -148,11 +144,9 @@ async def test_a_consent_that_ended_ends_what_would_be_sent_again(
         assert [number for number, _ in (await one.hook.next())["events"]] == [2]
 
 
-async def test_what_the_network_does_not_decide_waits(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_what_the_network_does_not_decide_waits(database, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sender, "AWAY_S", 0.01)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(), "active")
         one.ledger.is_away = True
         await one.happens(one.record(1))
@@ -162,8 +156,8 @@ async def test_what_the_network_does_not_decide_waits(
         assert len((await one.hook.next())["events"]) == 1
 
 
-async def test_a_filter_is_a_search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_a_filter_is_a_search(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         wanted = next(entry for entry in one.chart if entry.type == "Observation")
         code = wanted.resource["code"]["coding"][0]["code"]
         filters = (f"Observation?patient=Patient/{PATIENT.hex()}&code={code}",)
@@ -173,18 +167,16 @@ async def test_a_filter_is_a_search(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         assert (await one.hook.next())["events"] == [(1, f"Observation/{wanted.id}")]
 
 
-async def test_the_resource_goes_along_where_it_opens(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_the_resource_goes_along_where_it_opens(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(content="full-resource"), "active")
         await one.happens(one.record(1))
         entries = (await one.hook.next())["bundle"]["entry"]
         assert entries[1]["resource"]["id"] == one.record(1).id
 
 
-async def test_an_empty_notification_names_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_an_empty_notification_names_nothing(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(content="empty"), "active")
         await one.happens(one.record(1))
         told = await one.hook.next()
@@ -192,13 +184,13 @@ async def test_an_empty_notification_names_nothing(tmp_path: Path, monkeypatch: 
         assert one.record(1).id not in json.dumps(told)
 
 
-async def test_subscriptions_are_their_owners_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_subscriptions_are_their_owners_alone(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         assert (await one.endpoint.get("Subscription"))["total"] == 1
         status = await one.endpoint.get(f"Subscription/{made['id']}/$status")
         assert status["entry"][0]["resource"]["parameter"][1]["valueCanonical"] == topics.RECORD.url
-        monkeypatch.setattr(one.subscribers, "client_of", lambda _: "another")
+        monkeypatch.setattr(one.subscribers, "client_of", lambda _: asyncio.sleep(0, "another"))
         assert (await one.endpoint.get("Subscription"))["total"] == 0
         await one.endpoint.get(f"Subscription/{made['id']}", status=404)
         monkeypatch.undo()
@@ -207,19 +199,17 @@ async def test_subscriptions_are_their_owners_alone(tmp_path: Path, monkeypatch:
         await one.endpoint.get(f"Subscription/{made['id']}", status=404)
 
 
-async def test_a_person_has_so_many(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_person_has_so_many(database, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.gateway.subscriptions.store.SUBSCRIPTIONS_PER_PERSON_MAX", 1)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         await one.subscribe()
         told = await one.subscribe(status=400)
         assert told["issue"][0]["details"]["coding"][0]["code"] == "gateway.subscriptions_full"
 
 
-async def test_a_queue_that_is_full_ends_the_subscription(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_queue_that_is_full_ends_the_subscription(database, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.gateway.subscriptions.store.QUEUE_MAX", 2)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
         one.hook.answers = [500] * 1_000
@@ -228,21 +218,20 @@ async def test_a_queue_that_is_full_ends_the_subscription(
         assert "More than 2" in (await one.until(made, "off"))["error"]
 
 
-async def test_what_waits_is_on_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_what_waits_is_on_the_disk(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
         one.ledger.is_away = True
         await one.happens(one.record(1))
         async with asyncio.timeout(10):
-            store = Store(tmp_path, bytes(32))
+            store = Store(database)
             while store.waiting(made["id"]) is None:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
             assert store.heard() == one.rpc.events[0].cursor
-            store.close()
 
 
-async def test_a_result_for_an_own_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_result_for_an_own_order(database, monkeypatch: pytest.MonkeyPatch) -> None:
     def bundle(*resources: dict) -> bytes:
         entries = [
             {"fullUrl": f"urn:uuid:{UUID[:-1]}{number}", "resource": one}
@@ -268,7 +257,7 @@ async def test_a_result_for_an_own_order(tmp_path: Path, monkeypatch: pytest.Mon
     ours = written_of(bundle(person, order), CLINIC)
     report = result | {"resourceType": "DiagnosticReport", "identifier": [{"value": "A7"}]}
     theirs = written_of(bundle(person, result | {"basedOn": [{"identifier": number}]}, result, report))
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         one.endpoint.charts.by_patient[PATIENT] = chart_of(ours, theirs)
         await one.until(await one.subscribe(topics.RESULT), "active")
         await one.happens(*(entry for entry in one.chart if entry.type != "Patient"))
@@ -277,12 +266,10 @@ async def test_a_result_for_an_own_order(tmp_path: Path, monkeypatch: pytest.Mon
         assert (await one.hook.next())["events"] == wanted
 
 
-async def test_a_consent_that_is_proposed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_consent_that_is_proposed(database, monkeypatch: pytest.MonkeyPatch) -> None:
     """The one that waited before anybody subscribed is no news."""
-    folder = tmp_path / "consents"
-    folder.mkdir()
-    before, new = (folder / f"{PATIENT.hex()}.{bytes([number]).hex() * 16}.json" for number in (1, 2))
-    before.touch()
+    drafts = Drafts(database)
+    drafts._keep(PATIENT, bytes([1]) * 16, b"{}")
     whose = {"patient": {"reference": f"Patient/{PATIENT.hex()}"}}
     found = [
         Entry("Consent", f"{PREFIX}{bytes([n]).hex() * 16}", "1", whose, b"", b"", b"", 0) for n in (1, 2)
@@ -292,18 +279,18 @@ async def test_a_consent_that_is_proposed(tmp_path: Path, monkeypatch: pytest.Mo
         return OpenChart(PATIENT, found, 0)
 
     monkeypatch.setattr(Consents, "open", consents)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         filters = (f"Consent?patient={PATIENT.hex()}",)
         await one.until(await one.subscribe(topics.CONSENT, filters=filters), "active")
-        new.touch()
+        drafts._keep(PATIENT, bytes([2]) * 16, b"{}")
         assert (await one.hook.next())["events"] == [(1, f"Consent/{found[1].id}")]
 
 
 async def test_what_is_off_can_be_switched_on_and_makes_room(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.gateway.subscriptions.store.SUBSCRIPTIONS_PER_PERSON_MAX", 1)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         made = await one.until(await one.subscribe(), "active")
         path, headers = f"Subscription/{made['id']}", {"Content-Type": "application/fhir+json"}
         await one.endpoint.ask("PUT", path, headers, json.dumps(made | {"status": "off"}))
@@ -318,31 +305,31 @@ async def test_what_is_off_can_be_switched_on_and_makes_room(
         await one.endpoint.get(path, status=404)
 
 
-async def test_a_heartbeat_says_that_all_is_well(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_heartbeat_says_that_all_is_well(database, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sender, "CHECKED_S", 0.01)
     monkeypatch.setattr(sender._DeliveryState, "quiet_s", lambda *_: 0.0)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         await one.subscribe(heartbeat_s=10)
         told = await one.hook.next("heartbeat")
         assert (told["events"], told["events-since-subscription-start"]) == ([], "0")
 
 
 async def test_whenever_it_is_killed_each_event_has_one_number(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chance, told = random.Random(7), dict[int, str]()
     rpc, ledger = FakeRpc(), FakeLedger()
     async with hook() as at:
-        async with desk(tmp_path, monkeypatch, rpc, ledger, at) as one:
+        async with desk(database, monkeypatch, rpc, ledger, at) as one:
             await one.until(await one.subscribe(), "active")
             wanted = [f"{entry.type}/{entry.id}" for entry in map(one.record, range(20))]
         for number in range(20):
             at[0].answers = [chance.choice((200, 500)) for _ in range(3)]
-            async with desk(tmp_path, monkeypatch, rpc, ledger, at) as one:
+            async with desk(database, monkeypatch, rpc, ledger, at) as one:
                 await one.happens(one.record(number))
                 await asyncio.sleep(chance.uniform(0, 0.03))
         at[0].answers = []
-        async with desk(tmp_path, monkeypatch, rpc, ledger, at), asyncio.timeout(10):
+        async with desk(database, monkeypatch, rpc, ledger, at), asyncio.timeout(10):
             while len(told) < 20:
                 _, body, _ = await at[0].got.get()
                 for event, focus in said(body)["events"]:
@@ -350,22 +337,21 @@ async def test_whenever_it_is_killed_each_event_has_one_number(
         assert [told[event] for event in range(1, 21)] == wanted
 
 
-async def test_what_is_no_news_fills_no_queue(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_is_no_news_fills_no_queue(database, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.gateway.subscriptions.store.QUEUE_MAX", 4)
     monkeypatch.setattr(sender, "TRIES_MAX", 1)
-    async with desk(tmp_path, monkeypatch) as one:
+    async with desk(database, monkeypatch) as one:
         made = await one.until(await one.subscribe(), "active")
         one.hook.answers = [500]
         await one.happens(one.record(1))
         found = await one.until(made, "error")
         one.ledger.closed.add(one.record(2).record)
-        store = Store(tmp_path, bytes(32))
+        store = Store(database)
         async with asyncio.timeout(10):
             for number in range(12):
                 await one.happens(one.record(2))
                 while store.heard() != one.rpc.events[number + 1].cursor or store.waiting(made["id"]):  # noqa: ASYNC110
                     await asyncio.sleep(0.001)
-        store.close()
         await one.happens(one.record(3))
         headers = {"Content-Type": "application/fhir+json"}
         await one.endpoint.ask("PUT", f"Subscription/{made['id']}", headers, json.dumps(found))

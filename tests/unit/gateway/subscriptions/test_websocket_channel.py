@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import aiohttp
 import pytest
 
@@ -29,8 +27,8 @@ async def bound(one: Desk, made: dict) -> aiohttp.ClientWebSocketResponse:
     return line
 
 
-async def test_news_waits_for_a_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_news_waits_for_a_line(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         made = await one.subscribe(channel=requests.WEBSOCKET)
         assert made["status"] == "active"
         await one.happens(one.record(1))
@@ -44,8 +42,8 @@ async def test_news_waits_for_a_line(tmp_path: Path, monkeypatch: pytest.MonkeyP
         assert (await line.receive()).data == aiohttp.WSCloseCode.GOING_AWAY
 
 
-async def test_a_line_is_for_ones_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with desk(tmp_path, monkeypatch) as one:
+async def test_a_line_is_for_ones_own(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(database, monkeypatch) as one:
         await one.subscribe(channel=requests.WEBSOCKET)
         await one.endpoint.get(f"Subscription/{'0' * 32}/$get-ws-binding-token", status=404)
         await one.endpoint.get(f"Subscription/$get-ws-binding-token?id={'0' * 32}", status=404)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.gateway.smart.expiring_map import ExpiringMap
+from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.ledger.errors import Refused
 
 
-def test_a_word_ends_when_it_was_used_or_is_over() -> None:
+def test_a_word_ends_when_it_was_used_or_is_over(database) -> None:
     now = [0]
-    words = ExpiringMap[str]("codes", 2, lambda: now[0])
+    words = ExpiringMap(database, "codes", str, 2, lambda: now[0])
     words.add("a", "Ada", 10)
     words.add("b", "Ben", 20)
     with pytest.raises(Refused, match="at most 2 codes"):
@@ -18,5 +18,6 @@ def test_a_word_ends_when_it_was_used_or_is_over() -> None:
     now[0] = 10
     assert [words.find(one) for one in "abc"] == [None, "Ben", None]
     words.add("c", "Cy", 20)
-    words.forget("c")
+    words.replace("c", "Cyd")
+    assert [words.take("c"), words.take("c")] == ["Cyd", None]
     assert words.find("c") is None

@@ -1,0 +1,64 @@
+"""Open the endpoint's stores, and keep them free of expired rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from consilium.client.session import Session
+from consilium.gateway.bulk.wiring import BulkOperations, Hospital
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.charts.chart import Charts
+from consilium.gateway.charts.shared import SharedCharts
+from consilium.gateway.consent.accounting import AccountingCache
+from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.search.cursors import Cursors
+from consilium.gateway.shared import rows
+from consilium.gateway.shared.schema import SCHEMA, SECRETS
+from consilium.gateway.staff.schema import SCHEMA as WORKSPACE
+from consilium.gateway.writes.shared_writes import SharedWrites
+from consilium.ingest.queue.api import IngestionQueue
+from consilium.runtime.clock import wall_ms
+
+
+class EndpointStores:
+    """The stores behind the endpoint's routes. The constructor blocks, and raises Refused `database.*`.
+
+    On PostgreSQL, a load balancer may send a client's requests to several gateways. They then also share which charts
+    are open and which writes are pending. On SQLite, both stay in memory.
+    """
+
+    def __init__(
+        self,
+        hospital: Hospital,
+        session: Session,
+        queue: IngestionQueue,
+        charts: OpenCharts,
+        accountings: AccountingCache,
+        clock_ms: Callable[[], int],
+    ) -> None:
+        self._database = database = hospital.database
+        self._clock_ms = clock_ms
+        for schema in (SCHEMA, WORKSPACE):
+            database.prepare(schema)
+        self.bulk = BulkOperations(hospital, charts, session.identity, clock_ms)
+        self.proposals = Drafts(database)
+        self.cursors = Cursors(b"".join(database.lookup("gateway.cursor key", half) for half in (0, 1)))
+        self.shared_charts: SharedCharts | None = None
+        self.shared_accountings: SharedCharts | None = None
+        self.shared_writes: SharedWrites | None = None
+        if database.config is not None and database.config.database.url:
+            self.shared_charts = SharedCharts(database, "charts", charts, clock_ms)
+            self.shared_accountings = SharedCharts(database, "accountings", accountings, clock_ms)
+            self.shared_writes = SharedWrites(database, queue, clock_ms)
+        self.charts: Charts = charts if self.shared_charts is None else self.shared_charts
+
+    async def sweep(self) -> None:
+        """Delete the expired rows."""
+        database = self._database
+        await database.run(rows.delete_expired, database, SECRETS, min(wall_ms(), self._clock_ms()))
+        await database.run(self.proposals.sweep)
+        for table in WORKSPACE.tables:
+            await database.run(rows.delete_expired, database, table, wall_ms())
+        for shared in (self.shared_charts, self.shared_accountings, self.shared_writes):
+            if shared is not None:
+                await shared.sweep()

@@ -1,0 +1,64 @@
+"""The tables of bulk exports. Exports last an hour, so no backup contains them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema("exports", legacy="consilium.gateway.bulk.export.legacy")
+JOBS: Final = SCHEMA.table(
+    "jobs",
+    sa.Column("id", sa.Text, primary_key=True),
+    sa.Column("run", sa.Text, nullable=False),
+    sa.Column("order", sa.LargeBinary, nullable=False),
+    sa.Column("state", sa.LargeBinary, nullable=False),
+    backed_up=False,
+)
+"""A *run* is one gateway's attempt at a job. There are at most `store.EXPORTS_MAX` jobs."""
+PATIENTS: Final = SCHEMA.table(
+    "patients",
+    sa.Column("job", sa.Text, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("has_others", sa.Boolean, nullable=False),
+    backed_up=False,
+)
+CHUNKS: Final = SCHEMA.table(
+    "chunks",
+    sa.Column("run", sa.Text, primary_key=True),
+    sa.Column("file", sa.LargeBinary, primary_key=True),
+    sa.Column("start", sa.BigInteger, primary_key=True),
+    patient_column(nullable=True),
+    sa.Column("others", sa.Boolean, nullable=False),
+    sa.Column("data", sa.LargeBinary, nullable=False),
+    backed_up=False,
+)
+"""The files' contents. An NDJSON chunk belongs to one patient. A Parquet chunk mixes patients, and belongs to none."""
+DISCARDED: Final = SCHEMA.table(
+    "discarded",
+    sa.Column("run", sa.Text, primary_key=True),
+    sa.Column("only_others", sa.Boolean, nullable=False),
+    backed_up=False,
+)
+"""The runs whose chunks are no longer served. They are deleted a few at a time, to keep transactions short."""
+
+
+def delete_job(transaction: DatabaseTransaction, identifier: str, run: str) -> None:
+    """Delete a job, and discard its files."""
+    transaction.execute(JOBS.delete().where(JOBS.c.id == identifier))
+    transaction.execute(PATIENTS.delete().where(PATIENTS.c.job == identifier))
+    transaction.upsert(DISCARDED, {"run": run, "only_others": False})
+
+
+@SCHEMA.before_erasure
+def delete_jobs_of(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """Delete the exports that include a patient, and all discarded chunks that no patient's key protects."""
+    including = sa.select(PATIENTS.c.job).where(
+        PATIENTS.c.patient == transaction.database.patient_ref(patient)
+    )
+    for row in transaction.execute(sa.select(JOBS.c.id, JOBS.c.run).where(JOBS.c.id.in_(including))).all():
+        delete_job(transaction, row.id, row.run)
+    discarded = sa.select(DISCARDED.c.run).where(~DISCARDED.c.only_others)
+    transaction.execute(CHUNKS.delete().where(CHUNKS.c.run.in_(discarded), CHUNKS.c.patient.is_(None)))

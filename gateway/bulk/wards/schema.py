@@ -1,0 +1,39 @@
+"""The tables of patient lists. Each member has its own row, so that an erasure removes a patient from every list."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.ingest.matching.journal import IntakeJournal
+
+SCHEMA: Final = StoreSchema(
+    "lists", legacy="consilium.gateway.bulk.wards.legacy", after=("consilium.ingest.matching.tables",)
+)
+LISTS: Final = SCHEMA.table(
+    "lists",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+MEMBERS: Final = SCHEMA.table(
+    "members",
+    sa.Column("list", sa.LargeBinary, primary_key=True),
+    sa.Column("position", sa.Integer, primary_key=True),
+    patient_column(nullable=True),
+    sa.Column("record_number", sa.LargeBinary, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+"""A member whose record number has no account yet has no patient, and is encrypted under the institution's key."""
+
+
+@SCHEMA.before_erasure
+def _forget_record_numbers(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """Delete the members that were listed by record number before the patient had an account."""
+    database = transaction.database
+    if (known := IntakeJournal(database, is_prepared=True).known(patient)) is not None:
+        numbers = [database.lookup("lists.record_number", key) for key in known.keys]
+        transaction.execute(
+            MEMBERS.delete().where(MEMBERS.c.patient.is_(None), MEMBERS.c.record_number.in_(numbers))
+        )

@@ -1,0 +1,46 @@
+"""Queries that the gateway's stores have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, TypeVar
+
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction
+
+KEYS_AT_ONCE: Final = 500
+
+_T = TypeVar("_T")
+
+
+def count(transaction: DatabaseTransaction, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> int:
+    """Return the number of matching rows. Use it only where a limit bounds that number."""
+    return transaction.execute(sa.select(sa.func.count()).select_from(table).where(*conditions)).scalar_one()  # type: ignore[no-any-return]
+
+
+def first(
+    transaction: DatabaseTransaction, table: sa.Table, *conditions: sa.ColumnElement[bool]
+) -> sa.Row[Any] | None:
+    """Return one matching row, or None."""
+    return transaction.execute(table.select().where(*conditions).limit(1)).first()
+
+
+def delete_expired(database: Database, table: sa.Table, now_ms: int) -> None:
+    """Delete the rows whose `until_ms` has passed. If there are none, this takes no write lock."""
+    is_expired = table.c.until_ms <= now_ms
+    with database.read() as transaction:
+        if first(transaction, table, is_expired) is None:
+            return
+    with database.write() as transaction:
+        transaction.execute(table.delete().where(is_expired))
+
+
+def batches(items: Sequence[_T], size: int = KEYS_AT_ONCE) -> Iterator[Sequence[_T]]:
+    """Split a sequence into parts that fit into one `IN` condition."""
+    return (items[start : start + size] for start in range(0, len(items), size))
+
+
+def utf8(text: str) -> bytes:
+    """Encode a text for a keyed hash. A request may contain lone surrogates, which MessagePack rejects."""
+    return text.encode("utf-8", "surrogatepass")

@@ -1,0 +1,48 @@
+"""The tables of the gateways' short-lived shared state. A restore brings none of it back."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema("gateway")
+SECRETS: Final = SCHEMA.table(
+    "secrets",
+    sa.Column("digest", sa.LargeBinary, primary_key=True),
+    sa.Column("kind", sa.Text, nullable=False),
+    patient_column(nullable=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Index("ix_gateway_secrets_kind", "kind", "until_ms"),
+    backed_up=False,
+)
+"""Authorisation codes, launches, pending logins, WebSocket binding tokens and emergency declarations."""
+LEASES: Final = SCHEMA.table(
+    "leases",
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("holder", sa.Text, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False),
+    backed_up=False,
+)
+OPEN_CHARTS: Final = SCHEMA.table(
+    "open_charts",
+    sa.Column("requester", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("gateway", sa.Text, nullable=False),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+"""Which charts each requester has open, and at which gateway. The charts themselves are only in memory."""
+PENDING_WRITES: Final = SCHEMA.table(
+    "pending_writes",
+    sa.Column("resource", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+"""Each writer's newest version of a resource, until it has reached the charts of all gateways."""

@@ -1,0 +1,102 @@
+"""The registered SMART applications, and the web origins from which they may call the endpoint."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import urlsplit
+
+from consilium.database import Database, DatabaseTransaction, suspensions
+from consilium.gateway.shared import rows
+from consilium.gateway.smart.clients import PORTAL, PORTAL_PURPOSES, PORTAL_SCOPE, Client, validate_client
+from consilium.gateway.smart.schema import CLIENT_ACCESS, CLIENTS, GRANTS, ORIGINS, SCHEMA
+from consilium.gateway.smart.store import lookup, revoke_grants
+from consilium.ledger.errors import Refused
+
+CLIENTS_MAX: Final = 1_000
+
+
+class Clients:
+    """The client registry, including the portal at `pages`.
+
+    The constructor and all methods except `allows_origin` block, and raise Refused `database.*`.
+    """
+
+    def __init__(self, database: Database, pages: Sequence[str] = ()) -> None:
+        database.prepare(SCHEMA)
+        self._database = database
+        portal = Client(PORTAL, "Consilium", tuple(pages), scope=PORTAL_SCOPE, purposes=PORTAL_PURPOSES)
+        self._built_in = {PORTAL: portal} if pages else {}
+        self._portal_origins = frozenset(map(_origin, pages))
+        self._last_allowed: set[str] = set()
+
+    def all(self) -> dict[str, Client]:
+        """Return all clients by id, even if they are suspended."""
+        with self._database.read() as transaction:
+            pages = transaction.pages(CLIENTS)
+            found = [transaction.unpack(row.value, Client) for page in pages for row in page]
+        return {one.id: one for one in found} | self._built_in
+
+    def find(self, identifier: str) -> Client | None:
+        """Return a client by id, or None. Raises Refused `smart.suspended` after a restore without the journal."""
+        with self._database.read() as transaction:
+            if suspensions.is_suspended(transaction, CLIENT_ACCESS):
+                raise Refused("smart.suspended")
+            if identifier in self._built_in:
+                return self._built_in[identifier]
+            row = rows.first(
+                transaction, CLIENTS, CLIENTS.c.id == lookup(self._database, "client", identifier)
+            )
+            return None if row is None else transaction.unpack(row.value, Client)
+
+    def add(self, client: Client) -> None:
+        """Register an application. Raises Refused `smart.bad_client`, `smart.client_exists`."""
+        validate_client(client)
+        with self._database.write() as transaction:
+            if client.id == PORTAL or not save_client(transaction, client):
+                raise Refused("smart.client_exists", client.id)
+            if rows.count(transaction, CLIENTS) > CLIENTS_MAX:
+                raise Refused("smart.bad_client", f"at most {CLIENTS_MAX} applications can be registered")
+
+    def remove(self, identifier: str) -> None:
+        """Unregister an application, and revoke its tokens. Raises Refused `smart.unknown_client`."""
+        hashed = lookup(self._database, "client", identifier)
+        with self._database.write() as transaction:
+            if not transaction.execute(CLIENTS.delete().where(CLIENTS.c.id == hashed)).rowcount:
+                raise Refused("smart.unknown_client", identifier)
+            transaction.execute(ORIGINS.delete().where(ORIGINS.c.client == hashed))
+            revoke_grants(transaction, GRANTS.c.client == hashed)
+
+    async def allows_origin(self, origin: str) -> bool:
+        """Return whether an origin is that of a registered redirect URI.
+
+        If the database fails, return the last answer, so that a browser application can read the 503 response.
+        """
+        if origin in self._portal_origins:
+            return True
+        try:
+            is_allowed = await self._database.query(self._is_registered, origin)
+        except Refused:
+            return origin in self._last_allowed
+        (self._last_allowed.add if is_allowed else self._last_allowed.discard)(origin)
+        return is_allowed
+
+    def _is_registered(self, origin: str) -> bool:
+        with self._database.read() as transaction:
+            is_origin = ORIGINS.c.origin == lookup(self._database, "origin", origin)
+            return rows.first(transaction, ORIGINS, is_origin) is not None
+
+
+def save_client(transaction: DatabaseTransaction, client: Client) -> bool:
+    """Write a client's rows. Return False, and change nothing, if its id is taken."""
+    hashed = lookup(transaction.database, "client", client.id)
+    if not transaction.insert_new(CLIENTS, {"id": hashed, "value": transaction.pack(None, client)}):
+        return False
+    origins = {lookup(transaction.database, "origin", _origin(one)) for one in client.redirects}
+    transaction.insert(ORIGINS, [{"origin": one, "client": hashed} for one in origins])
+    return True
+
+
+def _origin(address: str) -> str:
+    parts = urlsplit(address)
+    return f"{parts.scheme}://{parts.netloc}"

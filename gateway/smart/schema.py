@@ -1,0 +1,101 @@
+"""The tables of the authorisation server. Values are encrypted, and lookup columns hold keyed hashes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column, suspensions
+
+CLIENT_ACCESS: Final = "clients"
+"""The name under which a restore suspends all client applications."""
+
+SCHEMA: Final = StoreSchema("logins", legacy="consilium.gateway.smart.legacy")
+CLIENTS: Final = SCHEMA.table(
+    "clients",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+ORIGINS: Final = SCHEMA.table(
+    "origins",
+    sa.Column("origin", sa.LargeBinary, primary_key=True),
+    sa.Column("client", sa.LargeBinary, primary_key=True, index=True),
+    journaled=True,
+)
+STAFF: Final = SCHEMA.table(
+    "staff",
+    sa.Column("subject", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+SIGNING_KEYS: Final = SCHEMA.table(
+    "signing_keys",
+    sa.Column("purpose", sa.Text, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+SESSION_KEYS: Final = SCHEMA.table(
+    "session_keys",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("practitioner", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+BROWSER_KEYS: Final = SCHEMA.table(
+    "browser_keys",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("position", sa.BigInteger, nullable=False),
+    sa.Column("practitioner", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("grant_id", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+)
+"""The browsers' public keys. They are backed up, so that a gateway revokes them after a restore."""
+GRANTS: Final = SCHEMA.table(
+    "grants",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    patient_column(nullable=True),
+    *(
+        sa.Column(name, sa.LargeBinary, nullable=False, index=True)
+        for name in ("client", "practitioner", "subject", "login", "browser")
+    ),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("position", sa.BigInteger, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+"""A grant's `until_ms` column is the expiry of its last token, which is never after the end of the grant."""
+TOKENS: Final = SCHEMA.table(
+    "tokens",
+    sa.Column("digest", sa.LargeBinary, primary_key=True),
+    sa.Column("grant_id", sa.LargeBinary, nullable=False, index=True),
+    patient_column(nullable=True),
+    sa.Column("kind", sa.Text, nullable=False),
+    sa.Column("scope", sa.LargeBinary, nullable=False),
+    sa.Column("since_ms", sa.BigInteger, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("used", sa.Boolean, nullable=False),
+    backed_up=False,
+)
+ASSERTIONS: Final = SCHEMA.table(
+    "assertions",
+    sa.Column("digest", sa.LargeBinary, primary_key=True),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+
+
+@SCHEMA.after_restore
+def _suspend_clients(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    """Suspend all clients if the restore cannot know which clients and staff were removed after the backup."""
+    if has_journal or not any(transaction.execute(one.select().limit(1)).first() for one in (CLIENTS, STAFF)):
+        return []
+    suspensions.suspend(transaction, CLIENT_ACCESS)
+    return [
+        "The gateway's clients are suspended, because the backup may contain clients and staff that were removed "
+        "later. Review `consilium gateway clients list` and `consilium gateway staff list`, remove those that must "
+        "not have access, and run `consilium database confirm`."
+    ]

@@ -1,0 +1,42 @@
+"""Import an earlier release's folders of drafts, patients of the shift, and handovers."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from consilium.client.crypto import boxes
+from consilium.config.loader import Config
+from consilium.database import DatabaseTransaction
+from consilium.gateway.shared.legacy import endpoint_paths, modified_ms, require_stopped, wallet_of
+from consilium.gateway.staff import draft_texts, patients
+from consilium.gateway.staff.draft_store import save_item
+from consilium.gateway.staff.handovers import Handover, save_handover
+from consilium.ledger.errors import Refused
+
+HANDOVERS_FOLDER: Final = "handovers"
+_LIMITS: Final = {draft_texts.KIND: draft_texts.LIMITS, patients.KIND: patients.LIMITS}
+"""The folders have the names of the kinds."""
+
+
+def paths(config: Config) -> list[Path]:
+    """Return the folders that may exist."""
+    return endpoint_paths(config, *_LIMITS, HANDOVERS_FOLDER)
+
+
+def load(transaction: DatabaseTransaction, path: Path) -> None:
+    """Import one folder. Each item keeps its expiry. Other files are remains of interrupted writes."""
+    require_stopped(path)
+    for file in path.glob("*.sealed"):
+        try:
+            value = boxes.open_sealed(wallet_of(transaction).encryption, file.read_bytes())
+        except Refused:
+            raise ValueError(f"{file.name} cannot be decrypted") from None
+        if path.name == HANDOVERS_FOLDER:
+            save_handover(transaction, msgspec.json.decode(value, type=Handover), modified_ms(file))
+        else:
+            owner, subject = file.stem.split(".")
+            until_ms = modified_ms(file) + _LIMITS[path.name].life_s * 1_000
+            save_item(transaction, path.name, bytes.fromhex(owner), subject, value, until_ms)

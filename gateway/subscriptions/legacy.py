@@ -1,0 +1,60 @@
+"""Import an earlier release's `subscriptions.sqlite`."""
+
+from __future__ import annotations
+
+import sqlite3
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from consilium.client.crypto import boxes
+from consilium.config.loader import Config
+from consilium.database import DatabaseTransaction, read_sqlite
+from consilium.gateway.core.subscribers import Subscriber
+from consilium.gateway.shared.legacy import endpoint_paths, require_stopped, wallet_of
+from consilium.gateway.subscriptions.models import NumberedEvent, Subscription
+from consilium.gateway.subscriptions.requests import Asked
+from consilium.gateway.subscriptions.schema import PROGRESS, QUEUED_PROPOSALS, save_subscription
+from consilium.gateway.subscriptions.store import LEDGER, enqueue, save_event
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+
+SETTINGS_KEY: Final = Tag("consilium/subscriptions/1")
+
+
+def paths(config: Config) -> list[Path]:
+    """Return the file that may exist."""
+    return endpoint_paths(config, "subscriptions.sqlite")
+
+
+def load(transaction: DatabaseTransaction, path: Path) -> None:
+    """Import the subscriptions with their queues, event numbers and cursor."""
+    require_stopped(path)
+    try:
+        with read_sqlite(path) as file:
+            if file.execute("SELECT 1 FROM sqlite_master").fetchone():
+                _copy(transaction, file)
+    except sqlite3.Error as error:
+        raise Refused("gateway.subscriptions_unusable", str(error)) from None
+
+
+def _copy(transaction: DatabaseTransaction, file: sqlite3.Connection) -> None:
+    key = SETTINGS_KEY.digest(wallet_of(transaction).root)
+    for identifier, who, asked, *rest in file.execute(
+        "SELECT id, who, asked, status, error, since, told FROM subscription ORDER BY rowid"
+    ):
+        settings = msgspec.json.decode(boxes.unlock(key, asked), type=Asked)
+        subscriber = msgspec.json.decode(who, type=Subscriber)
+        save_subscription(transaction, Subscription(identifier, subscriber, settings, *rest))
+    for row in file.execute("SELECT subscription, patient, about, time_ms FROM waiting ORDER BY place"):
+        enqueue(transaction, *row)
+    for identifier, sent, *event in file.execute(
+        "SELECT subscription, sent, number, patient, about, focus, time_ms FROM event"
+    ):
+        save_event(transaction, identifier, NumberedEvent(*event), is_sent=bool(sent))
+    for (cursor,) in file.execute("SELECT cursor FROM heard WHERE what = 'ledger'"):
+        transaction.upsert(PROGRESS, {"name": LEDGER, "value": cursor})
+    transaction.insert_new(
+        QUEUED_PROPOSALS, [{"id": one} for (one,) in file.execute("SELECT id FROM proposal")]
+    )

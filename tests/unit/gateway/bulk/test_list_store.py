@@ -1,0 +1,26 @@
+"""An erasure removes a patient from every list, however the list names them."""
+
+from consilium.database.registry import built_in_schemas
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.validation.patient_identifiers import says_who
+
+ADA, BEN = b"A" * 16, b"B" * 16
+NUMBER = {"system": "https://north.example/mrn", "value": "12"}
+
+
+def test_an_erasure_removes_members_named_by_id_and_by_record_number(database):
+    journal = IntakeJournal(database)
+    lists = PatientListStore(database, journal, [NUMBER["system"]])
+    items = [{"identifier": NUMBER}, *({"reference": f"Patient/{one.hex()}"} for one in (ADA, BEN))]
+    entries = [{"item": one} for one in items]
+    lists.write("List", "before-enrolment", {"entry": entries})
+    key, *_ = says_who({"identifier": [NUMBER]}, systems=[NUMBER["system"]]).keys
+    journal.note_known(KnownPerson(ADA, key, (), None))
+    lists.write("List", "after-enrolment", {"entry": entries})
+    lists.write("List", "alone", {"id": "alone", "entry": entries[:1]})
+
+    database.erase(ADA, built_in_schemas())
+    for identifier in ("before-enrolment", "after-enrolment"):
+        assert lists.read("List", identifier) == {"entry": entries[2:]}
+    assert lists.read("List", "alone") == {"id": "alone"}
