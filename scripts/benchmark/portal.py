@@ -77,7 +77,7 @@ async ([name, first]) => {
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
-    if shutil.which("chromium") is None:
+    if _browser_program() is None:
         raise Refused("cli.bad_value", "this benchmark needs Chromium: apt-get install chromium")
     _portal.build(_portal.BUILT)
     with tempfile.TemporaryDirectory() as folder:
@@ -103,8 +103,7 @@ async def _rounds(
     address = _address(cluster, 0)
     rounds = []
     async with async_playwright() as playwright:
-        program = shutil.which("chromium")
-        browser = await playwright.chromium.launch(executable_path=program, args=["--disable-gpu"])
+        browser = await playwright.chromium.launch(executable_path=_browser_program(), args=["--disable-gpu"])
         for number in range(options.rounds):
             found = await _visit(browser, address, files[0])
             async with endpoint_of(cluster, CLINIC, None, {"demo": "true"}):
@@ -134,7 +133,9 @@ async def _patient(cluster: LocalCluster, options: argparse.Namespace) -> Wallet
 async def _charted_patient(cluster: LocalCluster, path: str | None) -> Wallet:
     """Import a chart, and let a clinician of another institution read it."""
     bundle = await asyncio.to_thread(Path(path).read_bytes) if path else generate_bundle(3, CHART_RESOURCES)
-    patient = await cluster.new_patient("Ben")
+    newcomer = cluster.session(0, Wallet.create("Ben", "patient"))
+    wallet = await open_chart(cluster.session(0), newcomer, lambda _: None, cluster.clients[:CUSTODIANS])
+    patient = cluster.session(0, wallet)
     await sdk.fhir.import_bundle(cluster.session(0), patient.wallet, bundle, cluster.clients)
     clinic = cluster.institution(CLINIC).identity
     await sdk.consent.grant(patient, clinic, ["TREAT"], not_after_ms=await patient.tip_ms() + DAY_MS)
@@ -145,6 +146,10 @@ async def _charted_patient(cluster: LocalCluster, path: str | None) -> Wallet:
         "staff", "add", CLINICIAN, clinician.identity.hex(), "--node", node, "--name", CLINICIAN, "--yes"
     )
     return patient.wallet
+
+
+def _browser_program() -> str | None:
+    return shutil.which("chromium") or shutil.which("chromium-headless-shell")
 
 
 def _address(cluster: LocalCluster, index: int) -> str:

@@ -251,6 +251,9 @@ async def test_current_medications_are_reconciled(chart):
         )
         await expect(card).not_to_contain_text("Ciprofloxacin")
     await chart.show(records, tab="medications")
+    await expect(chart.page.locator(".negated")).to_contain_text(
+        re.compile("Not to be taken.*Ibuprofen", re.DOTALL)
+    )
     await expect(chart.section("medications.past")).to_contain_text(
         re.compile("Ciprofloxacin.*2016", re.DOTALL)
     )

@@ -134,9 +134,14 @@ async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: V
     body = await representation.appointment(child, mother.identity, "guardian", ends_ms)
     await representation.appoint(child, body)
     ward = consilium_cluster.session(0)
-    await records.import_records(
-        ward, child.identity, [Payload(RECORDS[0], HeaderFields("Condition", "", "application/fhir+json"))]
-    )
+    named = json.dumps(
+        {"resourceType": "Patient", "name": [{"given": ["Adele"], "family": "Hopper"}]}
+    ).encode()
+    payloads = [
+        Payload(content, HeaderFields(kind, "", "application/fhir+json"))
+        for content, kind in ((RECORDS[0], "Condition"), (named, "Patient"))
+    ]
+    await records.import_records(ward, child.identity, payloads)
     dora, sam = [await employ(consilium_cluster, 1, 3, name) for name in ("dora", "sam")]
     clinician = consilium_cluster.session(1, dora.wallet)
     await emergency.declare(
@@ -156,6 +161,12 @@ async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: V
     await page.get_by_text("Opened in an emergency").wait_for()
     await page.get_by_text("The reason given: danger to life.").wait_for()
     await visitor.look("access-child")
+    await visitor.turn_to("home")
+    await page.get_by_role("heading", name="Adele Hopper").wait_for()
+    await page.get_by_role("option", name="Adele Hopper", selected=True).wait_for(state="attached")
+    await page.locator("[data-section=news] .emergency").first.wait_for()
+    await visitor.look("home-child")
+    await page.get_by_text("Call this person something else").click()
     await page.get_by_label("What do you call this person?").fill("Ada")
     await page.keyboard.press("Tab")
 

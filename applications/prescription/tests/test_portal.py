@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.async_api import Route
+from playwright.async_api import Route, expect
 
+from consilium import sdk
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.model import permits, slip
 from consilium.client.wallet import Wallet
@@ -19,7 +21,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
+from tests.portal.visitor import CHEAP, PASSPHRASE, PATIENCE_MS, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -78,11 +80,28 @@ async def _prescribed(doctor: Visitor, lee: Wallet, folder: Path, medicine: str,
     return code
 
 
+def _chart() -> bytes:
+    patient = "urn:uuid:00000000-0000-4000-8000-000000000001"
+    entries: list[dict[str, Any]] = [{"fullUrl": patient, "resource": {"resourceType": "Patient"}}]
+    for number, name in enumerate(("Ramipril 5 mg", "Metformin 500 mg"), 2):
+        resource = {
+            "resourceType": "MedicationStatement",
+            "status": "active",
+            "subject": {"reference": patient},
+            "medicationCodeableConcept": {"text": name},
+        }
+        entries.append({"fullUrl": f"{patient[:-1]}{number}", "resource": resource})
+    return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+
 async def _fetched(
     cluster: Any, patient: Visitor, pharmacist: Visitor, ramipril: str, ibuprofen: str
 ) -> None:
     mine, counter = patient.page, pharmacist.page
+    await sdk.fhir.import_bundle(cluster.session(PRACTICE), cluster.patient.wallet, _chart(), cluster.clients)
     await patient.log_in(cluster, cluster.patient.wallet, "medicines")
+    current = mine.locator(".current .name-of")
+    await expect(current).to_have_text(["Metformin 500 mg", "Ramipril 5 mg"], timeout=PATIENCE_MS)
 
     async def add(code: str) -> None:
         await mine.get_by_label("The code on the slip").fill(code)
@@ -139,7 +158,12 @@ async def _fetched(
     await mine.get_by_role("heading", name="Ibuprofen").wait_for()
     await mine.get_by_role("link", name="All my medicines").click()
     await mine.get_by_text("47 tablets left of 60 tablets").wait_for()
+    # Ramipril is both in the chart and on a prescription, and the list has it once.
+    merged = ["Ibuprofen 400 mg", "Metformin 500 mg", "Ramipril 5 mg"]
+    await expect(current).to_have_text(merged, timeout=PATIENCE_MS)
     await patient.look("medicines")
+    await patient.turn_to("home")
+    await expect(current).to_have_text(merged, timeout=PATIENCE_MS)
     await mine.get_by_role("link", name="Ramipril").click()
     await mine.get_by_role("button", name="Order it from a pharmacy").click()
     await mine.get_by_label("Which pharmacy?").select_option(cluster.session(LINDEN).identity.hex())

@@ -3,7 +3,7 @@
 import { html, nothing, type TemplateResult } from "lit";
 import { repeat } from "lit/directives/repeat.js";
 import type { Category } from "../../clinical/index.ts";
-import { t } from "../parts/language.js";
+import { has, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { availabilityText } from "../records/availability.ts";
 import type { ChartContext, PortalEntry, PortalItem } from "./context.ts";
@@ -54,7 +54,8 @@ export function currentItems(context: ChartContext, name: ListName): TemplateRes
   const onLines = new Set([...current, ...negated].flatMap((item) => item.warnings.map((warning) => warning.text)));
   return html`<div class="current">${itemLines(context, current)}</div>
     ${contradictions.filter((text) => !onLines.has(text)).map((text) => html`<p class="contradiction" dir="auto">${text}</p>`)}
-    ${negated.length ? html`<div class="negated">${itemLines(context, negated)}</div>` : nothing}
+    ${negated.length ? html`<div class="negated">${has(`chart.${name}.negated`) ? html`<h3>${t(`chart.${name}.negated`)}</h3>` : nothing}
+      ${itemLines(context, negated)}</div>` : nothing}
     ${!count && past.length ? html`<p class="empty">${t("chart.noCurrent", { count: past.length })}</p>` : nothing}
     ${unconfirmedItems(context, unconfirmed)}${availability(context, name, count + past.length === 0)}`;
 }

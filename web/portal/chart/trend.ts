@@ -20,7 +20,7 @@ function offsetOf(series: Series): string | undefined {
 /** Formats as much of each tick's date as distinguishes it from the next. */
 function tickLabels(ticks: number[], stepS: number, timeZone: string | undefined): string[] {
   const format: Intl.DateTimeFormatOptions = stepS < DAY_S ? { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit" }
-    : stepS < 27 * DAY_S ? { day: "numeric", month: "short" } : { year: "numeric", month: "short" };
+    : stepS < 27 * DAY_S ? { day: "numeric", month: "short" } : { year: "numeric", month: stepS < 360 * DAY_S ? "short" : undefined };
   const formatter = new Intl.DateTimeFormat(locale(), { ...format, timeZone });
   return ticks.map((seconds) => formatter.format(seconds * 1000));
 }
@@ -69,7 +69,8 @@ class Trend extends Part {
     const [{ groupTitle, unit }] = this.series;
     const all = this.series.flatMap((series) => series.points);
     const drawn = this.series.flatMap(plotted);
-    const offset = offsetOf(this.series[0]);
+    const times = drawn.map((point) => point.date.ms / 1000);
+    const offset = Math.max(...times) - Math.min(...times) < 7 * DAY_S && offsetOf(this.series[0]);
     const notes = [
       unit && t("chart.trend.unit", { unit }),
       offset && t("chart.trend.zone", { zone: `UTC${offset}` }),
@@ -96,7 +97,8 @@ class Trend extends Part {
         stroke: style.accentColor, width: 2, dash: index ? [6, 4] : [], spanGaps: true, points: { show: true, size: 7, fill: style.accentColor },
       }))],
       axes: [
-        { ...axis, space: 110, size: 30, values: (_plot, ticks, _axis, _space, step) => tickLabels(ticks, step, offsetOf(this.series[0])) },
+        { ...axis, size: 30, space: (_plot, _axis, firstS, lastS) => (lastS - firstS < 7 * DAY_S ? 100 : 60),
+          values: (_plot, ticks, _axis, _space, step) => tickLabels(ticks, step, offsetOf(this.series[0])) },
         { ...axis, size: 56, values: (_plot, ticks) => ticks.map((tick) => number(tick)) },
       ],
       hooks: { drawClear: [(plot) => this.series.forEach((series) => drawRanges(plot, series, style.outlineColor))] },
