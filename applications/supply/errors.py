@@ -44,9 +44,8 @@ BAD_DOCUMENT: Final = Refusal(
 )
 BOOK_UNUSABLE: Final = Refusal(
     "supply.book_unusable",
-    "The institution's local inventory database cannot be read or written.",
-    "Fix the cause that the message gives, such as a full disk or permissions. If the file is damaged, "
-    "restore a backup.",
+    "An earlier release's inventory file cannot be imported, because the database already has an inventory.",
+    "Move the file out of the node's folder. To read it, pass it to a command as `--book FILE`.",
 )
 COMPRESSED_LINK: Final = Refusal(
     "supply.compressed_link",

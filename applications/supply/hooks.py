@@ -15,5 +15,5 @@ from consilium.client import Session
 async def packs(session: Session, chosen: Node, codes: Sequence[str]) -> AsyncIterator[selling.Sale]:
     """Prepare a sale of the packs with these codes."""
     named = typed_events.named(codes)
-    async with context.opened(chosen, None) as book:
+    async with context.opened(session, chosen, None) as book:
         yield await selling.prepared(session, book, named)

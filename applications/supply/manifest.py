@@ -9,7 +9,9 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("supply.sqlite", "Serial numbers, packaging and supply chain events."),),
+    stores=(
+        Store("supply.sqlite", "Serial numbers, packaging and supply chain events.", schema="store.schema"),
+    ),
     hooks="hooks",
     portal="portal",
     demo="demo",

@@ -91,7 +91,7 @@ async def verify(
     Without a code, it reads from a scanner and answers each scan immediately. Exits with status 1 if a pack must
     not be dispensed.
     """
-    async with context.opened_if_present(chosen, book) as known:
+    async with context.opened_if_present(session, chosen, book) as known:
         if codes and len(codes) == 1:
             return await scanning.one(session, known, codes[0])
         return await scanning.many(session, known, report, codes)
@@ -123,7 +123,7 @@ async def sell(
     Give the recipient the receipt that is shown. With it they can check for recalls (`mine`) without revealing what
     they take.
     """
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         sale = await selling.prepared(session, known, named)
         await sale.sell(session)
     if note is not None:
@@ -168,7 +168,7 @@ async def mine(
 @signed(by=anybody)
 async def stock(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List each lot's packs in stock, in transit, sold and set aside, from the local database."""
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         await capture.finish(session, known)  # resolve any unconfirmed transactions first
         await inventory.coming(session, known)
         return output.stock(await inventory.rows(known))
@@ -178,7 +178,7 @@ async def stock(session: Session, chosen: Node, *, book: BookOption = None) -> A
 @signed(by=anybody)
 async def incoming(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List the shipments to your institution that have not been received yet."""
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         return output.incoming(await inventory.coming(session, known))
 
 
@@ -204,7 +204,7 @@ async def capture_(
     Each event is accepted or rejected independently. If a document is invalid, none of its events is recorded.
     """
     captured: dict[Path, list[capture.Outcome]] = {}
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         for path in files:
             raw = read_given(path, documents.DOCUMENT_BYTES_MAX)
             captured[path] = await capture.capture(session, known, raw, by_count=by_count)
@@ -262,7 +262,7 @@ async def describe(
     Packs are added to the list automatically when they are first shipped.
     """
     gtin = getattr(scanned(product).key, "gtin", "")
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         pages = await serial_publishing.describe_again(session, known, gtin)
     return Answer(
         {"gtin": gtin, "pages": pages}, f"{gtin}: published {pages} pages of its serial number list"
@@ -289,7 +289,7 @@ async def send(
     book: BookOption = None,
 ) -> Answer:
     """Ship packs and cases to another institution, with an encrypted packing list. They are yours until received."""
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         gln = await typed_events.gln_of(known, to)
         event = manual_event(Shipping, named, session.clock_ms, receiver=gln, is_return=back)
         await record(session, known, event)
@@ -315,7 +315,7 @@ async def receive(
     book: BookOption = None,
 ) -> Answer:
     """Receive goods that have arrived. Anything that was shipped but is missing stays with the sender."""
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         coming = await inventory.coming(session, known)  # this also removes cancelled items from their cases
         named = arrived or inventory.all_of(coming)
         if not named:
@@ -387,7 +387,7 @@ async def _recorded(
     session: Session, chosen: Node, book: Path | None, named: ScannedGoods, event: ReportedEvent, became: str
 ) -> Answer:
     """Record one event and describe the result."""
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         await record(session, known, event)
     return Answer(output.goods_value(named), f"{output.called(named)}: {became}")
 
@@ -421,7 +421,7 @@ async def statement(
 ) -> Answer:
     """Write the DSCSA transaction information and transaction statement for a shipment (United States)."""
     table = dscsa.read_table(names)
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         shipment = await inventory.shipment_of(known, scanned(sent).key)
         paper = await dscsa.statement(known, session.identity, shipment, table)
     return _written(out, paper)
@@ -445,7 +445,7 @@ async def trace(
 ) -> Answer:
     """Answer a DSCSA tracing request: who supplied a pack or lot, who received it, and whom to notify."""
     table = dscsa.read_table(names)
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         paper = await dscsa.traced(known, session.identity, scanned(asked).key, table)
     return _written(out, paper)
 
@@ -491,7 +491,7 @@ async def recall(
 
     Lots that were made from it are blocked too. `recalls LOT` shows which institutions have responded.
     """
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         lots = await context.resolve_lots(session, known, lot)
     await recalling.recall_all(session, lots, reach, notice)
     return Answer(
@@ -504,7 +504,7 @@ async def recall(
 @signed(by=anybody)
 async def lift(session: Session, chosen: Node, lot: LotArgument, *, book: BookOption = None) -> Answer:
     """Withdraw a recall that your institution issued in error."""
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         lots = await context.resolve_lots(session, known, lot)
     for one in lots:
         await client.lift(session, one)
@@ -543,7 +543,7 @@ async def recalls(
             "cli.bad_value",
             "--watch cannot be combined with a lot or --json: programs should subscribe to events",
         )
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         if watch:
             async for found in inventory.watched(session, known):
                 report.console.print(output.recalls(found).shown)
@@ -583,7 +583,7 @@ async def answer(
     """Respond to recalls with the number of packs that you quarantined and of sold packs that you accounted for."""
     if lot is None and (aside is not None or heard):
         raise Refused("cli.bad_value", "--aside and --heard apply to one recall: give its lot")
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         await known.require_owner(session.identity)
         found = await inventory.recalls_here(session, known)
         if lot is not None:
@@ -641,7 +641,7 @@ async def introduce(
 ) -> Answer:
     """Map a GLN in your documents to an institution. Manufacturers are recognised by their company prefix."""
     number = gs1_keys.number(gln.strip(), gs1_keys.GLN_DIGITS, "GLN")
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         await known.introduce(number, who)
     return Answer({"gln": number, "who": who.hex()}, f"{number} is {who.hex()}")
 
@@ -650,7 +650,7 @@ async def introduce(
 @signed(by=anybody)
 async def clear(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """Remove the expired lots in your local database from the ledger's state."""
-    async with opened(chosen, book) as known:
+    async with opened(session, chosen, book) as known:
         lots = await inventory.clear(session, known)
     return Answer(
         {"lots": [one.hex() for one in lots]},

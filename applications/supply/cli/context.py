@@ -12,14 +12,15 @@ from typing import Annotated, Final, NoReturn
 import msgspec
 import typer
 
-from consilium.appkit import Node, Signer, argument, folder_of, nobody, option
+from consilium.appkit import Node, Signer, StoreLocation, argument, nobody, option
 from consilium.applications.supply.cli.output import day_of
 from consilium.applications.supply.contract import NOT_IN_SHIPMENT, NOT_THE_HOLDER, SOLD_ALREADY, UNKNOWN
 from consilium.applications.supply.errors import HERE_ALREADY
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Commissioning, ErrorDeclaration
-from consilium.applications.supply.store.database import BOOK_FILE, InventoryDatabase, Lot
+from consilium.applications.supply.store.database import BOOK_FILE, InventoryDatabase
+from consilium.applications.supply.store.records import Lot
 from consilium.applications.supply.workflows import capture, typed_events
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.lot_transfers import whole_lot
@@ -37,8 +38,8 @@ BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "The institution's local inventory database.",
-        show_default=f"`{BOOK_FILE}` in the node's folder, or else in the current folder",
+        "Keep the inventory in a separate database, in the folder `FILE.database`.",
+        show_default=f"the node's database, or else `{BOOK_FILE}` in the current folder",
     ),
 ]
 CodesArgument = Annotated[
@@ -103,19 +104,23 @@ def goods_or_all(
 
 
 @asynccontextmanager
-async def opened(chosen: Node, path: Path | None) -> AsyncIterator[InventoryDatabase]:
+async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[InventoryDatabase]:
     """Open the institution's inventory database, creating it if needed."""
-    async with InventoryDatabase(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
+    async with InventoryDatabase(StoreLocation.of(session, chosen, BOOK_FILE, path)) as book:
         yield book
 
 
 @asynccontextmanager
-async def opened_if_present(chosen: Node, path: Path | None) -> AsyncIterator[InventoryDatabase | None]:
-    """Open the inventory database for a query, or yield None if the default file does not exist."""
-    if path is None and not ((folder_of(chosen) or Path()) / BOOK_FILE).exists():
+async def opened_if_present(
+    session: Session, chosen: Node, path: Path | None
+) -> AsyncIterator[InventoryDatabase | None]:
+    """Open the inventory database for a query, or yield None if there is neither a node's folder nor a store."""
+    location = StoreLocation.of(session, chosen, BOOK_FILE)
+    files = (location.path, location.path.with_name(f"{BOOK_FILE}.database"))
+    if path is None and not location.is_in_node_folder and not any(one.exists() for one in files):
         yield None
         return
-    async with opened(chosen, path) as book:
+    async with opened(session, chosen, path) as book:
         yield book
 
 
@@ -194,7 +199,7 @@ async def resolve_lots(session: Session, book: InventoryDatabase, text: str) -> 
         listed = None if pack else await serial_lookup.find(session, key)
         lot = pack.lot if pack else listed.lot if listed else None
         if lot is not None:
-            return [one.id for one in await book.ask(lambda file: whole_lot(file, lot))] or [lot]
+            return [one.id for one in await book.ask(lambda store: whole_lot(store, lot))] or [lot]
     if not found:
         raise UNKNOWN(f"{key} is not in this institution's database: give the code of one of its packs")
     return [one.id for one in found]

@@ -12,20 +12,23 @@ Source: FD&C Act, sections 581(26), 581(27) and 582.
 
 from __future__ import annotations
 
-import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.applications.supply.cli.output import day_of, last_day
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store import trades
-from consilium.applications.supply.store.database import InventoryDatabase, lots_of
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.store.stock import lots_of, pack_of
 from consilium.applications.supply.store.trades import COUNTED, Trade
 from consilium.client import read_given
 from consilium.formats import csv_reader
 from consilium.ledger.api import Refused
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
 
 TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
 OF_PRODUCT: Final = ("name", "strength", "form", "container")
@@ -73,7 +76,7 @@ async def statement(book: InventoryDatabase, me: bytes, shipment: bytes, table: 
 
     Raises Refused `cli.bad_value` if this institution did not send it.
     """
-    found = await book.ask(lambda file: _written(file, me, trades.of_shipment(file, shipment), table))
+    found = await book.ask(lambda store: _written(store, me, trades.of_shipment(store, shipment), table))
     if not found or not found[0]["sent"]:
         raise Refused("cli.bad_value", f"{shipment.hex()}: this institution did not send such a shipment")
     said = {"by": found[0]["from"], "states_that_it": list(STATEMENT)}
@@ -84,8 +87,8 @@ async def statement(book: InventoryDatabase, me: bytes, shipment: bytes, table: 
 async def traced(book: InventoryDatabase, me: bytes, asked: gs1_keys.Key, table: Table) -> DscsaDocument:
     """Build a tracing response: this institution's transactions for a pack or lot, and the partners to notify."""
 
-    def look(file: sqlite3.Connection) -> list[dict[str, Any]]:
-        return _written(file, me, list(_trades(file, asked)), table)
+    def look(store: Inventory) -> list[dict[str, Any]]:
+        return _written(store, me, list(_trades(store, asked)), table)
 
     found = await book.ask(look)
     partners = {one["from" if not one["sent"] else "to"]["id"] for one in found}
@@ -97,31 +100,26 @@ async def traced(book: InventoryDatabase, me: bytes, asked: gs1_keys.Key, table:
     return DscsaDocument(value, _missing(found))
 
 
-def _trades(file: sqlite3.Connection, asked: gs1_keys.Key) -> Iterable[Trade]:
+def _trades(store: Inventory, asked: gs1_keys.Key) -> Iterable[Trade]:
     if isinstance(asked, gs1_keys.Pack):
-        rows = file.execute(
-            "SELECT lot, place FROM packs WHERE gtin = ? AND serial = ?", (asked.gtin, asked.serial)
-        )
-        for lot, place in rows.fetchall():
-            for one in trades.of_lot(file, lot, place):
-                yield one._replace(first=place, packs=1)
+        if (pack := pack_of(store, asked)) is not None:
+            for one in trades.of_lot(store, pack.lot, pack.place):
+                yield one._replace(first=pack.place, packs=1)
     elif isinstance(asked, gs1_keys.Lot):
-        for known in lots_of(file, "gtin = ? AND lot = ?", asked.gtin, asked.lot):
-            yield from trades.of_lot(file, known.id)
+        for known in lots_of(store, asked.gtin, asked.lot):
+            yield from trades.of_lot(store, known.id)
     else:
         raise Refused("cli.bad_value", f"{asked}: give the code of a pack, or of a lot")
 
 
-def _written(
-    file: sqlite3.Connection, me: bytes, found: Sequence[Trade], table: Table
-) -> list[dict[str, Any]]:
+def _written(store: Inventory, me: bytes, found: Sequence[Trade], table: Table) -> list[dict[str, Any]]:
     """Build the transaction information, with one entry for each lot in each shipment."""
     parts: dict[tuple[bytes, bytes], list[Trade]] = defaultdict(list)
     for one in found:
         parts[one.shipment, one.lot].append(one)
     written = []
     for (shipment, lot), trades_of_it in parts.items():
-        (known,), first = lots_of(file, "id = ?", lot), trades_of_it[0]
+        known, first = store.lots.require(lot), trades_of_it[0]
         mine, partner = _party(me, table), _party(first.partner, table)
         written.append(
             {
@@ -133,7 +131,7 @@ def _written(
                 "lot": known.lot,
                 "expires": last_day(known.until_ms),
                 "containers": sum(one.packs for one in trades_of_it),
-                "serial_numbers": [serial for one in trades_of_it for serial in _serials(file, one)],
+                "serial_numbers": [serial for one in trades_of_it for serial in _serials(store, one)],
                 "date": day_of(first.at_ms),
                 "from": mine if first.is_mine else partner,
                 "to": partner if first.is_mine else mine,
@@ -150,11 +148,11 @@ def ndc_of(gtin: str) -> str | None:
     return gtin[3:13] if gtin.startswith(_US) else None
 
 
-def _serials(file: sqlite3.Connection, one: Trade) -> list[str]:
+def _serials(store: Inventory, one: Trade) -> list[str]:
     if one.first == COUNTED:
         return []
-    asked = "SELECT serial FROM packs WHERE lot = ? AND place BETWEEN ? AND ? ORDER BY place"
-    return [row[0] for row in file.execute(asked, (one.lot, one.first, one.first + one.packs - 1))]
+    packs = store.packs.where(lot=one.lot, place=range(one.first, one.first + one.packs))
+    return [pack.serial for pack in sorted(packs, key=lambda pack: pack.place)]
 
 
 def _party(who: bytes, table: Table) -> dict[str, str | None]:

@@ -15,7 +15,7 @@ from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import ErrorDeclaration
 from consilium.applications.supply.model.pack_receipts import PackReceipt
-from consilium.applications.supply.store.database import Lot, State
+from consilium.applications.supply.store.records import Lot, State
 from consilium.applications.supply.workflows import typed_events
 from consilium.applications.supply.workflows.capture import Outcome
 from consilium.applications.supply.workflows.inventory import IncomingShipment, RecalledStock, Row

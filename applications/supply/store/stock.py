@@ -1,14 +1,13 @@
 """Select and move the goods that events refer to in the inventory database, including the contents of cases.
 
-These functions run on the database thread, within `Book.trying`.
+These functions run within `InventoryDatabase.trying`.
 """
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Any
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE, UNKNOWN_PACK
@@ -17,10 +16,11 @@ from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
 from consilium.applications.supply.model.serial_lookup import ListedPack
 from consilium.applications.supply.store import tally
-from consilium.applications.supply.store.database import Pack, State, lots_of, pack_of
-from consilium.applications.supply.store.tally import NO_SHIPMENT, NOWHERE, PackQuantity, add, take
+from consilium.applications.supply.store.records import Case, Lot, Pack, PackQuantity, State
+from consilium.applications.supply.store.tally import NO_SHIPMENT, NOWHERE, add, take
 
-_SAME: Final = "WHERE packs.gtin = named.gtin AND packs.serial = named.serial"
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
 
 
 class LookupNeeded(Exception):
@@ -47,7 +47,7 @@ class Goods:
 
 
 def pick(
-    file: sqlite3.Connection,
+    store: Inventory,
     items: Iterable[gs1_keys.Key],
     amounts: Iterable[Amount],
     states: Sequence[State],
@@ -68,31 +68,34 @@ def pick(
             `supply.unknown_pack`, or the status error of a pack that is tracked by quantity.
         Unlisted: If a pack must be looked up in its manufacturer's list first.
     """
-    goods = Goods()
+    goods, items = Goods(), list(items)
+    known_packs(
+        store, [item for item in items if isinstance(item, gs1_keys.Pack)]
+    )  # This reads them together.
     for item in items:
         if not isinstance(item, gs1_keys.Pack):
-            _pick_case(file, str(item), goods)
+            _pick_case(store, str(item), goods)
     for item in items:
         if isinstance(item, gs1_keys.Pack) and (item.gtin, item.serial) not in goods.packs:
-            one = known(file, item, listed)
-            if one.state not in (*states, *also) and tally.is_counted_until_sold(file, one.lot):
-                one = tally.track_individually(file, one, states, alone=alone)
+            one = known(store, item, listed)
+            if one.state not in (*states, *also) and tally.is_counted_until_sold(store, one.lot):
+                one = tally.track_individually(store, one, states, alone=alone)
             goods.packs[item.gtin, item.serial] = one
     for amount in amounts:
-        goods.amounts += _pick_amount(file, amount, states)
+        goods.amounts += _pick_amount(store, amount, states)
     if not alone:
         for pack in goods.packs.values():
             if pack.state in states and pack.inside and pack.inside not in goods.cases:
                 raise INSIDE_ANOTHER(f"{pack.serial} is in {pack.inside}")
         for name, state in goods.cases.items():
-            outer = inside_of(file, name)
+            outer = inside_of(store, name)
             if state in states and outer and outer not in goods.cases:
                 raise INSIDE_ANOTHER(f"{name} is in {outer}")
     return goods
 
 
 def put(
-    file: sqlite3.Connection,
+    store: Inventory,
     goods: Goods,
     state: State,
     shipment: bytes = NO_SHIPMENT,
@@ -104,118 +107,123 @@ def put(
     `within` lists the cases that do move, and defaults to the goods' own cases.
     """
     within = goods.cases if within is None else within
-    _name(file, [(*name, one.inside if one.inside in within else "") for name, one in goods.packs.items()])
-    file.execute(
-        f"UPDATE packs SET state = ?, inside = named.inside, shipment = ?, at_ms = ? FROM named {_SAME}",
-        (state, shipment, at_ms),
-    )
-    tally.merge_into_quantities(file, {one.lot for one in goods.packs.values()})
-    for name in goods.cases:
-        outer = inside_of(file, name)
-        file.execute(
-            "UPDATE cases SET state = ?, inside = ?, shipment = ? WHERE name = ?",
-            (state, outer if outer in within else NOWHERE, shipment, name),
+    moved = [
+        one._replace(
+            state=state,
+            inside=one.inside if one.inside in within else NOWHERE,
+            shipment=shipment,
+            at_ms=at_ms,
         )
+        for one in goods.packs.values()
+    ]
+    tally.put_packs(store, moved)
+    for name in goods.cases:
+        outer = inside_of(store, name)
+        update_case(store, name, state=state, inside=outer if outer in within else NOWHERE, shipment=shipment)
     for one in goods.amounts:
         inside = one.inside if one.inside in within else NOWHERE
-        take(file, one)
-        add(file, PackQuantity(one.lot, state, inside, shipment, one.packs))
+        take(store, one)
+        add(store, PackQuantity(one.lot, state, inside, shipment, one.packs))
 
 
-def put_into(file: sqlite3.Connection, goods: Goods, tops: Collection[gs1_keys.Key], case: str) -> None:
+def put_into(store: Inventory, goods: Goods, tops: Collection[gs1_keys.Key], case: str) -> None:
     """Put an event's top-level items into a case, or take them out if `case` is empty. They keep their contents."""
-    set_case(file, [item for item in tops if isinstance(item, gs1_keys.Pack)], case)
+    set_case(store, [item for item in tops if isinstance(item, gs1_keys.Pack)], case)
     for item in tops:
         if not isinstance(item, gs1_keys.Pack):
-            file.execute("UPDATE cases SET inside = ? WHERE name = ?", (case, str(item)))
+            update_case(store, str(item), inside=case)
     for one in goods.amounts:
         if one.inside not in goods.cases:
-            take(file, one)
-            add(file, one._replace(inside=case))
+            take(store, one)
+            add(store, one._replace(inside=case))
 
 
-def set_case(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack], case: str) -> None:
+def set_case(store: Inventory, packs: Iterable[gs1_keys.Pack], case: str) -> None:
     """Put packs into a case, or take them out if `case` is empty."""
-    _name(file, [(pack.gtin, pack.serial, case) for pack in packs])
-    file.execute(f"UPDATE packs SET inside = named.inside FROM named {_SAME}")
-    lots = file.execute(f"SELECT DISTINCT lot FROM named CROSS JOIN packs {_SAME}").fetchall()
-    tally.merge_into_quantities(file, [lot for (lot,) in lots])
+    tally.put_packs(store, [one._replace(inside=case) for one in known_packs(store, packs)])
 
 
-def known_packs(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack]) -> list[Pack]:
+def known_packs(store: Inventory, packs: Iterable[gs1_keys.Pack]) -> list[Pack]:
     """Return those of the packs that are in the database."""
-    _name(file, [(pack.gtin, pack.serial, NOWHERE) for pack in packs])
-    asked = f"SELECT packs.* FROM named CROSS JOIN packs {_SAME}"
-    return [Pack(*row) for row in file.execute(asked)]
+    return store.packs.get_many(dict.fromkeys((pack.gtin, pack.serial) for pack in packs))
 
 
-def _name(file: sqlite3.Connection, packs: Sequence[tuple[str, str, str]]) -> None:
-    """Load packs into the temporary table `named`, because one bulk statement is much faster than one for each pack."""
-    file.execute("DELETE FROM named")
-    file.executemany("INSERT INTO named VALUES (?, ?, ?)", packs)
+def pack_of(store: Inventory, key: gs1_keys.Pack) -> Pack | None:
+    """Return a pack by serial number, or None."""
+    return store.packs.get(key.gtin, key.serial)
 
 
-def begin_case(file: sqlite3.Connection, name: str, state: State = "held") -> None:
+def lots_of(store: Inventory, gtin: str, lot: str | None = None, **fields: object) -> list[Lot]:
+    """Return a product's lots, oldest first. A printed lot number or the values of other fields narrow the result."""
+    return [
+        one
+        for one in store.lots.where(gtin=gtin)
+        if lot in (None, one.lot) and all(getattr(one, name) == value for name, value in fields.items())
+    ]
+
+
+def begin_case(store: Inventory, name: str, state: State = "held") -> None:
     """Create an empty case, or empty an existing one for reuse."""
-    if file.execute("SELECT 1 FROM cases WHERE name = ?", (name,)).fetchone():
-        file.execute("UPDATE packs SET inside = '' WHERE inside = ?", (name,))
-        file.execute("UPDATE cases SET inside = '' WHERE inside = ?", (name,))
-        file.execute("UPDATE cases SET state = ?, inside = '', shipment = x'' WHERE name = ?", (state, name))
-    else:
-        file.execute("INSERT INTO cases VALUES (?, ?, '', x'')", (name, state))
+    if store.cases.get(name) is not None:
+        store.packs.put_many(one._replace(inside=NOWHERE) for one in store.packs.where(inside=name))
+        store.cases.put_many(one._replace(inside=NOWHERE) for one in store.cases.where(inside=name))
+    store.cases.put(Case(name, state, NOWHERE, NO_SHIPMENT))
 
 
-def case_state(file: sqlite3.Connection, name: str) -> State | None:
+def update_case(store: Inventory, name: str, **changes: Any) -> None:
+    """Change the fields of a case if it is known."""
+    if (known := store.cases.get(name)) is not None:
+        store.cases.put(known._replace(**changes))
+
+
+def case_state(store: Inventory, name: str) -> State | None:
     """Return a case's state, or None if it is unknown."""
-    found = file.execute("SELECT state FROM cases WHERE name = ?", (name,)).fetchone()
-    return None if found is None else found[0]
+    found = store.cases.get(name)
+    return None if found is None else found.state
 
 
-def inside_of(file: sqlite3.Connection, name: str) -> str:
+def inside_of(store: Inventory, name: str) -> str:
     """Return the name of the case that contains this case, or an empty string."""
-    found = file.execute("SELECT inside FROM cases WHERE name = ?", (name,)).fetchone()
-    return NOWHERE if found is None else str(found[0])
+    found = store.cases.get(name)
+    return NOWHERE if found is None else found.inside
 
 
-def require_no_cycle(file: sqlite3.Connection, item: str, case: str) -> None:
+def require_no_cycle(store: Inventory, item: str, case: str) -> None:
     """Check that packing `item` into `case` creates no cycle. Raises Refused `supply.nesting_cycle`."""
     outer = case
     while outer:
         if outer == item:
             raise NESTING_CYCLE(f"{case} is in {item}")
-        outer = inside_of(file, outer)
+        outer = inside_of(store, outer)
 
 
-def contents(file: sqlite3.Connection, case: str) -> Goods:
+def contents(store: Inventory, case: str) -> Goods:
     """Return a case with all of its nested contents."""
     goods = Goods()
-    _pick_case(file, case, goods)
+    _pick_case(store, case, goods)
     return goods
 
 
-def _pick_case(file: sqlite3.Connection, name: str, goods: Goods) -> None:
+def _pick_case(store: Inventory, name: str, goods: Goods) -> None:
     if name in goods.cases:
         return
-    state = case_state(file, name)
+    state = case_state(store, name)
     if state is None:
         raise contract.NOT_THE_HOLDER(f"the case {name} is not recorded at this institution")
     waiting = [name]
     while waiting:
         case = waiting.pop()
         goods.cases[case] = state
-        rows = file.execute("SELECT * FROM packs WHERE inside = ? AND state = ?", (case, state))
-        goods.packs |= {(row[0], row[1]): Pack(*row) for row in rows}
-        rows = file.execute("SELECT * FROM amounts WHERE inside = ? AND state = ?", (case, state))
-        goods.amounts += [PackQuantity(*row) for row in rows]
-        rows = file.execute("SELECT name FROM cases WHERE inside = ? AND state = ?", (case, state))
-        waiting += [inner for (inner,) in rows if inner not in goods.cases]
+        goods.packs |= {(one.gtin, one.serial): one for one in store.packs.where(inside=case, state=state)}
+        goods.amounts += store.amounts.where(inside=case, state=state)
+        waiting += [
+            one.name for one in store.cases.where(inside=case, state=state) if one.name not in goods.cases
+        ]
 
 
-def known(
-    file: sqlite3.Connection, key: gs1_keys.Pack, listed: Mapping[gs1_keys.Pack, ListedPack | None]
-) -> Pack:
+def known(store: Inventory, key: gs1_keys.Pack, listed: Mapping[gs1_keys.Pack, ListedPack | None]) -> Pack:
     """Return a pack from the database, adding it from its manufacturer's list if necessary."""
-    found = pack_of(file, key)
+    found = pack_of(store, key)
     if found is not None:
         return found
     if key not in listed:
@@ -223,31 +231,26 @@ def known(
     known = listed[key]
     if known is None:
         raise UNKNOWN_PACK(f"no member's list has {key}")
-    file.execute(
-        "INSERT INTO packs VALUES (?, ?, ?, ?, 'sent', '', x'', 0)",
-        (key.gtin, key.serial, known.lot, known.place),
-    )
-    return Pack(key.gtin, key.serial, known.lot, known.place, "sent", NOWHERE, NO_SHIPMENT, 0)
+    found = Pack(key.gtin, key.serial, known.lot, known.place, "sent", NOWHERE, NO_SHIPMENT, 0)
+    store.packs.put(found)
+    return found
 
 
-def _pick_amount(file: sqlite3.Connection, amount: Amount, states: Sequence[State]) -> list[PackQuantity]:
+def _pick_amount(store: Inventory, amount: Amount, states: Sequence[State]) -> list[PackQuantity]:
     """Select a quantity of a lot or product, oldest lot first. Other classes, such as crate types, select nothing."""
     if isinstance(amount.of, gs1_keys.Lot):
-        lots = lots_of(file, "gtin = ? AND lot = ?", amount.of.gtin, amount.of.lot)
+        lots = lots_of(store, amount.of.gtin, amount.of.lot)
     elif isinstance(amount.of, gs1_keys.Product):
-        lots = lots_of(file, "gtin = ?", amount.of.gtin)
+        lots = lots_of(store, amount.of.gtin)
     else:
         return []
     if not lots:
         raise contract.UNKNOWN(str(amount.of))
     if all(one.told == "packs" for one in lots):
         raise contract.TOLD_OTHERWISE(f"{amount.of}: identify each pack")
-    among = ", ".join("?" * len(states))
-    asked = f"SELECT * FROM amounts WHERE lot = ? AND state IN ({among}) ORDER BY inside, shipment"
     found: list[PackQuantity] = []
     left = amount.count
-    for row in (row for lot in lots for row in file.execute(asked, (lot.id, *states)).fetchall()):
-        some = PackQuantity(*row)
+    for some in (one for lot in lots for one in tally.quantities(store, lot.id, states)):
         if left == 0 or (some.inside and some.state != "coming"):
             continue
         count = some.packs if left is None else min(left, some.packs)

@@ -1,14 +1,15 @@
-"""The history of transfers between this institution and its partners, kept for tracing long after packs have left.
-
-These functions run on the database thread.
-"""
+"""The history of transfers between this institution and its partners, kept for tracing long after packs have left."""
 
 from __future__ import annotations
 
-import sqlite3
-from typing import Final, NamedTuple
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.applications.supply.model.transfers import Move, spans_of
+from consilium.applications.supply.store.records import Transfer
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
 
 COUNTED: Final = -1
 """The placeholder for `first` if packs are tracked by quantity."""
@@ -28,13 +29,13 @@ class Trade(NamedTuple):
     at_ms: int
 
 
-def write(file: sqlite3.Connection, move: Move, time_ms: int) -> None:
+def write(store: Inventory, move: Move, time_ms: int) -> None:
     """Record a transfer, or remove one that was cancelled."""
     shipment = move.of[0] if move.of else None
     if not isinstance(shipment, bytes):
         return
     if move.kind == "call_off":
-        _take_back(file, shipment, move)
+        _take_back(store, shipment, move)
         return
     rows = [(lot, COUNTED, count) for lot, count in move.places.counted.items()]
     rows += [
@@ -42,47 +43,46 @@ def write(file: sqlite3.Connection, move: Move, time_ms: int) -> None:
         for lot, numbers in move.places.numbered.items()
         for span in spans_of(numbers)
     ]
-    file.executemany(
-        "INSERT INTO trades VALUES (?, ?, ?, ?, ?) "
-        "ON CONFLICT (shipment, lot, first) DO UPDATE SET count = count + excluded.count",
-        [(shipment, *row, time_ms) for row in rows],
-    )
+    for lot, first, count in rows:
+        known = store.transfers.get(shipment, lot, first) or Transfer(shipment, lot, first, 0, time_ms)
+        store.transfers.put(known._replace(packs=known.packs + count))
 
 
-def of_lot(file: sqlite3.Connection, lot: bytes, place: int | None = None) -> list[Trade]:
+def of_lot(store: Inventory, lot: bytes, place: int | None = None) -> list[Trade]:
     """Return the transfers of a lot, or of its pack with number `place`, in chronological order."""
-    asked = """SELECT shipment, partner, is_mine, is_return, lot, first, count, at_ms FROM trades
-        JOIN shipments ON shipments.id = shipment WHERE lot = ? AND (? IS NULL OR ? BETWEEN first AND first + count - 1)
-        ORDER BY at_ms, trades.rowid"""
-    return [_trade(row) for row in file.execute(asked, (lot, place, place))]
+    found = [
+        one for one in store.transfers.where(lot=lot) if place is None or 0 <= place - one.first < one.packs
+    ]
+    return _trades(store, sorted(found, key=lambda one: one.at_ms))
 
 
-def of_shipment(file: sqlite3.Connection, shipment: bytes) -> list[Trade]:
+def of_shipment(store: Inventory, shipment: bytes) -> list[Trade]:
     """Return the transfers in one shipment."""
-    asked = """SELECT shipment, partner, is_mine, is_return, lot, first, count, at_ms FROM trades
-        JOIN shipments ON shipments.id = shipment WHERE shipment = ? ORDER BY lot, first"""
-    return [_trade(row) for row in file.execute(asked, (shipment,))]
+    return _trades(store, sorted(store.transfers.where(shipment=shipment)))
 
 
-def _trade(row: tuple[bytes, bytes, int, int, bytes, int, int, int]) -> Trade:
-    return Trade(row[0], row[1], bool(row[2]), bool(row[3]), *row[4:])
+def _trades(store: Inventory, transfers: Iterable[Transfer]) -> list[Trade]:
+    return [
+        Trade(
+            known.id, known.partner, known.is_mine, known.is_return, one.lot, one.first, one.packs, one.at_ms
+        )
+        for one in transfers
+        if (known := store.shipments.get(one.shipment)) is not None
+    ]
 
 
-def _take_back(file: sqlite3.Connection, shipment: bytes, move: Move) -> None:
+def _take_back(store: Inventory, shipment: bytes, move: Move) -> None:
     for lot, numbers in move.places.numbered.items():
-        rows = file.execute(
-            "SELECT first, count, at_ms FROM trades WHERE shipment = ? AND lot = ?", (shipment, lot)
-        ).fetchall()
-        left = {place for first, count, _ in rows for place in range(first, first + count)} - set(numbers)
-        file.execute("DELETE FROM trades WHERE shipment = ? AND lot = ?", (shipment, lot))
-        file.executemany(
-            "INSERT INTO trades VALUES (?, ?, ?, ?, ?)",
-            [(shipment, lot, span.first, span.count, rows[0][2]) for span in spans_of(left)],
+        rows = sorted(store.transfers.where(shipment=shipment, lot=lot))
+        left = {place for one in rows for place in range(one.first, one.first + one.packs)} - set(numbers)
+        for one in rows:
+            store.transfers.delete(one)
+        store.transfers.put_many(
+            rows[0]._replace(first=span.first, packs=span.count) for span in spans_of(left)
         )
     for lot, count in move.places.counted.items():
-        where = (shipment, lot, COUNTED)
-        file.execute(
-            "UPDATE trades SET count = count - ? WHERE shipment = ? AND lot = ? AND first = ?",
-            (count, *where),
-        )
-        file.execute("DELETE FROM trades WHERE count <= 0 AND shipment = ? AND lot = ? AND first = ?", where)
+        known = store.transfers.get(shipment, lot, COUNTED)
+        if known is not None and known.packs > count:
+            store.transfers.put(known._replace(packs=known.packs - count))
+        elif known is not None:
+            store.transfers.delete(known)

@@ -124,8 +124,8 @@ class Trade:
 
 
 @asynccontextmanager
-async def trade(folder: Path) -> AsyncIterator[Trade]:
-    """West says who has which company prefix, and trades as the pharmacy."""
+async def trade(folder: Path, database=None) -> AsyncIterator[Trade]:
+    """West says who has which company prefix, and trades as the pharmacy. The maker uses `database` if it is given."""
     async with AsyncExitStack() as stack:
         care = await stack.enter_async_context(network())
         care.share_writes()
@@ -134,5 +134,6 @@ async def trade(folder: Path) -> AsyncIterator[Trade]:
         for prefix, session in sessions.items():
             issuer = care.north if session is care.west else care.west
             await client.accredit(issuer, prefix, session.identity, later(care, 1_000 * DAY_MS))
-            books[prefix] = await stack.enter_async_context(InventoryDatabase(folder / f"{prefix}.sqlite"))
+            source = database if database and prefix == MAKER else folder / f"{prefix}.sqlite"
+            books[prefix] = await stack.enter_async_context(InventoryDatabase(source))
         yield Trade(care, sessions, books)

@@ -13,7 +13,7 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store import stock
-from consilium.applications.supply.store.database import Pack
+from consilium.applications.supply.store.records import Pack
 from consilium.applications.supply.tests.replay_parties import Numbers, Parties
 from consilium.client.certified_state import CertifiedState
 from consilium.ledger.errors import Refused
@@ -74,9 +74,7 @@ class Found:
         rows: dict[gs1_keys.Pack, Pack] = {}
         wanted = list(named)
         for one in self._parties.recorders.values():
-            found = await one.book.ask(
-                lambda file: [Pack(*row) for row in file.execute("SELECT * FROM packs")]
-            )
+            found = await one.book.ask(lambda file: file.packs.where())
             by_key = {gs1_keys.Pack(row.gtin, row.serial): row for row in found}
             for key in wanted:
                 if key in by_key and (key not in rows or by_key[key].state == "held"):

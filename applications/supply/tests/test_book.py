@@ -1,4 +1,4 @@
-"""The file that an institution keeps of its packs."""
+"""The inventory's changes, pending transactions and undo records, on both database engines."""
 
 from __future__ import annotations
 
@@ -11,23 +11,28 @@ import pytest
 
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store.database import (
-    BOOK_VERSION,
     InventoryDatabase,
-    PendingPrivateData,
-    PendingTransaction,
 )
+from consilium.applications.supply.store.legacy import VERSION_MAX
+from consilium.applications.supply.store.records import Pack, PendingPrivateData, PendingTransaction
+from consilium.applications.supply.store.unit_of_work import Inventory
 from consilium.ledger.errors import Refused
 
 LOT = b"l" * 16
 
 
-def laid(number: int, state: str = "held") -> str:
-    return f"INSERT INTO packs VALUES ('1', '{number}', x'{LOT.hex()}', {number}, '{state}', 'it''s', x'', 0)"
+def laid(number: int, state: str = "held") -> Pack:
+    return Pack("1", str(number), LOT, number, state, "it's", b"", 0)
 
 
-async def write(book: InventoryDatabase, *statements: str) -> None:
-    for statement in statements:
-        await book.trying(lambda file: file.execute(statement).close())  # noqa: B023
+async def write(book: InventoryDatabase, *packs: Pack) -> None:
+    for pack in packs:
+        await book.trying(lambda store, pack=pack: store.packs.put(pack))
+
+
+def fail_halfway(store) -> None:
+    store.packs.put(laid(1, "sold"))
+    raise Refused("supply.serial_taken")
 
 
 async def broken_off(book: InventoryDatabase) -> None:
@@ -37,40 +42,35 @@ async def broken_off(book: InventoryDatabase) -> None:
 
 
 async def known(book: InventoryDatabase) -> list[tuple[str, str]]:
-    rows = await book.ask(
-        lambda file: file.execute("SELECT serial, state FROM packs ORDER BY serial").fetchall()
-    )
-    return [tuple(row) for row in rows]
+    return sorted((one.serial, one.state) for one in await book.ask(lambda store: store.packs.where(lot=LOT)))
 
 
-async def test_what_is_tried_can_be_taken_back(tmp_path: Path) -> None:
-    async with InventoryDatabase(tmp_path / "book") as book:
+async def test_what_is_tried_can_be_taken_back(database) -> None:
+    async with InventoryDatabase(database) as book:
         async with book.changing():
             await write(book, laid(1), laid(2))
             await book.take_back()
-            with pytest.raises(Refused, match=r"supply\.book_unusable"):
-                await write(book, laid(3), laid(1))
+            await write(book, laid(3))
+            with pytest.raises(Refused, match=r"supply\.serial_taken"):
+                await book.trying(fail_halfway)
         assert await known(book) == [("1", "held"), ("3", "held")]
         with pytest.raises(Refused):
             await broken_off(book)
         assert await known(book) == [("1", "held"), ("3", "held")]
-    assert stat.S_IMODE((tmp_path / "book").stat().st_mode) == 0o600
 
 
 @pytest.mark.parametrize("is_taken", [True, False])
-async def test_killed_while_the_ledger_decides_it_says_what_is_open(
-    tmp_path: Path, *, is_taken: bool
-) -> None:
+async def test_killed_while_the_ledger_decides_it_says_what_is_open(database, *, is_taken: bool) -> None:
     letter = PendingPrivateData(b"place", "page", b"text")
-    killed = InventoryDatabase(tmp_path / "book")
+    killed = InventoryDatabase(database)
     await killed.__aenter__()
     async with killed.changing():
         await write(killed, laid(1), laid(2))
     async with killed.changing():
-        await write(killed, "UPDATE packs SET state = 'sold', inside = '' WHERE place = 1", laid(3))
-        await write(killed, "DELETE FROM packs WHERE place = 2")
+        await write(killed, laid(1, "sold")._replace(inside=""), laid(3))
+        await killed.trying(lambda store: store.packs.delete(laid(2)))
         await killed.keep(PendingTransaction(b"id", b"signed"), [letter])
-    async with InventoryDatabase(tmp_path / "book") as book:
+    async with InventoryDatabase(database) as book:
         assert await book.letters() == []
         waiting = await book.waiting()
         assert waiting == PendingTransaction(b"id", b"signed")
@@ -88,13 +88,13 @@ async def test_killed_while_the_ledger_decides_it_says_what_is_open(
     await killed.__aexit__()
 
 
-async def test_a_refusal_takes_no_letter_of_an_earlier_act(tmp_path: Path) -> None:
+async def test_a_refusal_takes_no_letter_of_an_earlier_act(database) -> None:
     """Another program may just be about to leave it."""
     earlier, later = (
         PendingPrivateData(b"one", "shipment", b"list"),
         PendingPrivateData(b"two", "shipment", b"list"),
     )
-    async with InventoryDatabase(tmp_path / "book") as book:
+    async with InventoryDatabase(database) as book:
         for letter in (earlier, later):
             async with book.changing():
                 await book.keep(PendingTransaction(letter.place, b"signed"), [letter])
@@ -102,8 +102,8 @@ async def test_a_refusal_takes_no_letter_of_an_earlier_act(tmp_path: Path) -> No
         assert await book.letters() == [earlier]
 
 
-async def test_who_gives_up_leaves_the_book_to_others(tmp_path: Path) -> None:
-    async with InventoryDatabase(tmp_path / "book") as first, InventoryDatabase(tmp_path / "book") as second:
+async def test_who_gives_up_leaves_the_book_to_others(database) -> None:
+    async with InventoryDatabase(database) as first, InventoryDatabase(database) as second:
         async with second.changing():
             waiting = asyncio.create_task(broken_off(first))
             await asyncio.sleep(0)
@@ -117,8 +117,8 @@ async def test_who_gives_up_leaves_the_book_to_others(tmp_path: Path) -> None:
         assert await known(first) == [("1", "held"), ("2", "held")]
 
 
-async def test_partners_have_several_places(tmp_path: Path) -> None:
-    async with InventoryDatabase(tmp_path / "book") as book:
+async def test_partners_have_several_places(database) -> None:
+    async with InventoryDatabase(database) as book:
         await book.introduce("9521003000005", b"a" * 16)
         await book.introduce("9521003000005", b"b" * 16)
         assert await book.partner("9521003000005") == b"b" * 16
@@ -127,12 +127,50 @@ async def test_partners_have_several_places(tmp_path: Path) -> None:
 
 async def test_a_newer_or_broken_book_is_left_alone(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / "newer") as file:
-        file.execute(f"PRAGMA user_version = {BOOK_VERSION + 1}")
+        file.execute(f"PRAGMA user_version = {VERSION_MAX + 1}")
     (tmp_path / "broken").write_bytes(b"no book at all" * 100)
-    for name, code in (("newer", "codec.newer_version"), ("broken", "supply.book_unusable")):
+    for name, code in (("newer", "codec.newer_version"), ("broken", "database.not_migrated")):
         before = (tmp_path / name).read_bytes()
         with pytest.raises(Refused) as refused:
             async with InventoryDatabase(tmp_path / name):
                 pass
         assert refused.value.code == code
         assert (tmp_path / name).read_bytes() == before
+
+
+async def test_a_separate_database_is_private(tmp_path: Path) -> None:
+    async with InventoryDatabase(tmp_path / "book") as book:
+        assert stat.S_IMODE(book.database.folder.stat().st_mode) == 0o700
+
+
+async def test_a_change_holds_no_transaction_and_is_invisible_to_others(database) -> None:
+    async with InventoryDatabase(database) as book, InventoryDatabase(database) as other:
+        async with book.changing():
+            await write(book, laid(1))
+            await other.introduce("9521003000005", b"a" * 16)
+            assert (await known(book), await known(other)) == ([("1", "held")], [])
+        assert await known(other) == [("1", "held")]
+
+
+async def test_a_writer_that_lost_the_lock_commits_nothing(database) -> None:
+    async with InventoryDatabase(database) as book:
+        stale = Inventory(database)
+        stale.run(lambda store: store.packs.put(laid(1, "sold")))
+        async with book.changing():
+            await write(book, laid(1))
+        with pytest.raises(Refused, match=r"database\.locked"):
+            stale.commit()
+        assert await known(book) == [("1", "held")]
+
+
+async def test_a_rejection_also_undoes_the_changes_that_followed(database) -> None:
+    async with InventoryDatabase(database) as book:
+        async with book.changing():
+            await write(book, laid(1))
+        async with book.changing():
+            await write(book, laid(1, "sent"))
+            await book.keep(PendingTransaction(b"id", b"signed"))
+        async with book.changing():
+            await write(book, laid(1, "coming"), laid(2))
+        await book.settle(b"id", is_taken=False)
+        assert await known(book) == [("1", "held")]

@@ -43,8 +43,8 @@ from consilium.ledger.transaction import VALIDITY_MAX_MS
 OUTSIDE = "9529990"
 
 
-async def test_packs_go_in_their_case_from_maker_to_counter(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_packs_go_in_their_case_from_maker_to_counter(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         boxes = [packed(1, MAKER, case(1), packs(1, 5)), packed(2, MAKER, case(9), [case(1)])]
         leave = sent(3, MAKER, WHOLESALER, [case(9)])
         assert await here.record(MAKER, made(0, packs(1, 8)), *boxes, leave) == ["ok"] * 4
@@ -69,8 +69,8 @@ async def test_packs_go_in_their_case_from_maker_to_counter(tmp_path: Path) -> N
         assert (lot_here.id, lot_here.origin) == (known.lot, "received")
 
 
-async def test_who_has_a_copy_hears_from_the_ledger_where_the_true_pack_is(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_who_has_a_copy_hears_from_the_ledger_where_the_true_pack_is(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, packs(1, 2)))
         assert await here.record(PHARMACY, sold(2, PHARMACY, [pack(1)])) == ["on_its_way"]
         assert await here.record(WHOLESALER, got(3, WHOLESALER, MAKER, [pack(1)])) == ["ok"]
@@ -81,8 +81,8 @@ async def test_who_has_a_copy_hears_from_the_ledger_where_the_true_pack_is(tmp_p
         assert await here.state(PHARMACY, 1) is None
 
 
-async def test_cases_hold_what_was_packed(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_cases_hold_what_was_packed(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         steps = {
             "ok": packed(1, MAKER, case(1), packs(1, 2)),
             "already_packed": packed(2, MAKER, case(2), [pack(2), pack(3)]),
@@ -97,8 +97,8 @@ async def test_cases_hold_what_was_packed(tmp_path: Path) -> None:
         assert (await here.books[MAKER].pack(key(3))).inside == ""  # type: ignore[union-attr]
 
 
-async def test_a_document_that_is_not_valid_counts_for_nothing(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_a_document_that_is_not_valid_counts_for_nothing(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         bad = [
             made(0, packs(1, 2)),
             event(1, MAKER, "shiping", packs(1, 1)),
@@ -111,8 +111,8 @@ async def test_a_document_that_is_not_valid_counts_for_nothing(tmp_path: Path) -
         assert await here.books[MAKER].stock() == []
 
 
-async def test_an_event_counts_once_however_often_it_comes(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_an_event_counts_once_however_often_it_comes(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         first = made(0, packs(1, 2))
         assert await here.record(MAKER, first, first) == ["ok", "repeated_event"]
         assert await here.record(MAKER, first, sent(1, MAKER, WHOLESALER, [pack(1)])) == ["ok", "ok"]
@@ -127,15 +127,15 @@ async def test_an_event_counts_once_however_often_it_comes(tmp_path: Path) -> No
         assert await here.record(WHOLESALER, *history) == ["ok", "ok"]
 
 
-async def test_numbers_are_made_once_by_their_firm(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_numbers_are_made_once_by_their_firm(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         twice = [made(0, packs(1, 2)), made(1, packs(2, 2))]
         assert await here.record(MAKER, *twice) == ["ok", "serial_taken"]
         assert await here.record(WHOLESALER, made(2, packs(9, 1), WHOLESALER)) == ["not_accredited"]
 
 
-async def test_what_nobody_built_on_can_be_declared_wrong(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_what_nobody_built_on_can_be_declared_wrong(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         born, left, stays = made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, [pack(1)]), made(2, packs(8, 1))
         assert await here.record(MAKER, born, left, stays) == ["ok"] * 3
         assert await here.record(WHOLESALER, wrong(left)) == ["not_the_author"]
@@ -152,11 +152,11 @@ async def test_what_nobody_built_on_can_be_declared_wrong(tmp_path: Path) -> Non
         assert await here.state(WHOLESALER, 1) == "held"
 
 
-async def test_a_lot_is_counted_where_packs_have_no_numbers(tmp_path: Path) -> None:
+async def test_a_lot_is_counted_where_packs_have_no_numbers(database, tmp_path: Path) -> None:
     def vials(count: int) -> dict[str, object]:
         return {"quantityList": [{"epcClass": lot(), "quantity": count}]}
 
-    async with trade(tmp_path) as here:
+    async with trade(tmp_path, database) as here:
         vial = event(0, MAKER, "commissioning", action="ADD", **vials(100))
         left = [sent(1, MAKER, WHOLESALER, **vials(60)), sent(2, MAKER, WHOLESALER, **vials(41))]
         assert await here.record(MAKER, vial, *left) == ["ok", "ok", "more_than_there"]
@@ -169,9 +169,9 @@ async def test_a_lot_is_counted_where_packs_have_no_numbers(tmp_path: Path) -> N
         }
 
 
-async def test_goods_from_outside_are_taken_in_and_others_are_not(tmp_path: Path) -> None:
+async def test_goods_from_outside_are_taken_in_and_others_are_not(database, tmp_path: Path) -> None:
     foreign = [pack(1, f"{OUTSIDE}.044444")]
-    async with trade(tmp_path) as here:
+    async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, [pack(1)]))
         bought = got(2, WHOLESALER, OUTSIDE, foreign)
         assert await here.record(WHOLESALER, bought, sold(3, WHOLESALER, foreign)) == ["ok", "ok"]
@@ -182,8 +182,8 @@ async def test_goods_from_outside_are_taken_in_and_others_are_not(tmp_path: Path
         ]
 
 
-async def test_stopped_and_recalled_packs_go_to_nobody_but_back(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_stopped_and_recalled_packs_go_to_nobody_but_back(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 9)), sent(1, MAKER, WHOLESALER, packs(1, 5)))
         stolen = event(3, WHOLESALER, "holding", [pack(1)], disposition="stolen")
         damaged = event(4, WHOLESALER, "holding", [pack(2)], disposition="damaged")
@@ -208,8 +208,8 @@ async def test_stopped_and_recalled_packs_go_to_nobody_but_back(tmp_path: Path) 
         assert await here.record(MAKER, got(12, MAKER, WHOLESALER, [pack(4)])) == ["ok"]
 
 
-async def test_what_is_repacked_stays_tied_to_its_lot(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_what_is_repacked_stays_tied_to_its_lot(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 2)), sent(1, MAKER, WHOLESALER, [pack(1)]))
         small = [pack(number, f"{WHOLESALER}.000100") for number in (1, 2)]
         work = event(
@@ -234,10 +234,10 @@ async def test_what_is_repacked_stays_tied_to_its_lot(tmp_path: Path) -> None:
 
 
 async def test_what_was_signed_comes_to_its_end_after_a_crash(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node takes it, and no answer comes: the same document again finds it decided."""
-    async with trade(tmp_path) as here:
+    async with trade(tmp_path, database) as here:
         session = here.sessions[MAKER]
         send = session.send
 
@@ -260,8 +260,8 @@ async def test_what_was_signed_comes_to_its_end_after_a_crash(
 
 
 @pytest.mark.integration
-async def test_what_never_left_is_undone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with trade(tmp_path) as here:
+async def test_what_never_left_is_undone(database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with trade(tmp_path, database) as here:
         session = here.sessions[MAKER]
 
         async def lost(signed: object, *, certified: bool = False) -> None:
@@ -280,19 +280,19 @@ async def test_what_never_left_is_undone(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 async def test_a_list_that_no_letter_holds_stops_nothing_else(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Once the ledger had such a shipment, nothing could be recorded any more: its list would never get away."""
     monkeypatch.setattr(private_data, "LETTER_BYTES_MAX", 400)
-    async with trade(tmp_path) as here:
+    async with trade(tmp_path, database) as here:
         many = [pack(number**7) for number in range(1, 100)]
         events = [made(0, many), sent(1, MAKER, WHOLESALER, many), sent(2, MAKER, WHOLESALER, [pack(1)])]
         assert await here.record(MAKER, *events) == ["ok", "codec.oversized", "ok"]
         assert await here.record(WHOLESALER, got(3, WHOLESALER, MAKER, [pack(1)])) == ["ok"]
 
 
-async def test_a_partner_who_is_introduced_meanwhile_is_known(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_a_partner_who_is_introduced_meanwhile_is_known(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         recorder = capture.Recorder(here.sessions[MAKER], here.books[MAKER])
         await recorder.capture(document(made(0, packs(1, 2))))
         leaving = document(sent(1, MAKER, OUTSIDE, [pack(1)]))
@@ -304,9 +304,9 @@ async def test_a_partner_who_is_introduced_meanwhile_is_known(tmp_path: Path) ->
 
 
 async def test_nobody_reads_of_one_failure_once_for_each_event(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with trade(tmp_path) as here:
+    async with trade(tmp_path, database) as here:
 
         async def lost() -> int:
             raise Refused("rpc.unreachable", "no node")
@@ -318,8 +318,8 @@ async def test_nobody_reads_of_one_failure_once_for_each_event(
         assert [one.message for one in caplog.records if one.name == "asyncio"] == []
 
 
-async def test_many_counters_share_a_transaction(tmp_path: Path) -> None:
-    async with trade(tmp_path) as here:
+async def test_many_counters_share_a_transaction(database, tmp_path: Path) -> None:
+    async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 40)))
         recorder = capture.Recorder(here.sessions[MAKER], here.books[MAKER])
         before = await here.care.rpc.status()
@@ -333,6 +333,7 @@ async def test_many_counters_share_a_transaction(tmp_path: Path) -> None:
 
 
 async def test_packs_with_serial_numbers_travel_by_count_and_are_found_when_they_are_recalled(
+    database,
     tmp_path: Path,
 ) -> None:
     """The pharmacy has no list of them: the maker's says which pack it is."""
@@ -340,7 +341,7 @@ async def test_packs_with_serial_numbers_travel_by_count_and_are_found_when_they
     def some(count: int) -> dict[str, object]:
         return {"quantityList": [{"epcClass": lot("LA26", "9521001.012345"), "quantity": count}]}
 
-    async with trade(tmp_path) as here:
+    async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 9)), sent(1, MAKER, WHOLESALER, **some(8)))
         await here.record(
             WHOLESALER, got(2, WHOLESALER, MAKER, **some(8)), sent(3, WHOLESALER, PHARMACY, **some(5))
@@ -371,9 +372,11 @@ async def test_packs_with_serial_numbers_travel_by_count_and_are_found_when_they
         }
 
 
-async def test_who_makes_packs_may_say_that_cases_are_not_unpacked_by_number(tmp_path: Path) -> None:
+async def test_who_makes_packs_may_say_that_cases_are_not_unpacked_by_number(
+    database, tmp_path: Path
+) -> None:
     some = {"quantityList": [{"epcClass": lot("LA26", "9521001.012345"), "quantity": 3}]}
-    async with trade(tmp_path) as here:
+    async with trade(tmp_path, database) as here:
         boxed, out = packed(1, MAKER, case(1), packs(1, 5)), packed(2, MAKER, case(1), packs(5, 1), "DELETE")
         other = packed(3, MAKER, case(2), packs(6, 2))
         events = document(

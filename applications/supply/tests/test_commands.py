@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -36,7 +37,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 def begin_anew() -> None:
     """Books are of one network, and each command has another."""
     for old in Path().glob("*.sqlite*"):
-        old.unlink()
+        shutil.rmtree(old)
 
 
 def write(path: str, text: str) -> None:
@@ -102,7 +103,10 @@ def test_who_buys_a_pack_finds_its_recall_by_the_note() -> None:
 
     (found,) = Institution(1, noted).run(app, "mine", "drawer")["recalled"]
     assert (found["pack"], found["reach"]) == (code(1001), "patients")
-    assert Institution(1).run(app, "mine", "0.sqlite", status=1)["error"]["code"] == "supply.no_note"
+    assert (
+        Institution(1).run(app, "mine", "0.sqlite.database/database.id", status=1)["error"]["code"]
+        == "supply.no_note"
+    )
 
 
 def test_a_sale_is_taken_back_at_the_counter() -> None:

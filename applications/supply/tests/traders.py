@@ -74,8 +74,8 @@ class Trade:
 
 
 @asynccontextmanager
-async def trade(folder: Path, care: MemoryNetwork | None = None) -> AsyncIterator[Trade]:
-    """Three packs were made, and two of them went to Linden Pharmacy."""
+async def trade(folder: Path, care: MemoryNetwork | None = None, database=None) -> AsyncIterator[Trade]:
+    """Three packs were made, and two of them went to Linden Pharmacy, which uses `database` if it is given."""
     async with AsyncExitStack() as stack:
         if care is None:
             care = await stack.enter_async_context(network())
@@ -85,7 +85,9 @@ async def trade(folder: Path, care: MemoryNetwork | None = None) -> AsyncIterato
                 Session(
                     care.rpc, care.harness.genesis, wallet, clock_ms=care.node.clock.now_ms, certified=True
                 ),  # type: ignore[arg-type]
-                await stack.enter_async_context(InventoryDatabase(folder / f"{number}.sqlite")),
+                await stack.enter_async_context(
+                    InventoryDatabase(database if database and number == 1 else folder / f"{number}.sqlite")
+                ),
             )
             for number, wallet in enumerate(care.harness.wallets[:3])
         ]

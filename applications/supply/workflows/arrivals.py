@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.model import packing_lists
 from consilium.applications.supply.model.transfers import OutgoingShipment
 from consilium.applications.supply.store import stock, tally
 from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.store.records import Lot, Note, Pack, PackQuantity, Shipment
 from consilium.client import BEFORE_ALL, Cursor, EventCursor, RpcClient, Session, private_data
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
 
 AT_ONCE: Final = 16
 _SEEN: Final = "shipments"
@@ -28,9 +31,9 @@ class Arrival(NamedTuple):
 
 
 async def look(session: Session, book: InventoryDatabase, others: Sequence[RpcClient] = ()) -> list[Arrival]:
-    """Record incoming shipments in the database, within `Book.changing`, and return the new ones.
+    """Record incoming shipments in the database, within `book.changing`, and return the new ones.
 
-    Raises Refused `rpc.*`, `supply.book_unusable`.
+    Raises Refused `rpc.*` or `database.*`.
     """
     after, unread = await book.ask(_seen)
     cursor = EventCursor(session.rpc, [contract.SENT.name], session.identity, after=after)
@@ -48,7 +51,7 @@ async def look(session: Session, book: InventoryDatabase, others: Sequence[RpcCl
     standing = zip(ids, await session.states(contract.SHIPMENTS, ids), strict=True) if ids else ()
     found = await asyncio.gather(*(fetch(one, known) for one, known in standing if known is not None))
     if found or cursor.position != after:
-        await book.ask(lambda file: _write(file, found, cursor.position))
+        await book.ask(lambda store: _write(store, found, cursor.position))
     return found
 
 
@@ -69,73 +72,58 @@ async def _list(
         return None
 
 
-def _seen(file: sqlite3.Connection) -> tuple[Cursor, list[bytes]]:
-    found = file.execute("SELECT place FROM seen WHERE what = ?", (_SEEN,)).fetchone()
-    unread = file.execute("SELECT id FROM shipments WHERE NOT is_mine AND NOT is_read").fetchall()
-    return BEFORE_ALL if found is None else Cursor.parse(found[0]), [one for (one,) in unread]
+def _seen(store: Inventory) -> tuple[Cursor, list[bytes]]:
+    seen, unread = store.notes.get(_SEEN), store.shipments.where(is_mine=False, is_read=False)
+    return BEFORE_ALL if seen is None else Cursor.parse(seen.text), [one.id for one in unread]
 
 
-def _write(file: sqlite3.Connection, found: Sequence[Arrival], position: Cursor) -> None:
+def _write(store: Inventory, found: Sequence[Arrival], position: Cursor) -> None:
     for one in found:
-        file.execute(
-            "INSERT INTO shipments VALUES (?, ?, 0, ?, ?) ON CONFLICT (id) DO UPDATE SET is_read = excluded.is_read",
-            (one.id, one.known.sender, one.known.back, one.listed is not None),
+        known = store.shipments.get(one.id) or Shipment(
+            one.id, one.known.sender, False, one.known.back, False
         )
+        store.shipments.put(known._replace(is_read=one.listed is not None))
         if one.listed is not None:
-            announce(file, one.id, one.listed)
-    file.execute(
-        "INSERT INTO seen VALUES (?, ?) ON CONFLICT (what) DO UPDATE SET place = excluded.place",
-        (_SEEN, str(position)),
-    )
+            announce(store, one.id, one.listed)
+    store.notes.put(Note(_SEEN, str(position)))
 
 
-def announce(file: sqlite3.Connection, shipment: bytes, listed: packing_lists.ShipmentList) -> None:
+def announce(store: Inventory, shipment: bytes, listed: packing_lists.ShipmentList) -> None:
     """Mark the goods on a packing list as incoming. A list never changes goods that are already in stock."""
     names = [tally.NOWHERE, *(one.name for one in listed.cases)]
     for case in listed.cases:
-        state = stock.case_state(file, case.name)
+        state = stock.case_state(store, case.name)
         if state in (None, "sent", "void", "sold"):
-            stock.begin_case(file, case.name, "coming")
+            stock.begin_case(store, case.name, "coming")
         if state != "held":
-            file.execute(
-                "UPDATE cases SET inside = ?, shipment = ? WHERE name = ?",
-                (names[case.inside], shipment, case.name),
-            )
+            stock.update_case(store, case.name, inside=names[case.inside], shipment=shipment)
     for lot in listed.lots:
-        file.execute(
-            "INSERT INTO lots VALUES (?, ?, ?, ?, ?, 0, 'received') ON CONFLICT (id) DO NOTHING",
-            (lot.id, lot.gtin, lot.lot, lot.until_ms, lot.told),
-        )
-        file.executemany(
-            "INSERT INTO packs VALUES (?, ?, ?, ?, 'coming', ?, ?, 0) ON CONFLICT (gtin, serial) DO UPDATE SET "
-            "lot = excluded.lot, place = excluded.place, state = 'coming', inside = excluded.inside, "
-            "shipment = excluded.shipment, at_ms = 0 WHERE state IN ('coming', 'sent', 'void')",
-            [
-                (lot.gtin, serial, lot.id, place, names[run.inside], shipment)
-                for run in lot.runs
-                for place, serial in enumerate(run.serials, run.first)
-            ],
-        )
+        if store.lots.get(lot.id) is None:
+            store.lots.put(Lot(lot.id, lot.gtin, lot.lot, lot.until_ms, lot.told, 0, "received"))
+        packs = [
+            Pack(lot.gtin, serial, lot.id, place, "coming", names[run.inside], shipment, 0)
+            for run in lot.runs
+            for place, serial in enumerate(run.serials, run.first)
+        ]
+        known = store.packs.get_many((one.gtin, one.serial) for one in packs)
+        here = {one.serial for one in known if one.state not in ("coming", "sent", "void")}
+        store.packs.put_many(one for one in packs if one.serial not in here)
         for some in lot.amounts:
-            tally.add(file, tally.PackQuantity(lot.id, "coming", names[some.inside], shipment, some.count))
+            tally.add(store, PackQuantity(lot.id, "coming", names[some.inside], shipment, some.count))
 
 
-def listed(file: sqlite3.Connection, shipment: bytes, sent: OutgoingShipment) -> packing_lists.ShipmentList:
+def listed(store: Inventory, shipment: bytes, sent: OutgoingShipment) -> packing_lists.ShipmentList:
     """Record an outgoing shipment and build its packing list."""
-    file.execute("INSERT INTO shipments VALUES (?, ?, 1, ?, 1)", (shipment, sent.to, sent.is_return))
-    rows = file.execute("SELECT * FROM packs WHERE shipment = ? ORDER BY lot, place", (shipment,))
-    packs = rows.fetchall()
-    amounts = [
-        tally.PackQuantity(*row)
-        for row in file.execute("SELECT * FROM amounts WHERE shipment = ?", (shipment,))
-    ]
-    own = [name for (name,) in file.execute("SELECT name FROM cases WHERE shipment = ?", (shipment,))]
+    store.shipments.put(Shipment(shipment, sent.to, True, sent.is_return, True))
+    packs = sorted(store.packs.where(shipment=shipment), key=lambda one: (one.lot, one.place))
+    amounts = store.amounts.where(shipment=shipment)
+    own = [one.name for one in store.cases.where(shipment=shipment)]
     places = {tally.NOWHERE: 0}
     cases: list[packing_lists.Case] = []
 
     def place_of(name: str) -> int:
         if name not in places:
-            inside = place_of(stock.inside_of(file, name))
+            inside = place_of(stock.inside_of(store, name))
             cases.append(packing_lists.Case(name, inside))
             places[name] = len(cases)
         return places[name]
@@ -151,9 +139,11 @@ def listed(file: sqlite3.Connection, shipment: bytes, sent: OutgoingShipment) ->
             known.append(packing_lists.Run(place, [serial], case))
     lots = []
     for lot in dict.fromkeys([*runs, *(one.lot for one in amounts)]):
-        gtin, number, until_ms, told = file.execute(
-            "SELECT gtin, lot, until_ms, told FROM lots WHERE id = ?", (lot,)
-        ).fetchone()
+        _, gtin, number, until_ms, told, *_ = store.lots.require(lot)
         counted = [packing_lists.Some(one.packs, place_of(one.inside)) for one in amounts if one.lot == lot]
-        lots.append(packing_lists.Lot(lot, gtin, number, until_ms, told, runs.get(lot, []), counted))
+        lots.append(
+            packing_lists.Lot(
+                lot, gtin, number, until_ms, cast(contract.TrackingMode, told), runs.get(lot, []), counted
+            )
+        )
     return packing_lists.ShipmentList(packing_lists.LIST_VERSION, cases, lots)

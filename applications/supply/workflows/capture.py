@@ -1,6 +1,6 @@
 """Capture the events of an EPCIS document in the institution's database and on the ledger.
 
-    async with Book(path) as book:
+    async with InventoryDatabase(database) as book:
         for outcome in await capture(session, book, raw):
             print(outcome.event.number, outcome.refusal or "recorded")
 
@@ -25,7 +25,6 @@ import msgspec
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE
-from consilium.applications.supply.errors import BOOK_UNUSABLE
 from consilium.applications.supply.formats import documents
 from consilium.applications.supply.model import packing_lists, serial_lookup
 from consilium.applications.supply.model.events import (
@@ -40,12 +39,8 @@ from consilium.applications.supply.model.events import (
 )
 from consilium.applications.supply.model.transfers import Act, Move, joined, operations
 from consilium.applications.supply.store import stock
-from consilium.applications.supply.store.database import (
-    DatabaseOutbox,
-    InventoryDatabase,
-    PendingPrivateData,
-    PendingTransaction,
-)
+from consilium.applications.supply.store.database import DatabaseOutbox, InventoryDatabase
+from consilium.applications.supply.store.records import PendingPrivateData, PendingTransaction
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.event_rules import (
     EventEffects,
@@ -244,7 +239,7 @@ class _EventBatch:
         facts = self._facts
         while True:  # each round looks up one more missing fact
             try:
-                return await self._book.trying(lambda file: decide(file, one, facts))
+                return await self._book.trying(lambda store: decide(store, one, facts))
             except stock.LookupNeeded as unlisted:
                 pack = unlisted.pack
                 facts.listed[pack] = await serial_lookup.find(self._session, pack, self._others)
@@ -301,7 +296,7 @@ class _EventBatch:
     async def _list(self, shipment: bytes) -> PendingPrivateData:
         """Build and encrypt a shipment's packing list, and store its digest for the ledger."""
         sent = self._facts.shipments[shipment]
-        listed = await self._book.ask(lambda file: arrivals.listed(file, shipment, sent))
+        listed = await self._book.ask(lambda store: arrivals.listed(store, shipment, sent))
         receiver = await self._session.identity_of(sent.to)
         text = packing_lists.seal(listed, receiver.encryption_key)
         if len(text) > private_data.LETTER_BYTES_MAX or len(listed.cases) > packing_lists.CASES_MAX:
@@ -314,4 +309,4 @@ class _EventBatch:
 
 def _is_verdict(refusal: Refused) -> bool:
     """Return whether an error is a rejection of the event and not a technical failure."""
-    return refusal.code.startswith("supply.") and refusal.code != BOOK_UNUSABLE.code
+    return refusal.code.startswith("supply.")

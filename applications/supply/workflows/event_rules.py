@@ -3,18 +3,17 @@
 The database checks what the ledger cannot see: cases, serial numbers and who recorded an event. If an event refers
 to a pack that is not here, the ledger supplies the error, because it knows where the pack is.
 
-These functions run on the database thread, within `Book.trying`. If they need outside information, they raise
-Unknown, and the caller looks it up and tries the event again.
+These functions run within `InventoryDatabase.trying`. If they need outside information, they raise
+MissingInformation, and the caller looks it up and tries the event again.
 """
 
 from __future__ import annotations
 
-import sqlite3
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -53,9 +52,21 @@ from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_M
 from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
 from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, PackSelection
 from consilium.applications.supply.store import stock, tally, trades
-from consilium.applications.supply.store.database import Lot, Origin, Pack, State, lots_of, pack_of
+from consilium.applications.supply.store.records import (
+    Lot,
+    Note,
+    Origin,
+    Pack,
+    PackQuantity,
+    RecordedEvent,
+    State,
+)
+from consilium.applications.supply.store.stock import lots_of, pack_of
 from consilium.applications.supply.workflows import lot_transfers
 from consilium.contracts.api import DAY_MS
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
 
 UNSAID_MS: Final = 10 * 366 * DAY_MS
 """The lifetime of a lot whose expiry date is not stated."""
@@ -155,94 +166,95 @@ class Facts:
         return shipment
 
 
-def decide(file: sqlite3.Connection, told: ReportedEvent, facts: Facts) -> EventEffects:
+def decide(store: Inventory, told: ReportedEvent, facts: Facts) -> EventEffects:
     """Apply an event and return its ledger operations. Raises Refused `supply.*`, Unknown, `stock.LookupNeeded`."""
     event = told.event
     if isinstance(event, ErrorDeclaration):
-        return _written(file, _take_back(file, event.event, facts), facts)
-    if _is_known(file, event, told.document):
+        return _written(store, _take_back(store, event.event, facts), facts)
+    if _is_known(store, event, told.document):
         return EventEffects(is_known=True)
     if event.place and facts.at(event.place) not in (None, facts.me):
         return EventEffects(
             is_known=True
         )  # upstream history, which the institution at that location recorded
-    decided = _written(file, _decide(file, event, facts), facts)
-    file.execute(
-        "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, 0)",
-        (event.id, event.hash, told.document, event.number, type(event).__name__, event.time_ms),
+    decided = _written(store, _decide(store, event, facts), facts)
+    kind = type(event).__name__
+    store.events.put(
+        RecordedEvent(event.id, event.hash, told.document, event.number, kind, event.time_ms, False)
     )
     return decided
 
 
-def _written(file: sqlite3.Connection, decided: EventEffects, facts: Facts) -> EventEffects:
+def _written(store: Inventory, decided: EventEffects, facts: Facts) -> EventEffects:
     """Adapt the operations to their lots' tracking modes, and record their transfers in the database."""
-    acts, asked = ([_as_told(file, act) for act in part] for part in (decided.acts, decided.asked))
+    acts, asked = ([_as_told(store, act) for act in part] for part in (decided.acts, decided.asked))
     for act in acts:
         if isinstance(act, Move):
-            trades.write(file, act, facts.time_ms)
+            trades.write(store, act, facts.time_ms)
     return decided._replace(acts=acts, asked=asked)
 
 
-def _as_told(file: sqlite3.Connection, act: Act) -> Act:
+def _as_told(store: Inventory, act: Act) -> Act:
     """Replace pack numbers with quantities for `sales` lots, whose packs are identified only in a sale."""
     if not isinstance(act, Move) or act.kind in ("sell", "reverse"):
         return act
     numbered, counted = dict(act.places.numbered), dict(act.places.counted)
     for lot in act.places.numbered:
-        if tally.is_counted_until_sold(file, lot):
+        if tally.is_counted_until_sold(store, lot):
             counted[lot] = counted.get(lot, 0) + len(numbered.pop(lot))
     return act._replace(places=PackSelection(numbered, counted))
 
 
-def _is_known(file: sqlite3.Connection, event: Event, document: bytes) -> bool:
+def _is_known(store: Inventory, event: Event, document: bytes) -> bool:
     """Return whether an event is already recorded. Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
-    known = file.execute(
-        "SELECT hash, document, number FROM events WHERE id = ? OR (hash = ? AND ? = ?)",
-        (event.id, event.hash, event.id, event.hash),
-    ).fetchone()
+    known = store.events.get(event.id)
+    if known is None and event.id == event.hash:
+        known = next(iter(store.events.where(hash=event.hash)), None)
     if known is None:
         return False
-    if known[0] != event.hash:
+    if known.hash != event.hash:
         raise ID_CONFLICT(event.id)
-    if known[1] == document and known[2] != event.number:
-        raise REPEATED_EVENT(f"it repeats event {known[2]}")
+    if known.document == document and known.number != event.number:
+        raise REPEATED_EVENT(f"it repeats event {known.number}")
     return True
 
 
-def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> EventEffects:
+def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
     match event:
         case Commissioning():
-            return EventEffects(_make(file, event, event.items, event.amounts, facts, ()))
+            return EventEffects(_make(store, event, event.items, event.amounts, facts, ()))
         case Packing():
-            return _pack(file, event, facts)
+            return _pack(store, event, facts)
         case Unpacking():
-            return _unpack(file, event, facts)
+            return _unpack(store, event, facts)
         case Shipping():
-            return _ship(file, event, facts)
+            return _ship(store, event, facts)
         case VoidShipping():
-            return _call_off(file, event, facts)
+            return _call_off(store, event, facts)
         case Receiving():
-            return _receive(file, event, facts)
+            return _receive(store, event, facts)
         case Dispensing():
-            return _sell(file, event, facts)
+            return _sell(store, event, facts)
         case Decommissioning():
-            return _remove(file, event, "used", facts)
+            return _remove(store, event, "used", facts)
         case Destroying():
-            return _remove(file, event, "destroyed", facts)
+            return _remove(store, event, "destroyed", facts)
         case Transformation():
-            used = stock.pick(file, event.items, event.amounts, HERE, facts.listed)
-            stock.put(file, used, "used")
+            used = stock.pick(store, event.items, event.amounts, HERE, facts.listed)
+            stock.put(store, used, "used")
             places = places_of(used)
             lots = tuple(dict.fromkeys((*places.numbered, *places.counted)))
-            made = _make(file, event, event.made, event.made_amounts, facts, lots)
+            made = _make(store, event, event.made, event.made_amounts, facts, lots)
             return EventEffects([*_moves("remove", places, "used"), *made])
         case Recall():
-            return EventEffects(_recall(file, event, facts))
+            return EventEffects(_recall(store, event, facts))
         case Hold():
-            return _hold(file, event, facts)
+            return _hold(store, event, facts)
         case Correction():
             return (
-                _reverse(file, event, facts) if event.of == "selling" else _remove(file, event, "void", facts)
+                _reverse(store, event, facts)
+                if event.of == "selling"
+                else _remove(store, event, "void", facts)
             )
         case Observation():
             return EventEffects()
@@ -252,7 +264,7 @@ def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> EventEffect
 
 
 def _make(
-    file: sqlite3.Connection,
+    store: Inventory,
     event: Commissioning | Transformation | Receiving,
     items: Iterable[gs1_keys.Key],
     amounts: Iterable[Amount],
@@ -270,54 +282,48 @@ def _make(
     for item in items:
         if isinstance(item, gs1_keys.Pack):
             packs[item.gtin].append(item)
-        elif stock.case_state(file, str(item)) not in (None, "sent", "void"):
+        elif stock.case_state(store, str(item)) not in (None, "sent", "void"):
             raise SERIAL_TAKEN(str(item))
         else:
-            stock.begin_case(file, str(item))
+            stock.begin_case(store, str(item))
 
     def lot_for(gtin: str, name: str, told: contract.TrackingMode, count: int) -> tuple[Lot, Act]:
         prefix = None if is_outside else _own_prefix(gtin, facts)
-        lot = _lot_for(file, gtin, name, told, last_day, "outside" if is_outside else "made", facts)
-        file.execute("UPDATE lots SET made = made + ? WHERE id = ?", (count, lot.id))
+        lot = _lot_for(store, gtin, name, told, last_day, "outside" if is_outside else "made", facts)
+        store.lots.put(lot._replace(made=lot.made + count))
         return lot, contract.Make(lot.id, lot.made, count, told, lot.until_ms, prefix, list(made_of))
 
     acts: list[Act] = []
     for gtin, new in packs.items():
-        for known in stock.known_packs(file, new):
+        for known in stock.known_packs(store, new):
             if known.state != "void":
                 raise SERIAL_TAKEN(f"{known.gtin} {known.serial}: {known.state}")
-        travel = "gtin = ? AND lot = ? AND told = 'sales' AND origin = 'made' AND until_ms > ?"
+        counted = lots_of(store, gtin, number, told="sales", origin="made")
         by_count = isinstance(event, Commissioning) and event.by_count
-        is_loose = not is_outside and (by_count or bool(lots_of(file, travel, gtin, number, facts.time_ms)))
+        is_loose = not is_outside and (by_count or any(one.until_ms > facts.time_ms for one in counted))
         lot, act = lot_for(gtin, number, "sales" if is_loose else "packs", len(new))
-        file.executemany(
-            "INSERT INTO packs VALUES (?, ?, ?, ?, ?, '', x'', 0) ON CONFLICT (gtin, serial) DO UPDATE SET "
-            "lot = excluded.lot, place = excluded.place, state = excluded.state, inside = '', shipment = x'', "
-            "at_ms = 0",
-            [
-                (gtin, pack.serial, lot.id, place, "loose" if is_loose else "held")
-                for place, pack in enumerate(new, lot.made)
-            ],
+        state: State = "loose" if is_loose else "held"
+        store.packs.put_many(
+            Pack(gtin, pack.serial, lot.id, place, state, tally.NOWHERE, tally.NO_SHIPMENT, 0)
+            for place, pack in enumerate(new, lot.made)
         )
         if is_loose:
-            tally.add(file, tally.PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new)))
+            tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new)))
         acts.append(act)
     for amount in amounts:
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and amount.count:
             name = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else number
             lot, act = lot_for(amount.of.gtin, name, "never", amount.count)
-            tally.add(
-                file, tally.PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, amount.count)
-            )
+            tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, amount.count))
             acts.append(act)
     return acts
 
 
-def _loosened(file: sqlite3.Connection, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
+def _loosened(store: Inventory, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
     """Return the operations that convert serialised lots to `sales` mode before their packs are moved by quantity."""
     acts: list[Act] = []
-    for lot in lot_transfers.lots_to_convert(file, amounts):
-        told, changed = lot_transfers.convert_to_counted(file, lot, _own_prefix(lot.gtin, facts))
+    for lot in lot_transfers.lots_to_convert(store, amounts):
+        told, changed = lot_transfers.convert_to_counted(store, lot, _own_prefix(lot.gtin, facts))
         acts += told
         facts.pages |= changed
     return acts
@@ -331,7 +337,7 @@ def _own_prefix(gtin: str, facts: Facts) -> str:
 
 
 def _lot_for(
-    file: sqlite3.Connection,
+    store: Inventory,
     gtin: str,
     name: str,
     told: contract.TrackingMode,
@@ -342,9 +348,7 @@ def _lot_for(
     """Return this institution's unexpired lot with this number, creating it if necessary."""
     until_ms = None if last_day is None else midnight_after(last_day)
     mine = [
-        one
-        for one in lots_of(file, "gtin = ? AND lot = ? AND told = ? AND origin = ?", gtin, name, told, origin)
-        if one.until_ms > facts.time_ms
+        one for one in lots_of(store, gtin, name, told=told, origin=origin) if one.until_ms > facts.time_ms
     ]
     if mine:
         if until_ms not in (None, mine[-1].until_ms):
@@ -352,7 +356,7 @@ def _lot_for(
         return mine[-1]
     until_ms = until_ms or (facts.time_ms + UNSAID_MS) // DAY_MS * DAY_MS
     lot = Lot(new_id(), gtin, name, until_ms, told, 0, origin)
-    file.execute("INSERT INTO lots VALUES (?, ?, ?, ?, ?, ?, ?)", lot)
+    store.lots.put(lot)
     return lot
 
 
@@ -365,78 +369,79 @@ def midnight_after(day: date) -> int:
 # --- cases ----------------------------------------------------------------------------------------------------------
 
 
-def _pack(file: sqlite3.Connection, event: Packing, facts: Facts) -> EventEffects:
+def _pack(store: Inventory, event: Packing, facts: Facts) -> EventEffects:
     case = str(event.case)
-    state = stock.case_state(file, case)
+    state = stock.case_state(store, case)
     comes_back = not isinstance(event.case, gs1_keys.Case) and state in ("sent", "sold")
     if state is None or state == "void" or comes_back:
-        stock.begin_case(file, case)
+        stock.begin_case(store, case)
     elif state != "held":
         raise contract.NOT_THE_HOLDER(f"{case}: {state}")
     for item in event.items:
         if isinstance(item, gs1_keys.Pack):
             continue
-        if not isinstance(item, gs1_keys.Case) and stock.case_state(file, str(item)) is None:
-            stock.begin_case(file, str(item))
-        stock.require_no_cycle(file, str(item), case)
-        outer = stock.inside_of(file, str(item))
-        if outer and stock.case_state(file, str(item)) == "held":
+        if not isinstance(item, gs1_keys.Case) and stock.case_state(store, str(item)) is None:
+            stock.begin_case(store, str(item))
+        stock.require_no_cycle(store, str(item), case)
+        outer = stock.inside_of(store, str(item))
+        if outer and stock.case_state(store, str(item)) == "held":
             raise ALREADY_PACKED(f"{item} is in {outer}")
-    loosened = _loosened(file, event.amounts, facts)
-    goods = stock.pick(file, event.items, event.amounts, HERE, facts.listed, alone=True)
+    loosened = _loosened(store, event.amounts, facts)
+    goods = stock.pick(store, event.items, event.amounts, HERE, facts.listed, alone=True)
     for known in goods.packs.values():
         if known.state == "held" and known.inside and known.inside not in goods.cases:
             raise ALREADY_PACKED(f"{known.serial} is in {known.inside}")
-    stock.put_into(file, goods, event.items, case)
+    stock.put_into(store, goods, event.items, case)
     return EventEffects(loosened, asked=_whose(goods))
 
 
-def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> EventEffects:
+def _unpack(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
     case = str(event.case)
-    whole = stock.contents(file, case)
+    whole = stock.contents(store, case)
     if whole.cases[case] != "held":
         return EventEffects(asked=_whose(whole))
     amounts = [one for one in whole.amounts if one.inside == case]
     if not event.items and not event.amounts and not event.measured:
         packs = [gs1_keys.Pack(*name) for name, one in whole.packs.items() if one.inside == case]
-        cases = [name for name in whole.cases if stock.inside_of(file, name) == case]
+        cases = [name for name in whole.cases if stock.inside_of(store, name) == case]
         emptied = UnpackedContents(packs, cases, [(one.lot, one.packs) for one in amounts])
-        _note(file, _EMPTIED + event.id, emptied)
+        _note(store, _EMPTIED + event.id, emptied)
     else:
         packs = [one for one in event.items if isinstance(one, gs1_keys.Pack)]
         cases = [str(one) for one in event.items if not isinstance(one, gs1_keys.Pack)]
-        counted = _counted_in(file, packs, amounts, facts)
+        counted = _counted_in(store, packs, amounts, facts)
         packs = [one for one in packs if one not in counted]
         for pack in packs:
             known = whole.packs.get((pack.gtin, pack.serial))
             if known is None or known.inside != case:
                 raise NOT_IN_CASE(f"{pack}: {case}")
         for name in cases:
-            if stock.inside_of(file, name) != case:
+            if stock.inside_of(store, name) != case:
                 raise NOT_IN_CASE(f"{name}: {case}")
-        amounts = [some for amount in event.amounts for some in _of_case(file, amount, amounts)]
+        amounts = [some for amount in event.amounts for some in _of_case(store, amount, amounts)]
         amounts += counted.values()
-    stock.set_case(file, packs, tally.NOWHERE)
-    file.executemany("UPDATE cases SET inside = '' WHERE name = ?", [(name,) for name in cases])
+    stock.set_case(store, packs, tally.NOWHERE)
+    for name in cases:
+        stock.update_case(store, name, inside=tally.NOWHERE)
     for some in amounts:
-        tally.take(file, some)
-        tally.add(file, some._replace(inside=tally.NOWHERE))
+        tally.take(store, some)
+        tally.add(store, some._replace(inside=tally.NOWHERE))
     return EventEffects()
 
 
 def _counted_in(
-    file: sqlite3.Connection,
+    store: Inventory,
     packs: Sequence[gs1_keys.Pack],
-    there: Sequence[tally.PackQuantity],
+    there: Sequence[PackQuantity],
     facts: Facts,
-) -> dict[gs1_keys.Pack, tally.PackQuantity]:
+) -> dict[gs1_keys.Pack, PackQuantity]:
     """Return the packs that a case holds as part of a quantity. Raises NOT_IN_CASE if it holds too few."""
-    by_lot = {one.lot: one for one in there if tally.is_counted_until_sold(file, one.lot)}
+    by_lot = {one.lot: one for one in there if tally.is_counted_until_sold(store, one.lot)}
     if not by_lot:
         return {}
-    found: dict[gs1_keys.Pack, tally.PackQuantity] = {}
+    found: dict[gs1_keys.Pack, PackQuantity] = {}
     for pack in dict.fromkeys(packs):
-        lot = stock.known(file, pack, facts.listed).lot
+        lot = stock.known(store, pack, facts.listed).lot
         if lot in by_lot:
             found[pack] = by_lot[lot]._replace(packs=1)
             if sum(one.lot == lot for one in found.values()) > by_lot[lot].packs:
@@ -444,39 +449,34 @@ def _counted_in(
     return found
 
 
-def _note(file: sqlite3.Connection, name: str, said: object) -> None:
+def _note(store: Inventory, name: str, said: object) -> None:
     """Save details that an event does not state, in case an error declaration later undoes it."""
-    file.execute(
-        "INSERT INTO seen VALUES (?, ?) ON CONFLICT (what) DO UPDATE SET place = excluded.place",
-        (name, msgspec.json.encode(said).decode()),
-    )
+    store.notes.put(Note(name, msgspec.json.encode(said).decode()))
 
 
-def _noted(file: sqlite3.Connection, name: str, kind: type[_T]) -> _T | None:
-    found = file.execute("SELECT place FROM seen WHERE what = ?", (name,)).fetchone()
-    return None if found is None else msgspec.json.decode(found[0], type=kind)
+def _noted(store: Inventory, name: str, kind: type[_T]) -> _T | None:
+    found = store.notes.get(name)
+    return None if found is None else msgspec.json.decode(found.text, type=kind)
 
 
-def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> EventEffects:
+def _refill(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
     """Undo an unpacking by putting the items back into the case."""
     told = _told(event)
     if not event.items and not event.amounts:
-        emptied = _noted(file, _EMPTIED + event.id, UnpackedContents)
+        emptied = _noted(store, _EMPTIED + event.id, UnpackedContents)
         if emptied is None:
             raise NOT_TAKEN_BACK("the former contents of the case were not recorded")
-        lots = [(lot, count) for name, count in emptied.amounts for lot in lots_of(file, "id = ?", name)]
+        lots = [(store.lots.require(name), count) for name, count in emptied.amounts]
         told["items"] = (*emptied.packs, *(gs1_keys.Other(name) for name in emptied.cases))
         told["amounts"] = tuple(Amount(gs1_keys.Lot(lot.gtin, lot.lot), count) for lot, count in lots)
-    return _pack(file, Packing(**told, case=event.case), facts)
+    return _pack(store, Packing(**told, case=event.case), facts)
 
 
-def _of_case(
-    file: sqlite3.Connection, amount: Amount, there: Sequence[tally.PackQuantity]
-) -> Iterable[tally.PackQuantity]:
+def _of_case(store: Inventory, amount: Amount, there: Sequence[PackQuantity]) -> Iterable[PackQuantity]:
     """Yield a quantity from among the packs in a case."""
     left = amount.count
     for some in there:
-        (lot,) = lots_of(file, "id = ?", some.lot)
+        lot = store.lots.require(some.lot)
         is_meant = (
             (lot.gtin, lot.lot) == (amount.of.gtin, amount.of.lot)
             if isinstance(amount.of, gs1_keys.Lot)
@@ -493,20 +493,20 @@ def _of_case(
 # --- shipping and receiving -------------------------------------------------------------------------------------------
 
 
-def _ship(file: sqlite3.Connection, event: Shipping, facts: Facts) -> EventEffects:
+def _ship(store: Inventory, event: Shipping, facts: Facts) -> EventEffects:
     to = facts.at(event.receiver) if event.receiver else None
     if to is None:
         raise contract.NOT_AN_INSTITUTION(event.receiver or "the event names no receiver")
-    loosened = _loosened(file, event.amounts, facts)
+    loosened = _loosened(store, event.amounts, facts)
     goods = stock.pick(
-        file, event.items, event.amounts, HERE_OR_ASIDE if event.is_return else HERE, facts.listed
+        store, event.items, event.amounts, HERE_OR_ASIDE if event.is_return else HERE, facts.listed
     )
     _require_not_aside(goods, event.is_return)
-    return EventEffects([*loosened, *_sent(file, goods, to, event.is_return, facts)])
+    return EventEffects([*loosened, *_sent(store, goods, to, event.is_return, facts)])
 
 
 def _sent(
-    file: sqlite3.Connection,
+    store: Inventory,
     goods: stock.Goods,
     to: bytes,
     is_return: bool,
@@ -515,7 +515,7 @@ def _sent(
 ) -> Iterable[Act]:
     for part in _parts(goods):
         shipment = facts.ready(to, is_return, part)
-        stock.put(file, part, state, shipment, within=goods.cases)
+        stock.put(store, part, state, shipment, within=goods.cases)
         places = places_of(part)
         if places:
             yield Move("send", (shipment,), places)
@@ -524,7 +524,7 @@ def _sent(
 def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
     """Split goods into parts that each fit in one shipment. The cases go with the first part."""
     part, lots = stock.Goods(cases=goods.cases), set[bytes]()
-    every: list[Pack | tally.PackQuantity] = [*goods.packs.values(), *goods.amounts]
+    every: list[Pack | PackQuantity] = [*goods.packs.values(), *goods.amounts]
     for one in every:
         if len(part.packs) == LISTED_MAX or (len(lots) == LOTS_MAX and one.lot not in lots):
             yield part
@@ -537,110 +537,111 @@ def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
     yield part
 
 
-def _call_off(file: sqlite3.Connection, event: VoidShipping | Shipping, facts: Facts) -> EventEffects:
-    goods = stock.pick(file, event.items, event.amounts, ("sent",), facts.listed, alone=True)
+def _call_off(store: Inventory, event: VoidShipping | Shipping, facts: Facts) -> EventEffects:
+    goods = stock.pick(store, event.items, event.amounts, ("sent",), facts.listed, alone=True)
     if goods.states != {"sent"}:
         raise contract.NOT_IN_SHIPMENT("it was not sent from here")
     acts = list(_by_shipment("call_off", goods))
     if isinstance(event, VoidShipping):
-        _note(file, _CALLED_OFF + event.id, [act.of[0] for act in acts])
-    stock.put(file, goods, "held")
+        _note(store, _CALLED_OFF + event.id, [act.of[0] for act in acts])
+    stock.put(store, goods, "held")
     return EventEffects(acts)
 
 
-def _send_again(file: sqlite3.Connection, event: VoidShipping, facts: Facts) -> EventEffects:
+def _send_again(store: Inventory, event: VoidShipping, facts: Facts) -> EventEffects:
     """Undo the cancellation of a shipment by shipping the goods to the same receiver again."""
-    shipments = _noted(file, _CALLED_OFF + event.id, list[bytes]) or []
-    asked = "SELECT partner, is_return FROM shipments WHERE id = ?"
-    went = {file.execute(asked, (one,)).fetchone() for one in shipments}
+    shipments = _noted(store, _CALLED_OFF + event.id, list[bytes]) or []
+    went = {(one.partner, one.is_return) for one in map(store.shipments.require, shipments)}
     if len(went) != 1:
         raise NOT_TAKEN_BACK("the goods had been sent to several receivers")
     ((to, is_return),) = went
-    goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE if is_return else HERE, facts.listed)
+    goods = stock.pick(store, event.items, event.amounts, HERE_OR_ASIDE if is_return else HERE, facts.listed)
     _require_not_aside(goods, is_return)
-    return EventEffects(list(_sent(file, goods, to, bool(is_return), facts)))
+    return EventEffects(list(_sent(store, goods, to, is_return, facts)))
 
 
-def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> EventEffects:
+def _receive(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     """Receive goods that a member shipped, or register goods from a non-member as new."""
-    if event.amounts or not all(_state(file, item) == "coming" for item in event.items):
+    stock.known_packs(
+        store, [one for one in event.items if isinstance(one, gs1_keys.Pack)]
+    )  # This reads them together.
+    if event.amounts or not all(_state(store, item) == "coming" for item in event.items):
         facts.look()
-    is_new = [_state(file, item) is None and not _comes_by_count(file, item) for item in event.items]
+    is_new = [_state(store, item) is None and not _comes_by_count(store, item) for item in event.items]
     sender = facts.at(event.sender) if event.sender else None
-    if sender is None and all(is_new) and not _is_coming(file, event.amounts):
-        return EventEffects(_from_outside(file, event, facts))
+    if sender is None and all(is_new) and not _is_coming(store, event.amounts):
+        return EventEffects(_from_outside(store, event, facts))
     for item, is_unknown in zip(event.items, is_new, strict=True):
         if is_unknown:
             raise contract.NOT_IN_SHIPMENT(str(item))
     for amount in event.amounts:
-        if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and not _is_coming(file, [amount]):
+        if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and not _is_coming(store, [amount]):
             raise contract.NOT_IN_SHIPMENT(str(amount.of))
-    goods = stock.pick(file, event.items, event.amounts, ("coming",), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, alone=True)
     if any(one != "coming" for one in goods.states):
         raise contract.NOT_IN_SHIPMENT("some of the goods are not in an incoming shipment")
     acts = [
-        act._replace(kind="call_off") if _is_mine(file, act.of[0]) else act
+        act._replace(kind="call_off") if _is_mine(store, act.of[0]) else act
         for act in _by_shipment("receive", goods)
     ]
-    stock.put(file, goods, "held")
+    stock.put(store, goods, "held")
     return EventEffects(acts)
 
 
-def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> EventEffects:
+def _hand_back(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     """Undo a receiving event by starting a return to the sender.
 
     The ledger never assigns goods without the receiver's consent, so they stay in transit until the sender accepts
     them. A corrected receiving event cancels the return.
     """
-    goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
+    goods = stock.pick(store, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
     lots = {one.lot: one.place for one in goods.packs.values()} | {
         one.lot: trades.COUNTED for one in goods.amounts
     }
-    lots |= {lot: trades.COUNTED for lot in lots if tally.is_counted_until_sold(file, lot)}
-    origins = {one.origin for lot in lots for one in lots_of(file, "id = ?", lot)}
+    lots |= {lot: trades.COUNTED for lot in lots if tally.is_counted_until_sold(store, lot)}
+    origins = {one.origin for one in store.lots.get_many((lot,) for lot in lots)}
     if origins == {"outside"}:
-        return _remove(file, event, "void", facts)
-    came = [[one for one in trades.of_lot(file, *lot) if not one.is_mine] for lot in lots.items()]
+        return _remove(store, event, "void", facts)
+    came = [[one for one in trades.of_lot(store, *lot) if not one.is_mine] for lot in lots.items()]
     senders = {one[-1].partner for one in came if one}
     if len(senders) != 1:
         raise NOT_TAKEN_BACK("the goods came from several senders")
-    return EventEffects(list(_sent(file, goods, senders.pop(), True, facts, "coming")))
+    return EventEffects(list(_sent(store, goods, senders.pop(), True, facts, "coming")))
 
 
-def _is_mine(file: sqlite3.Connection, shipment: Hashable) -> bool:
+def _is_mine(store: Inventory, shipment: Hashable) -> bool:
     """Return whether this institution sent the shipment."""
-    found = file.execute("SELECT is_mine FROM shipments WHERE id = ?", (shipment,)).fetchone()
-    return found is not None and bool(found[0])
+    found = store.shipments.get(shipment)
+    return found is not None and found.is_mine
 
 
-def _state(file: sqlite3.Connection, item: gs1_keys.Key) -> State | None:
+def _state(store: Inventory, item: gs1_keys.Key) -> State | None:
     if isinstance(item, gs1_keys.Pack):
-        known = pack_of(file, item)
+        known = pack_of(store, item)
         return None if known is None else known.state
-    return stock.case_state(file, str(item))
+    return stock.case_state(store, str(item))
 
 
-def _is_coming(file: sqlite3.Connection, amounts: Iterable[Amount]) -> bool:
+def _is_coming(store: Inventory, amounts: Iterable[Amount]) -> bool:
     return any(
-        _coming_told(file, one.of.gtin)
+        _coming_told(store, one.of.gtin)
         for one in amounts
         if isinstance(one.of, gs1_keys.Lot | gs1_keys.Product)
     )
 
 
-def _comes_by_count(file: sqlite3.Connection, item: gs1_keys.Key) -> bool:
+def _comes_by_count(store: Inventory, item: gs1_keys.Key) -> bool:
     """Return whether a pack could be part of an incoming quantity, which its manufacturer's list can confirm."""
-    return isinstance(item, gs1_keys.Pack) and "sales" in _coming_told(file, item.gtin)
+    return isinstance(item, gs1_keys.Pack) and "sales" in _coming_told(store, item.gtin)
 
 
-def _coming_told(file: sqlite3.Connection, gtin: str) -> set[str]:
+def _coming_told(store: Inventory, gtin: str) -> set[str]:
     """Return the tracking modes of a product's incoming quantities."""
-    asked = """SELECT DISTINCT told FROM amounts JOIN lots ON lots.id = amounts.lot
-        WHERE state = 'coming' AND gtin = ?"""
-    return {told for (told,) in file.execute(asked, (gtin,))}
+    coming = {one.lot for one in store.amounts.where(state="coming")}
+    return {one.told for one in lots_of(store, gtin) if one.id in coming}
 
 
-def _from_outside(file: sqlite3.Connection, event: Receiving, facts: Facts) -> list[Act]:
+def _from_outside(store: Inventory, event: Receiving, facts: Facts) -> list[Act]:
     """Register goods from outside the network. Reject packs that a member made, because a member must hold them."""
     for item in event.items:
         if isinstance(item, gs1_keys.Pack) and facts.firm(item.gtin) is not None:
@@ -649,53 +650,53 @@ def _from_outside(file: sqlite3.Connection, event: Receiving, facts: Facts) -> l
             if facts.listed[item] is None:
                 raise contract.UNKNOWN(f"its maker's list has no {item}")
             raise contract.NOT_IN_SHIPMENT(f"{item} is held by another institution")
-    return _make(file, event, event.items, event.amounts, facts, ())
+    return _make(store, event, event.items, event.amounts, facts, ())
 
 
 # --- selling, decommissioning and blocking ----------------------------------------------------------------------------
 
 
-def _sell(file: sqlite3.Connection, event: Dispensing, facts: Facts) -> EventEffects:
-    goods = stock.pick(file, event.items, event.amounts, HERE, facts.listed, also=OPENED)
+def _sell(store: Inventory, event: Dispensing, facts: Facts) -> EventEffects:
+    goods = stock.pick(store, event.items, event.amounts, HERE, facts.listed, also=OPENED)
     _require_not_aside(goods, False)
     opened = {name: one for name, one in goods.packs.items() if one.state == "opened"}
     whole = stock.Goods(
         {name: one for name, one in goods.packs.items() if name not in opened}, goods.cases, goods.amounts
     )
     state: State = "opened" if event.is_part else "sold"
-    stock.put(file, stock.Goods(opened), state, at_ms=facts.time_ms)
-    stock.put(file, whole, state, at_ms=facts.time_ms)
+    stock.put(store, stock.Goods(opened), state, at_ms=facts.time_ms)
+    stock.put(store, whole, state, at_ms=facts.time_ms)
     return EventEffects(_moves("sell", places_of(whole)))
 
 
-def _remove(file: sqlite3.Connection, event: Event, why: contract.Lost, facts: Facts) -> EventEffects:
-    goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
-    stock.put(file, goods, why)
+def _remove(store: Inventory, event: Event, why: contract.Lost, facts: Facts) -> EventEffects:
+    goods = stock.pick(store, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
+    stock.put(store, goods, why)
     return EventEffects(_moves("remove", places_of(goods), why))
 
 
-def _hold(file: sqlite3.Connection, event: Hold, facts: Facts) -> EventEffects:
+def _hold(store: Inventory, event: Hold, facts: Facts) -> EventEffects:
     why: contract.Stopped = "stolen" if event.reason == "stolen" else "suspect"
     state: State = "aside" if event.reason in ASIDE else why
     stopped: tuple[State, ...] = (state,) if event.is_lifted else HERE_OR_ASIDE
-    goods = stock.pick(file, event.items, event.amounts, stopped, facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, stopped, facts.listed, alone=True)
     places = places_of(goods)
-    stock.put(file, goods, "held" if event.is_lifted else state)
+    stock.put(store, goods, "held" if event.is_lifted else state)
     if state == "aside":
         return EventEffects(asked=_moves("stop", places, why))
     return EventEffects(_moves("resume" if event.is_lifted else "stop", places, why))
 
 
-def _recall(file: sqlite3.Connection, event: Recall, facts: Facts) -> list[Act]:
+def _recall(store: Inventory, event: Recall, facts: Facts) -> list[Act]:
     lots: dict[bytes, None] = {}
     for item in (*event.items, *(one.of for one in event.amounts), *(one.of for one in event.measured)):
         if isinstance(item, gs1_keys.Pack):
-            known = pack_of(file, item)
-            found = [] if known is None else lot_transfers.whole_lot(file, known.lot)
+            known = pack_of(store, item)
+            found = [] if known is None else lot_transfers.whole_lot(store, known.lot)
         elif isinstance(item, gs1_keys.Lot):
-            found = lots_of(file, "gtin = ? AND lot = ?", item.gtin, item.lot)
+            found = lots_of(store, item.gtin, item.lot)
         elif isinstance(item, gs1_keys.Product):
-            found = lots_of(file, "gtin = ?", item.gtin)
+            found = lots_of(store, item.gtin)
         else:
             continue
         if not found:
@@ -712,65 +713,65 @@ def _recall(file: sqlite3.Connection, event: Recall, facts: Facts) -> list[Act]:
 # --- error declarations -----------------------------------------------------------------------------------------------
 
 
-def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> EventEffects:
+def _take_back(store: Inventory, event: Event, facts: Facts) -> EventEffects:
     """Undo an event, provided that no later event depends on it."""
-    known = file.execute("SELECT hash, is_void FROM events WHERE id = ?", (event.id,)).fetchone()
+    known = store.events.get(event.id)
     if known is None:
         raise NOT_THE_AUTHOR(event.id)
-    if known[0] != event.hash:
+    if known.hash != event.hash:
         raise ID_CONFLICT(event.id)
-    if known[1]:
+    if known.is_void:
         return EventEffects(is_known=True)
-    file.execute("UPDATE events SET is_void = 1 WHERE id = ?", (event.id,))
+    store.events.put(known._replace(is_void=True))
     match event:
         case Commissioning():
-            return _remove(file, event, "void", facts)
+            return _remove(store, event, "void", facts)
         case Packing():
-            return _unpack(file, Unpacking(**_told(event), case=event.case), facts)
+            return _unpack(store, Unpacking(**_told(event), case=event.case), facts)
         case Unpacking():
-            return _refill(file, event, facts)
+            return _refill(store, event, facts)
         case Destroying():
-            return EventEffects(_restore(file, event, "destroyed", facts))
+            return EventEffects(_restore(store, event, "destroyed", facts))
         case Decommissioning():
-            return EventEffects(_restore(file, event, "used", facts))
+            return EventEffects(_restore(store, event, "used", facts))
         case Transformation():
             made = msgspec.structs.replace(event, items=event.made, amounts=event.made_amounts)
-            gone = _remove(file, made, "void", facts)
-            return EventEffects([*gone.acts, *_restore(file, event, "used", facts)])
+            gone = _remove(store, made, "void", facts)
+            return EventEffects([*gone.acts, *_restore(store, event, "used", facts)])
         case Shipping():
-            return _call_off(file, event, facts)
+            return _call_off(store, event, facts)
         case Receiving():
-            return _hand_back(file, event, facts)
+            return _hand_back(store, event, facts)
         case Dispensing():
-            return _reverse(file, event, facts)
+            return _reverse(store, event, facts)
         case Hold():
-            return _hold(file, _turned(event), facts)
+            return _hold(store, _turned(event), facts)
         case Recall():
-            return EventEffects(_recall(file, _turned(event), facts))
+            return EventEffects(_recall(store, _turned(event), facts))
         case VoidShipping():
-            return _send_again(file, event, facts)
+            return _send_again(store, event, facts)
         case Observation():
             return EventEffects()
         case _:
             raise NOT_TAKEN_BACK(type(event).__name__)
 
 
-def _restore(file: sqlite3.Connection, event: Event, why: contract.Mistaken, facts: Facts) -> list[Act]:
+def _restore(store: Inventory, event: Event, why: contract.Mistaken, facts: Facts) -> list[Act]:
     """Return wrongly decommissioned packs to stock."""
-    goods = stock.pick(file, event.items, event.amounts, (why,), facts.listed, alone=True)
-    stock.put(file, goods, "held")
+    goods = stock.pick(store, event.items, event.amounts, (why,), facts.listed, alone=True)
+    stock.put(store, goods, "held")
     return _moves("resume", places_of(goods), why)
 
 
-def _reverse(file: sqlite3.Connection, event: Correction | Dispensing, facts: Facts) -> EventEffects:
+def _reverse(store: Inventory, event: Correction | Dispensing, facts: Facts) -> EventEffects:
     """Reverse a sale, checking each pack's own date of sale. The ledger knows only the latest date for a group."""
-    goods = stock.pick(file, event.items, event.amounts, ("sold", "opened"), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, ("sold", "opened"), facts.listed, alone=True)
     for one in goods.packs.values():
         if one.state in ("sold", "opened"):
             days = facts.time_ms // DAY_MS - one.at_ms // DAY_MS
             if days > contract.REVERSED_WITHIN_DAYS:
                 raise contract.REVERSED_TOO_LATE(f"{one.serial} was sold {days} days ago")
-    stock.put(file, goods, "held")
+    stock.put(store, goods, "held")
     return EventEffects(_moves("reverse", places_of(goods)))
 
 

@@ -1,22 +1,26 @@
-"""Inventory reports from the local database: stock by lot, incoming shipments and recalled lots."""
+"""Inventory reports from the database: stock by lot, incoming shipments and recalled lots."""
 
 from __future__ import annotations
 
-import sqlite3
 from collections import defaultdict
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
-from consilium.applications.supply.store.database import InventoryDatabase, Lot, State, lots_of
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.store.records import Case, Lot, Pack, State
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.recalls import recalled
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
 from consilium.client import EventCursor, Session
+from consilium.ledger.api import codec
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
 
 RECALLED: Final = contract.RECALL_CHANGED.name
 
@@ -51,8 +55,8 @@ async def rows(book: InventoryDatabase) -> list[Row]:
     counts: dict[bytes, dict[State, int]] = defaultdict(dict)
     for one in await book.stock():
         counts[one.lot][one.state] = one.packs
-    found = [(await book.lot(lot), packs) for lot, packs in counts.items()]
-    known = [Row(lot, packs) for lot, packs in found if lot is not None]
+    lots = await book.ask(lambda store: store.lots.get_many((lot,) for lot in counts))
+    known = [Row(lot, counts[lot.id]) for lot in lots]
     return sorted(known, key=lambda one: (one.lot.gtin, one.lot.until_ms, one.lot.lot, one.lot.id))
 
 
@@ -62,13 +66,10 @@ async def coming(session: Session, book: InventoryDatabase) -> list[IncomingShip
     async with book.changing():
         await arrivals.look(session, book)
         await cancelled_shipments.forget(session, book)
-    found = await book.ask(_coming)
-    standing = await session.states(contract.SHIPMENTS, [one.id for one in found])
-    return [
-        one._replace(packs=known.left)
-        for one, known in zip(found, standing, strict=True)
-        if known is not None
-    ]
+    ids = await book.ask(lambda store: [one.id for one in store.shipments.where(is_mine=False)])
+    standing = await session.states(contract.SHIPMENTS, ids)
+    left = {shipment: known.left for shipment, known in zip(ids, standing, strict=True) if known is not None}
+    return [one._replace(packs=left[one.id]) for one in await book.ask(lambda store: _coming(store, left))]
 
 
 async def recalls_here(session: Session, book: InventoryDatabase) -> list[RecalledStock]:
@@ -96,36 +97,28 @@ async def watched(session: Session, book: InventoryDatabase) -> AsyncIterator[li
             await anext(recalls)
 
 
-def _coming(file: sqlite3.Connection) -> list[IncomingShipment]:
-    asked = "SELECT id, partner, is_return FROM shipments WHERE NOT is_mine ORDER BY rowid"
-    found = []
-    for shipment, sender, is_return in file.execute(asked).fetchall():
-        goods, packs = _goods(file, shipment)
-        found.append(IncomingShipment(shipment, sender, bool(is_return), goods, packs))
-    return found
-
-
-def _goods(file: sqlite3.Connection, shipment: bytes) -> tuple[ScannedGoods, int]:
-    """Return a shipment's top-level cases, packs and quantities, and its total number of packs."""
-    cases = file.execute(
-        "SELECT name FROM cases WHERE shipment = ? AND state = 'coming' AND inside = ''", (shipment,)
-    )
-    items = [_case(name) for (name,) in cases]
-    packs = file.execute(
-        "SELECT gtin, serial, inside FROM packs WHERE shipment = ? AND state = 'coming'", (shipment,)
-    ).fetchall()
-    items += [gs1_keys.Pack(gtin, serial) for gtin, serial, inside in packs if not inside]
-    amounts = file.execute(
-        """SELECT gtin, lots.lot, inside, count FROM amounts JOIN lots ON lots.id = amounts.lot
-        WHERE shipment = ? AND state = 'coming'""",
-        (shipment,),
-    ).fetchall()
-    loose = [
-        Amount(gs1_keys.Lot(gtin, number) if number else gs1_keys.Product(gtin), count)
-        for gtin, number, inside, count in amounts
-        if not inside
+def _coming(store: Inventory, shipments: Iterable[bytes]) -> list[IncomingShipment]:
+    return [
+        IncomingShipment(one.id, one.partner, one.is_return, *_goods(store, one.id))
+        for one in store.shipments.get_many((one,) for one in shipments)
     ]
-    return ScannedGoods(tuple(items), tuple(loose)), len(packs) + sum(row[3] for row in amounts)
+
+
+def _goods(store: Inventory, shipment: bytes) -> tuple[ScannedGoods, int]:
+    """Return a shipment's top-level cases, packs and quantities, and its total number of packs."""
+    cases, packs = (
+        store.cases.where(shipment=shipment, state="coming"),
+        store.packs.where(shipment=shipment, state="coming"),
+    )
+    amounts = store.amounts.where(shipment=shipment, state="coming")
+    items = [_case(one.name) for one in cases if not one.inside]
+    items += [gs1_keys.Pack(one.gtin, one.serial) for one in packs if not one.inside]
+    loose = [
+        Amount(gs1_keys.Lot(lot.gtin, lot.lot) if lot.lot else gs1_keys.Product(lot.gtin), one.packs)
+        for one in amounts
+        if not one.inside and (lot := store.lots.get(one.lot)) is not None
+    ]
+    return ScannedGoods(tuple(items), tuple(loose)), len(packs) + sum(one.packs for one in amounts)
 
 
 def _case(name: str) -> gs1_keys.Key:
@@ -143,19 +136,22 @@ def all_of(found: Sequence[IncomingShipment]) -> ScannedGoods:
 
 async def shipment_of(book: InventoryDatabase, key: gs1_keys.Key) -> bytes:
     """Return the id of the shipment in which a pack or case last left. Raises Refused `supply.not_in_shipment`."""
-    asked = """SELECT shipment FROM packs WHERE gtin = ? AND serial = ? AND state = 'sent'
-        UNION SELECT shipment FROM cases WHERE name = ? AND state = 'sent'"""
-    named = (getattr(key, "gtin", ""), getattr(key, "serial", ""), str(key))
-    found = await book.ask(lambda file: file.execute(asked, named).fetchone())
-    if found is None:
+    found: Pack | Case | None
+    if isinstance(key, gs1_keys.Pack):
+        found = await book.pack(key)
+    else:
+        found = await book.ask(lambda store: store.cases.get(str(key)))
+    if found is None or found.state != "sent":
         raise contract.NOT_IN_SHIPMENT(f"{key} is not recorded as shipped by this institution")
-    return bytes(found[0])
+    return found.shipment
 
 
 async def clear(session: Session, book: InventoryDatabase) -> list[bytes]:
     """Remove the database's expired lots from the ledger's state, and return those that were still there."""
     time_ms = await session.tip_ms()
-    ended = await book.ask(lambda file: [one.id for one in lots_of(file, "until_ms <= ?", time_ms)])
+    ended = await book.ask(
+        lambda store: [one.id for one in store.lots.where(until_ms=range(-codec.UINT_MAX, time_ms + 1))]
+    )
     standing = await session.states(contract.LOTS, ended)
     left = [
         lot

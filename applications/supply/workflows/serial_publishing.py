@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Collection, Iterable, Sequence
-from typing import NamedTuple, TypeAlias
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.contract.packs import Span
 from consilium.applications.supply.model import serial_lookup
 from consilium.applications.supply.model.transfers import spans_of
-from consilium.applications.supply.store.database import InventoryDatabase, PendingPrivateData
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.store.records import ListedRange, PendingPrivateData
 from consilium.applications.supply.workflows.event_rules import Facts
 from consilium.client import Session, letter_digest, private_data
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
 
 _Number: TypeAlias = tuple[str, int]
 """A product's GTIN and a page number in its list."""
@@ -34,7 +38,7 @@ async def described(
     shipments = list(facts.shipments)
     taken: set[_Number] = set()
     while True:
-        changed = await book.trying(lambda file: _changed(file, shipments, taken, facts.pages))
+        changed = await book.trying(lambda store: _changed(store, shipments, taken, facts.pages))
         others = await _of_others(session, changed)
         if not others:
             break
@@ -60,10 +64,8 @@ async def describe_again(session: Session, book: InventoryDatabase, gtin: str) -
 
     Raises Refused `supply.unknown` if none of its packs is listed.
     """
-    asked = "SELECT DISTINCT number FROM pages WHERE gtin = ? ORDER BY number"
-    found = await book.ask(
-        lambda file: [_page(file, gtin, number) for (number,) in file.execute(asked, (gtin,)).fetchall()]
-    )
+    numbers = await book.ask(lambda store: sorted({one.number for one in store.pages.where(gtin=gtin)}))
+    found = [await book.ask(partial(_page, gtin=gtin, number=number)) for number in numbers]
     if not found:
         raise contract.UNKNOWN(gtin)
     for one in found:
@@ -84,7 +86,7 @@ def _page_publication(session: Session, page: _Page) -> tuple[contract.Describe,
 
 
 def _changed(
-    file: sqlite3.Connection,
+    store: Inventory,
     shipments: Iterable[bytes],
     taken: Collection[_Number],
     others: Iterable[_Number],
@@ -93,57 +95,58 @@ def _changed(
 
     If a lot is tracked by quantity, any of its packs could be in a shipment, so all are listed.
     """
-    asked = """SELECT packs.gtin, packs.lot, place FROM packs JOIN lots ON lots.id = packs.lot
-        WHERE shipment = ? AND state = 'sent' AND origin = 'made' AND NOT EXISTS (SELECT 1 FROM pages
-        WHERE pages.lot = packs.lot AND place BETWEEN pages.first AND pages.first + pages.count - 1)"""
     new: dict[tuple[str, bytes], list[int]] = {}
+    listed: dict[bytes, set[int]] = {}
     for shipment in shipments:
-        for gtin, lot, place in file.execute(asked, (shipment,)):
-            new.setdefault((gtin, lot), []).append(place)
-        new |= _counted(file, shipment)
+        for pack in store.packs.where(shipment=shipment, state="sent"):
+            lot = store.lots.get(pack.lot)
+            if lot is not None and lot.origin == "made":
+                if lot.id not in listed:
+                    listed[lot.id] = _listed(store, lot.id)
+                if pack.place not in listed[lot.id]:
+                    new.setdefault((pack.gtin, lot.id), []).append(pack.place)
+        new |= _counted(store, shipment)
     changed: dict[_Number, None] = dict.fromkeys(sorted(others))
-    for (gtin, lot), places in new.items():
+    for (gtin, lot_id), places in new.items():
         for span in spans_of(places):
-            changed |= dict.fromkeys((gtin, number) for number in _enter(file, gtin, lot, span, taken))
-    return [_page(file, gtin, number) for gtin, number in changed]
+            changed |= dict.fromkeys((gtin, number) for number in _enter(store, gtin, lot_id, span, taken))
+    return [_page(store, gtin, number) for gtin, number in changed]
 
 
-def _counted(file: sqlite3.Connection, shipment: bytes) -> dict[tuple[str, bytes], list[int]]:
+def _listed(store: Inventory, lot: bytes) -> set[int]:
+    return {place for one in store.pages.where(lot=lot) for place in one.places}
+
+
+def _counted(store: Inventory, shipment: bytes) -> dict[tuple[str, bytes], list[int]]:
     """Return the unlisted packs of the `sales` lots from which this shipment takes a quantity."""
     found = {}
-    asked = """SELECT gtin, id, made FROM lots WHERE told = 'sales' AND origin = 'made'
-        AND id IN (SELECT lot FROM amounts WHERE shipment = ?)"""
-    for gtin, lot, made in file.execute(asked, (shipment,)).fetchall():
-        spans = file.execute("SELECT first, count FROM pages WHERE lot = ?", (lot,)).fetchall()
-        if sum(count for _, count in spans) < made:
-            listed = {place for first, count in spans for place in range(first, first + count)}
-            loose = file.execute("SELECT place FROM packs WHERE lot = ? AND state = 'loose'", (lot,))
-            found[gtin, lot] = [place for (place,) in loose if place not in listed]
+    for lot in store.lots.get_many({(one.lot,): None for one in store.amounts.where(shipment=shipment)}):
+        if (lot.told, lot.origin) == ("sales", "made") and len(listed := _listed(store, lot.id)) < lot.made:
+            loose = store.packs.where(lot=lot.id, state="loose")
+            found[lot.gtin, lot.id] = [one.place for one in loose if one.place not in listed]
     return found
 
 
-def _enter(
-    file: sqlite3.Connection, gtin: str, lot: bytes, span: Span, taken: Collection[_Number]
-) -> Iterable[int]:
+def _enter(store: Inventory, gtin: str, lot: bytes, span: Span, taken: Collection[_Number]) -> Iterable[int]:
     """Add a range of packs to the last page, and to new pages if it is full.
 
     Yield the numbers of the changed pages.
     """
     first, left = span.first, span.count
-    asked = "SELECT number, SUM(count) FROM pages WHERE gtin = ? GROUP BY number ORDER BY number DESC LIMIT 1"
-    number, full = file.execute(asked, (gtin,)).fetchone() or (0, 0)
+    ranges = store.pages.where(gtin=gtin)
+    number = max((one.number for one in ranges), default=0)
+    full = sum(one.packs for one in ranges if one.number == number)
     while left:
         while full == serial_lookup.PAGE_PACKS or (gtin, number) in taken:
             number, full = number + 1, 0
         count = min(left, serial_lookup.PAGE_PACKS - full)
-        file.execute("INSERT INTO pages VALUES (?, ?, ?, ?, ?)", (gtin, number, lot, first, count))
+        store.pages.put(ListedRange(gtin, number, lot, first, count))
         yield number
         first, left, full = first + count, left - count, full + count
 
 
-def _page(file: sqlite3.Connection, gtin: str, number: int) -> _Page:
-    asked = """SELECT serial, packs.lot, place, until_ms FROM pages
-        JOIN packs ON packs.lot = pages.lot AND place BETWEEN pages.first AND pages.first + pages.count - 1
-        JOIN lots ON lots.id = packs.lot WHERE pages.gtin = ? AND number = ?"""
-    rows = file.execute(asked, (gtin, number)).fetchall()
-    return _Page(gtin, number, [serial_lookup.Entry(*row[:3]) for row in rows], max(row[3] for row in rows))
+def _page(store: Inventory, gtin: str, number: int) -> _Page:
+    ranges = sorted(store.pages.where(gtin=gtin, number=number))
+    packs = [pack for one in ranges for pack in store.packs.where(lot=one.lot, place=one.places)]
+    entries = [serial_lookup.Entry(one.serial, one.lot, one.place) for one in packs]
+    return _Page(gtin, number, entries, max(store.lots.require(one.lot).until_ms for one in packs))

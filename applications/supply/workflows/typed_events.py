@@ -90,10 +90,8 @@ def manual_event(kind: Callable[..., _E], goods: ScannedGoods, time_ms: int, **m
 
 async def gln_of(book: InventoryDatabase, who: bytes) -> str:
     """Return an institution's GLN from the database, assigning an internal one if it has none."""
-    asked = "SELECT gln FROM partners WHERE who = ? AND gln != '' ORDER BY gln LIMIT 1"
-    found = await book.ask(lambda file: file.execute(asked, (who,)).fetchone())
-    if found is not None:
-        return str(found[0])
+    if (found := await book.gln_of(who)) is not None:
+        return found
     digits = f"{OWN_USE}{int.from_bytes(who, 'big') % 10**10:010}"
     gln = digits + gs1_keys.check_digit(digits)
     await book.introduce(gln, who)

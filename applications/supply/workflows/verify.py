@@ -119,7 +119,7 @@ async def _in_book(book: InventoryDatabase | None, key: gs1_keys.Pack) -> Verdic
         return None
     lot = await book.lot(pack.lot)
     place = COUNTED if lot and lot.told == "sales" else pack.place
-    trades = await book.ask(lambda file: of_lot(file, pack.lot, place))
+    trades = await book.ask(lambda store: of_lot(store, pack.lot, place))
     sender = next((one.partner for one in reversed(trades) if not one.is_mine), None)
     return Verdict(key, None, "book", pack.lot, pack.place, lot.lot if lot else "", sender=sender)
 

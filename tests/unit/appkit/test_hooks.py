@@ -105,7 +105,7 @@ def test_a_clerk_names_the_pack(tmp_path: Path) -> None:
     async def delivered(here: Town) -> None:
         async with trade(tmp_path, here.care):
             pass
-        (tmp_path / "1.sqlite").rename("supply.sqlite")
+        (tmp_path / "1.sqlite.database").rename("supply.sqlite.database")
 
     done = rx.node(rx.issued, delivered).run(
         app, "fill", "--slip", rx.SLIP.code, "--amount", "20", "--pack", code(1001), *rx.LINDEN

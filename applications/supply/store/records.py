@@ -1,0 +1,160 @@
+"""The records of an institution's inventory."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+State = Literal[
+    "aside",
+    "coming",
+    "destroyed",
+    "held",
+    "loose",
+    "opened",
+    "sent",
+    "sold",
+    "stolen",
+    "suspect",
+    "used",
+    "void",
+]
+"""The status of a pack or case from this institution's point of view.
+
+`aside`: here but not for dispensing. `coming`: in an incoming shipment. `loose`: tracked by quantity until sale,
+here or elsewhere. `opened`: partly dispensed. `sent`: shipped, so only the ledger knows its current holder.
+"""
+
+Origin = Literal["made", "outside", "received"]
+"""How a lot entered the network: this institution made it, took it in from a non-member, or received it from a member.
+"""
+
+
+class Lot(NamedTuple):
+    """A lot with its ledger `id`, its printed `lot` number (empty if unknown) and its expiry `until_ms`.
+
+    If this institution commissioned it, `made` is its number of packs on the ledger.
+    """
+
+    id: bytes
+    gtin: str
+    lot: str
+    until_ms: int
+    told: str
+    made: int
+    origin: Origin
+
+
+class Pack(NamedTuple):
+    """A serialised pack, which is number `place` of its lot.
+
+    `inside` is its case as `str(Case(…))` or empty, `shipment` its current or last shipment, and `at_ms` the block
+    time of its sale.
+    """
+
+    gtin: str
+    serial: str
+    lot: bytes
+    place: int
+    state: State
+    inside: str
+    shipment: bytes
+    at_ms: int
+
+
+class Stock(NamedTuple):
+    """The number of packs of a lot in one state, whether serialised or not."""
+
+    lot: bytes
+    state: State
+    packs: int
+
+
+class PendingTransaction(NamedTuple):
+    """A signed transaction whose outcome is not yet known."""
+
+    id: bytes
+    transaction: bytes
+
+
+class PendingPrivateData(NamedTuple):
+    """Private data that must be delivered to the nodes.
+
+    `kind` is `shipment` or `page`, and `place` is its object's id.
+    """
+
+    place: bytes
+    kind: str
+    text: bytes
+
+
+class PackQuantity(NamedTuple):
+    """A quantity of packs of one lot, with their state, case and shipment."""
+
+    lot: bytes
+    state: State
+    inside: str
+    shipment: bytes
+    packs: int
+
+
+class Case(NamedTuple):
+    """A case or pallet. `inside` is the case that contains it, or empty."""
+
+    name: str
+    state: State
+    inside: str
+    shipment: bytes
+
+
+class Shipment(NamedTuple):
+    """A shipment to or from a partner. `is_read` means that its packing list has been read."""
+
+    id: bytes
+    partner: bytes
+    is_mine: bool
+    is_return: bool
+    is_read: bool
+
+
+class Transfer(NamedTuple):
+    """A range or a quantity of one lot's packs in a shipment."""
+
+    shipment: bytes
+    lot: bytes
+    first: int
+    packs: int
+    at_ms: int
+
+
+class RecordedEvent(NamedTuple):
+    """An event that was recorded as number `number` of a document. An error declaration makes it void."""
+
+    id: str
+    hash: str
+    document: bytes
+    number: int
+    kind: str
+    at_ms: int
+    is_void: bool
+
+
+class ListedRange(NamedTuple):
+    """A range of one lot's packs on page `number` of a product's serial number list."""
+
+    gtin: str
+    number: int
+    lot: bytes
+    first: int
+    packs: int
+
+    @property
+    def places(self) -> range:
+        """The packs' numbers in their lot."""
+        return range(self.first, self.first + self.packs)
+
+
+class Note(NamedTuple):
+    """A named text, such as a position in the ledger's events."""
+
+    name: str
+    text: str
