@@ -23,6 +23,7 @@ from scripts.benchmark import (  # noqa: E402
     files,
     observers,
     overload,
+    patients,
     peers,
     portal,
     report,
@@ -64,7 +65,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="cluster|peers|overload|steady|steps|rpc|access|fhir|files|portal|sync|observers|devices|state",
+        metavar="cluster|peers|overload|steady|steps|rpc|access|fhir|files|portal|sync|observers|devices|patients|state",
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -85,6 +86,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     _sync(commands.add_parser("sync", help="catching up: by blocks, and by a snapshot of the state"))
     _observers(commands.add_parser("observers", help="what observers cost the validators that they follow"))
     devices.options(commands.add_parser("devices", help="many home devices, with realistic faults"))
+    patients.options(commands.add_parser("patients", help="a million patients, compared with a thousand"))
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
     for command in commands.choices.values():
@@ -278,6 +280,8 @@ def main() -> int:
         found = asyncio.run(access.run(options, progress))
     elif options.command == "devices":
         found = asyncio.run(devices.run(options, progress))
+    elif options.command == "patients":
+        found = asyncio.run(patients.run(options, progress))
     elif options.command == "steps":
         found = steps.run(options, progress)
     else:

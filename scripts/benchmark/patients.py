@@ -1,0 +1,234 @@
+"""`scripts/bench patients`: compare an institution that has a million patients with one that has a thousand.
+
+Both use SQLite and belong to one cluster of four nodes. Their gateways take turns, so that load on the machine affects
+both. Only the measured patients are on the ledger. The others are copies of one real patient's rows in every table
+and in the key store, with distinct keys that are spread evenly over each index. The copies have the size of real rows,
+and cannot be decrypted.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+import sqlite3
+import statistics
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, closing
+from pathlib import Path
+from typing import Any, Final
+
+import sqlalchemy as sa
+
+from consilium import sdk
+from consilium.appkit import plugins
+from consilium.client.wallet import Wallet
+from consilium.database import Database, open_database
+from consilium.database.keys import PATIENT_KEYS
+from consilium.database.layout import DATA_FILE, FOLDER, KEYS_FILE
+from consilium.database.schema import PATIENT
+from consilium.testkit.local_cluster import LocalCluster
+from scripts.benchmark import probe
+from scripts.benchmark.report import given
+from tests.cluster.endpoint import Endpoint, endpoint_of
+
+FEW: Final = 1_000
+RATIO_MAX: Final = 1.5
+MEMORY_MIB_MAX: Final = 500
+ANCHOR_TIMEOUT_S: Final = 120.0
+POLL_S: Final = 0.02
+PREFIX_BYTES: Final = 5
+QUIET: Final = {"log": {"level": "warning"}}
+
+
+def options(parser: argparse.ArgumentParser) -> None:
+    """Add the command's options."""
+    add = parser.add_argument
+    add("--patients", type=int, default=1_000_000, help="in the large database (default 1,000,000)")
+    add("--repeats", type=int, default=20, help="measured patients at each institution (default 20)")
+
+
+async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+    """Run the benchmark, and return its figures."""
+    async with LocalCluster(4, settings=QUIET) as cluster, AsyncExitStack() as stack:
+        model = _Institution(cluster, 2)
+        async with AsyncExitStack() as briefly:
+            await model.start(briefly)
+            await model.enrol(0)
+        few, many = both = _Institution(cluster, 0), _Institution(cluster, 1)
+        for one in (model, *both):
+            stack.enter_context(one.database)
+        began_s = time.perf_counter()
+        for one, count in ((few, FEW), (many, chosen.patients)):
+            progress(f"generating {count:,} patients")
+            await asyncio.to_thread(populate, one.database, model.database, model.accounts[0], count)
+            await one.start(stack)
+            await one.enrol(0)  # The first request loads the FHIR definitions.
+        setup_s = time.perf_counter() - began_s
+        for step in (_Institution.enrol, _Institution.record, _Institution.find, _Institution.erase):
+            progress(f"measuring: {step.__name__}")
+            for number in range(1, chosen.repeats + 1):
+                for one in both if number % 2 else reversed(both):
+                    await one.measure(step, number)
+        figures: dict[str, Any] = {"few": few.figures(), "many": many.figures()}
+        ratios = {name: figures["many"][name] / value for name, value in figures["few"].items() if value}
+        memory_mib = max(many.memory_bytes) / 2**20
+        size = sum(file.stat().st_size for file in (many.database.folder / FOLDER).iterdir())
+    figures |= {"ratio": ratios, "gateway_mib": memory_mib, "database_mib": size / 2**20, "setup_s": setup_s}
+    summary = (
+        f"The largest ratio is {max(ratios.values()):.2f} (target: at most {RATIO_MAX}). "
+        f"The gateway used {memory_mib:.0f} MiB (target: under {MEMORY_MIB_MAX})."
+    )
+    return {"options": given(chosen), "median": figures, "summary": summary}
+
+
+def populate(database: Database, model: Database, patient: bytes, count: int) -> None:
+    """Fill a new SQLite database with `count` copies of the rows and the key that a patient has in `model`."""
+    tables = [table for schema in plugins.schemas() for table in schema.tables if PATIENT in table.c]
+    for schema in plugins.schemas():
+        for one in (database, model):
+            one.prepare(schema)
+    ref = model.patient_ref(patient)
+    for name, backend, some in (
+        (DATA_FILE, model.backend, tables),
+        (KEYS_FILE, model.keys.backend, [PATIENT_KEYS]),
+    ):
+        with backend.connection() as source:
+            rows = {
+                table: source.execute(table.select().where(table.c[PATIENT] == ref)).all() for table in some
+            }
+        _copy_rows(database.folder / FOLDER / name, rows, count)
+
+
+def _copy_rows(file: Path, rows: dict[sa.Table, Any], count: int) -> None:
+    """Insert copies of rows in the order of their keys, which takes a fraction of the time of random order."""
+    with closing(sqlite3.connect(file, isolation_level=None)) as target:
+        for setting in ("synchronous = OFF", "temp_store = MEMORY", "secure_delete = OFF"):
+            target.execute(f"PRAGMA {setting}")
+        target.execute("CREATE TEMP TABLE prefixes (prefix BLOB)")
+        step = 256**PREFIX_BYTES // count
+        prefixes = (((number * step).to_bytes(PREFIX_BYTES),) for number in range(count))
+        target.execute("BEGIN")
+        target.executemany("INSERT INTO prefixes VALUES (?)", prefixes)
+        target.execute("COMMIT")
+        for table, originals in rows.items():
+            indexed = {column.name for index in table.indexes for column in index.columns}
+            is_hash = [
+                isinstance(one.type, sa.LargeBinary)
+                and (one.primary_key or one.unique or one.name in indexed)
+                for one in table.columns
+            ]
+            columns = ", ".join("CAST(prefix || ? AS BLOB)" if one else "?" for one in is_hash)
+            for row in originals:
+                values = [
+                    value[PREFIX_BYTES:] if one and value else value
+                    for one, value in zip(is_hash, row, strict=True)
+                ]
+                target.execute(f"INSERT INTO {table.name} SELECT {columns} FROM prefixes", values)
+        target.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+    os.sync()  # The measured commits must not wait for these writes.
+
+
+class _Institution:
+    """One institution with its gateway, and the times of its measured operations."""
+
+    def __init__(self, cluster: LocalCluster, index: int) -> None:
+        self._cluster, self._index = cluster, index
+        self.database = open_database(cluster.nodes[index].config(), cluster.session(index).wallet)
+        self.accounts: dict[int, bytes] = {}
+        self.memory_bytes: list[int] = []
+        self._took_s: dict[str, list[float]] = defaultdict(list)
+        self._cpu_s: dict[str, list[float]] = defaultdict(list)
+        self._endpoint: Endpoint
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        """Start the gateway."""
+        practitioner = Wallet.create("Kim", "practitioner")
+        await sdk.records.enrol(self._cluster.session(self._index), "practitioner", practitioner)
+        started = endpoint_of(self._cluster, self._index, practitioner.identity)
+        self._endpoint = await stack.enter_async_context(started)
+
+    async def measure(self, step: Callable[[_Institution, int], Awaitable[None]], number: int) -> None:
+        """Run a step for a patient, and note its duration and the gateway's CPU time and memory."""
+        before, began_s = probe.usage(self._endpoint.process.pid), time.perf_counter()
+        await step(self, number)
+        self._took_s[step.__name__].append(time.perf_counter() - began_s)
+        after = probe.usage(self._endpoint.process.pid)
+        self._cpu_s[step.__name__].append(after.cpu_s - before.cpu_s)
+        self.memory_bytes.append(after.rss_bytes)
+
+    def figures(self) -> dict[str, float]:
+        """Return each step's median duration, and the gateway's mean CPU time for enrolling and recording."""
+        durations = {f"{name}_ms": 1_000 * statistics.median(took) for name, took in self._took_s.items()}
+        return durations | {
+            f"{name}_cpu_ms": 1_000 * statistics.mean(self._cpu_s[name]) for name in ("enrol", "record")
+        }
+
+    async def enrol(self, number: int) -> None:
+        """Send a new patient with one result, and wait until both are on the ledger."""
+        urls = [f"urn:uuid:{number:08d}-0000-4000-8000-00000000000{last}" for last in (1, 2)]
+        entries = [
+            {"fullUrl": url, "resource": one, "request": {"method": "POST", "url": one["resourceType"]}}
+            for url, one in zip(urls, (_patient(number), _pulse(urls[0], 60)), strict=True)
+        ]
+        answer = await self._post("", {"resourceType": "Bundle", "type": "transaction", "entry": entries})
+        patient, result = (one["response"]["location"].partition("/_history")[0] for one in answer["entry"])
+        self.accounts[number] = bytes.fromhex(patient.partition("/")[2])
+        await self._anchored(result)
+
+    async def record(self, number: int) -> None:
+        """Send a result for a known patient, and wait until it is on the ledger."""
+        answer = await self._post("Observation", _pulse(f"Patient/{self.accounts[number].hex()}", 61))
+        await self._anchored(f"Observation/{answer['id']}")
+
+    async def find(self, number: int) -> None:
+        """Find a patient by record number and demographics."""
+        query = {
+            "resourceType": "Parameters",
+            "parameter": [{"name": "resource", "resource": _patient(number)}],
+        }
+        if self.accounts[number].hex() not in json.dumps(await self._post("Patient/$match", query)):
+            raise RuntimeError(f"patient {number} was not found")
+
+    async def erase(self, number: int) -> None:
+        """Erase a patient from every store, as the node does after the ledger's erasure."""
+        if not await asyncio.to_thread(self.database.erase, self.accounts[number], plugins.schemas()):
+            raise RuntimeError(f"patient {number} had no rows")
+
+    async def _post(self, path: str, resource: dict[str, Any]) -> Any:
+        headers = {
+            "Authorization": f"Bearer {self._endpoint.token}",
+            "Content-Type": "application/fhir+json",
+            "Prefer": "return=representation",
+        }
+        address = f"{self._endpoint.url}/{path}".rstrip("/")
+        async with self._endpoint.http.post(address, headers=headers, data=json.dumps(resource)) as answer:
+            body = await answer.read()
+        if answer.status not in (200, 201):
+            raise RuntimeError(f"{path}: {answer.status} {body[:500]!r}")
+        return json.loads(body)
+
+    async def _anchored(self, reference: str) -> None:
+        async with asyncio.timeout(ANCHOR_TIMEOUT_S):
+            while True:
+                status = (await self._endpoint.get(f"{reference}/$anchor"))["parameter"][0]["valueCode"]
+                if status != "pending":
+                    break
+                await asyncio.sleep(POLL_S)
+        if status != "anchored":
+            raise RuntimeError(f"{reference} is {status}")
+
+
+def _patient(number: int) -> dict[str, Any]:
+    identifier = {"type": {"text": "MRN"}, "system": "urn:bench", "value": f"A-{7_000 + number}"}
+    name = {"family": "Example", "given": ["Ada"]}
+    return {"resourceType": "Patient", "identifier": [identifier], "name": [name], "birthDate": "1980-01-02"}
+
+
+def _pulse(subject: str, beats: int) -> dict[str, Any]:
+    code = {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]}
+    resource = {"resourceType": "Observation", "status": "final", "code": code}
+    return resource | {"subject": {"reference": subject}, "valueInteger": beats}
