@@ -83,6 +83,8 @@ class Backend(ABC):
         self.engine = engine
         self.name = name
         """The file or the server's address, without a password, for messages."""
+        self.upserts: dict[tuple[sa.Table, tuple[str, ...]], sa.Executable] = {}
+        """The statements of `DatabaseTransaction.upsert`, which take longer to build than to run."""
         self._writer = threading.Lock()
         self.close = weakref.finalize(self, engine.dispose)
 

@@ -54,15 +54,18 @@ class DatabaseTransaction:
         """Insert rows, or update the given columns of those whose primary key exists."""
         if not values:
             return
-        statement = self.database.backend.insert(table)
         given = values if isinstance(values, Mapping) else values[0]
-        changed = {name: statement.excluded[name] for name in given if not table.c[name].primary_key}
-        if changed:
-            self.execute(
-                statement.on_conflict_do_update(index_elements=list(table.primary_key), set_=changed), values
-            )
-        else:
+        changed = tuple(name for name in given if not table.c[name].primary_key)
+        if not changed:
             self.insert_new(table, values)
+            return
+        backend = self.database.backend
+        if (table, changed) not in backend.upserts:
+            insert = backend.insert(table)
+            backend.upserts[table, changed] = insert.on_conflict_do_update(
+                index_elements=list(table.primary_key), set_={name: insert.excluded[name] for name in changed}
+            )
+        self.execute(backend.upserts[table, changed], values)
 
     def pages(self, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> Iterator[Sequence[sa.Row[Any]]]:
         """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""

@@ -158,6 +158,9 @@ class Inbox:
         self.database = database
         self.leases = Leases(database)
         self._bytes_max = bytes_max
+        insert = database.backend.insert(RECORDS)
+        kept = {"earlier": sa.func.coalesce(RECORDS.c.earlier, insert.excluded.earlier)}
+        self._insert_records = insert.on_conflict_do_update(index_elements=["record"], set_=kept)
 
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
@@ -232,11 +235,7 @@ class Inbox:
                 first["earlier"] = first["earlier"] or earlier
         transaction.upsert(NAMES, list(names.values()))
         if records:
-            insert = database.backend.insert(RECORDS)
-            kept = {"earlier": sa.func.coalesce(RECORDS.c.earlier, insert.excluded.earlier)}
-            transaction.execute(
-                insert.on_conflict_do_update(index_elements=["record"], set_=kept), list(records.values())
-            )
+            transaction.execute(self._insert_records, list(records.values()))
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 
