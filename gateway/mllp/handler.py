@@ -120,8 +120,7 @@ class MessageHandler:
                 if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
                     await asyncio.to_thread(self._standing.undo, key, begun)
                 raise
-            person = None if changed.traits is None else (changed.patient.reference, changed.traits)
-            await asyncio.to_thread(self._standing.finish, key, person)
+            await asyncio.to_thread(self._standing.finish, key, changed.patient.reference, changed.traits)
         for claim in changed.claims:
             await asyncio.to_thread(self._tell, claim)
 

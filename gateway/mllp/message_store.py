@@ -24,6 +24,7 @@ SOURCE: Final = "hl7v2"
 _OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
 _REFERENCES: Final = sa.select(ACTIVE.c.reference).where(ACTIVE.c.topic == _OF)
 _TRAITS: Final = sa.select(DEMOGRAPHICS.c.traits).where(DEMOGRAPHICS.c.mark == _OF)
+_UNOWNED_TRAITS: Final = _TRAITS.where(DEMOGRAPHICS.c.patient.is_(None))
 _IS_RETRACTED: Final = RETRACTED.select().where(RETRACTED.c.mark == _OF)
 _OWNER: Final = sa.select(NAMES.c.patient).where(NAMES.c.mark == _OF)
 _RETRACTIONS: Final = sa.select(RETRACTING.c.mark).where(RETRACTING.c.batch == _OF)
@@ -94,10 +95,10 @@ class ActiveRecordStore:
                     ACTIVE.delete().where(ACTIVE.c.topic == topic, ACTIVE.c.mark == self.mark(reference))
                 )
 
-    def finish(self, delivery: bytes, person: tuple[str, Traits] | None = None) -> None:
+    def finish(self, delivery: bytes, patient: str = "", traits: Traits | None = None) -> None:
         """Apply a batch's pending retractions after the queue accepted it, and retire their references. Idempotent.
 
-        `person` is a patient's reference with their new demographics.
+        `patient` is the reference of the message's patient, and `traits` are their demographics if these changed.
         """
         which = {"of": batch_key(self._database, delivery)}
         with self._database.write() as transaction:
@@ -106,8 +107,12 @@ class ActiveRecordStore:
                 transaction.execute(ACTIVE.delete().where(ACTIVE.c.mark.in_(_RETRACTIONS)), which)
                 transaction.insert_new(RETRACTED, [{"mark": one} for one in marks])
                 transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == _OF), which)
-            if person is not None:
-                self.describe(*person)
+            if patient and traits is None:
+                # A message about two patients leaves demographics that belong to no account yet.
+                unowned = transaction.execute(_UNOWNED_TRAITS, {"of": self.mark(patient)}).scalar()
+                traits = None if unowned is None else transaction.unpack(unowned, Traits)
+            if traits is not None:
+                self.describe(patient, traits)
 
     def is_spent(self, reference: str) -> bool:
         """Return whether a reference was retracted. It is never reused, because its record may have been erased."""

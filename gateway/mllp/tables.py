@@ -6,7 +6,8 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.ingest.queue.tables import NAMES
 
 SCHEMA: Final = StoreSchema(
     "messages", legacy="consilium.gateway.mllp.legacy_messages", after=("consilium.ingest.queue.tables",)
@@ -32,3 +33,11 @@ DEMOGRAPHICS: Final = SCHEMA.table(
     patient_column(nullable=True),
     sa.Column("traits", sa.LargeBinary, nullable=False),
 )
+
+
+@SCHEMA.before_erasure
+def _delete_unassigned_rows(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """Delete the patient's rows that a crash left without a value in their patient column."""
+    marks = sa.select(NAMES.c.mark).where(NAMES.c.patient == transaction.database.patient_ref(patient))
+    for table in (ACTIVE, DEMOGRAPHICS):
+        transaction.execute(table.delete().where(table.c.mark.in_(marks)))

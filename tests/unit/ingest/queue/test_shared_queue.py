@@ -19,8 +19,9 @@ from consilium.ingest.matching import tables
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue import leases, pipeline, tables as queue_tables, wiring
 from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus
-from consilium.ingest.queue.inbox import Inbox, QueuedPatient, Row
+from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
+from consilium.ingest.validation.demographics import read_traits
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.memory.network import empty_network
@@ -181,6 +182,19 @@ async def test_nothing_is_in_plaintext_and_an_erasure_leaves_the_others_consiste
             await hospital.bring(observation(4, "Patient/2"))
         assert len(await hospital.lines(shared.records[1])) == 3
         assert [one.pending_bytes for one in rows_of(database)["queue_totals"]] == [0]
+
+
+def test_demographics_that_arrived_before_their_account_are_erased_with_it(database):
+    store, who, traits = ActiveRecordStore(database), b"W" * 16, read_traits({}, bytes(16))
+    references = ("Patient/assigned-later", "Patient/never-assigned")
+    for reference in references:
+        store.finish(b"early", reference, traits)
+    names = [ReferenceMapping(store.mark(one), who, one.encode()) for one in references]
+    Inbox(database, 1_024).keep([Row(b"late", [], [(who, b"part")], [QueuedPatient(who, b"{}")], names)])
+    store.finish(b"late", references[0])
+    assert "messages_demographics" in rows_about(database, who)
+    database.erase(who, plugins.schemas())
+    assert [store.person(one) for one in references] == [None, None]
 
 
 async def test_a_restore_without_the_journal_suspends_enrolment_until_it_is_confirmed(opened):
