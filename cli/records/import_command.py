@@ -11,7 +11,7 @@ import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, optional_passphrase, passphrase
+from consilium.appkit.cli.inputs import identity_id, optional_passphrase
 from consilium.appkit.cli.output import Report, example
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import complete, reported
@@ -162,8 +162,7 @@ def import_(
             return
         accounts: intake.Accounts | intake.ExternalAccount
         if patient_wallet is not None:
-            accounts = intake.SingleAccount(patient_wallet, passphrase(passphrase_file, str(patient_wallet)))
-            named = accounts.identity
+            accounts, named = import_run.account_at(patient_wallet, passphrase_file)
         elif patients is None and named is not None:
             accounts = intake.ExternalAccount(named)
         else:

@@ -16,7 +16,11 @@ from rich.console import Console
 
 from consilium.appkit.cli import inputs
 from consilium.appkit.cli.inputs import wall_ms
-from consilium.appkit.cli.managed_wallets import open_managed_wallets
+from consilium.appkit.cli.managed_wallets import (
+    find_managed_wallet,
+    managing_institution,
+    open_managed_wallets,
+)
 from consilium.appkit.cli.output import Report, table
 from consilium.appkit.cli.signing import Signer
 from consilium.cli.context.custodians import custodians
@@ -30,7 +34,14 @@ from consilium.client.wallet import Wallet
 from consilium.database import open_database, wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.classification.institution_table import table_of
-from consilium.ingest.intake import Accounts, ExternalAccount, FileImportResult, FolderAccounts, Intake
+from consilium.ingest.intake import (
+    Accounts,
+    ExternalAccount,
+    FileImportResult,
+    FolderAccounts,
+    Intake,
+    SingleAccount,
+)
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
@@ -60,6 +71,18 @@ def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) ->
     if (other := wallet_folder.institution_of(folder)) is not None:
         return ManagedAccounts.open(open_managed_wallets(other, inputs.passphrase), folder, passphrase)
     return FolderAccounts.open(folder, passphrase)
+
+
+def account_at(path: Path, passphrase_file: Path | None) -> tuple[Accounts, bytes]:
+    """Return the wallet that `--patient-wallet` names, which may be a managed one, and its account."""
+    if (config := managing_institution(path)) is None:
+        own = SingleAccount(path, inputs.passphrase(passphrase_file, str(path)))
+        return own, own.identity
+    store = open_managed_wallets(config, inputs.passphrase)
+    identity = find_managed_wallet(store, path).identity
+    return ManagedAccounts(
+        store, path.parent, inputs.optional_passphrase(passphrase_file), identity
+    ), identity
 
 
 async def import_files(

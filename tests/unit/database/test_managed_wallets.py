@@ -9,6 +9,7 @@ import pytest
 from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import open_wallet, open_wallet_to_change
 from consilium.appkit.cli.patient_lists import patients_in
+from consilium.cli.records.import_run import account_at
 from consilium.client.crypto.sharing import make_compartment
 from consilium.client.wallet import KeptCompartment, Wallet, file as wallet_file, save
 from consilium.client.wallet.file import LOCAL_COST
@@ -51,6 +52,8 @@ def test_commands_find_a_new_wallet_by_every_documented_path(database, folder, m
     monkeypatch.chdir(folder)
     assert open_wallet(Path(account), None).root == ada.root
     assert patients_in(folder) == [ada.identity]
+    named, identity = account_at(folder / account, None)
+    assert (named.patient(BOB).root, identity) == (ada.root, ada.identity)
     with pytest.raises(Refused, match=r"wallet\.missing"):
         open_wallet(folder / ("0" * 32), None)
     assert plaintext_in(database, [ada.root, ada.identity, ADA[:16].encode()]) == []
