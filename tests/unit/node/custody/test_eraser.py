@@ -9,7 +9,9 @@ import pytest
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.contracts.erasure import erasure_types
 from consilium.contracts.records import records
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ledger.errors import Refused
+from consilium.node.app.erasures import reapply_erasures
 from consilium.node.custody import eraser as erasing, replication
 from consilium.node.custody.eraser import recall_erasures
 from consilium.node.custody.erasure_guard import (
@@ -266,6 +268,41 @@ async def test_it_is_attested_once_the_bytes_have_left_the_disk(
     assert author.eraser.unattested == 0
     await author.eraser.round()
     assert len(submitter.submitted) == 1
+
+
+async def test_every_institution_erases_a_whole_patient_from_its_database_even_after_an_outage(
+    chain: Chain, nodes: list[Node]
+) -> None:
+    """The stranger holds no record and owes no attestation."""
+    faults, erased = [Refused("database.unreachable")] * 2, []
+
+    def erase_patient(patient: bytes) -> None:
+        if faults:
+            raise faults.pop()
+        erased.append(patient)
+
+    both = author, stranger = nodes[1:3]
+    for node in both:
+        node.eraser._erase_patient = erase_patient
+    chain.erase(of_patient())
+    await rounds(*both)
+    for node in both:
+        await node.eraser.round()
+    assert (erased, author.submitter.submitted) == ([], [])
+    assert stranger.eraser.problem.startswith("database.unreachable")
+    for node in both * 2:
+        await node.eraser.round()
+    assert erased == [PATIENT, PATIENT]
+    assert [len(node.submitter.submitted) for node in both] == [1, 0]
+
+
+def test_erasures_are_applied_again_to_a_restored_database(chain: Chain, database) -> None:
+    journal, other = IntakeJournal(database), b"o" * 16
+    for account in (PATIENT, other):
+        journal.note_known(KnownPerson(account, account.hex()))
+    chain.erase(of_patient())
+    assert [reapply_erasures(database, chain, b"i" * 16) for _ in range(2)] == [1, 1]
+    assert (journal.person(PATIENT), journal.person(other)) == (None, other.hex())
 
 
 async def test_a_refusal_is_tried_again_and_what_stands_is_struck(chain: Chain, nodes: list[Node]) -> None:
