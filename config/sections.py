@@ -514,8 +514,9 @@ class IntakeSection(Section, frozen=True):
         str,
         Meta(
             max_length=1_024,
-            description="The folder of managed wallets for automatic imports, as with `records import --patients`. "
-            "Its passphrase is in the file `passphrase` there. Empty: no new patients are accepted.",
+            description="The path that stands for the managed wallets in the institution's database, as in `records "
+            "import --patients`. Wallet files in this folder are moved into the database. Empty: the gateway "
+            "accepts no new patients.",
         ),
     ] = "patients"
     waiting_bytes: Annotated[
