@@ -1,0 +1,53 @@
+"""A backup and its journal restore the applications' stores."""
+
+from importlib import import_module
+
+import pytest
+
+from consilium.appkit.cli.idempotency import Kept
+from consilium.appkit.cli.idempotency_table import EntryRow
+from consilium.applications.claims.tests import test_store as claims
+from consilium.applications.prescription.tests import test_slip_store as prescription
+from consilium.applications.questions.tests import test_store as questions
+from consilium.applications.rewards.database.schema import SCHEMA as REWARDS
+from consilium.applications.trials.tests import test_store as trials
+
+pytestmark = pytest.mark.integration
+
+SCHEMAS = [claims.SCHEMA, prescription.SCHEMA, questions.SCHEMA, trials.SCHEMA, REWARDS]
+
+
+def fill(database):
+    claims.write_earlier_file(database.folder / "claims.sqlite")
+    questions.write_earlier_files(database.folder / "questions", questions.PATIENTS[:3])
+    trials.write_earlier_file(database.folder / "trials" / "south.book")
+    for schema in SCHEMAS:
+        database.prepare(schema, import_module(schema.legacy).paths(database.config))
+    with database.write() as transaction:
+        EntryRow(transaction, REWARDS, "key").put(Kept(b"transaction", ()), 1_800_000_000.25)
+        for patient in (None, prescription.ADA):
+            slip = prescription.slips.new()
+            prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code), patient)
+
+
+def rows(database, tables):
+    with database.read() as transaction:
+        return {
+            table.name: [tuple(row) for page in transaction.pages(table) for row in page] for table in tables
+        }
+
+
+@pytest.mark.parametrize("source", ["backup", "journal"])
+def test_every_row_is_restored(institution, source):
+    institution.schemas += SCHEMAS
+    if source == "journal":
+        institution.back_up()
+    fill(institution.database)
+    (institution.back_up if source == "backup" else institution.ship)()
+    tables = [
+        one for schema in SCHEMAS for one in schema.tables if source == "backup" or one.info["journaled"]
+    ]
+    expected = rows(institution.database, tables)
+    assert all(expected.values())
+    institution.lose_and_restore()
+    assert rows(institution.database, tables) == expected
