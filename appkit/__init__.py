@@ -106,7 +106,6 @@ if TYPE_CHECKING:
     )
     from consilium.runtime.lazy_exports import lazy_module
     from consilium.runtime.retry import CONFLICT, LOCAL_WAIT, Retry
-    from consilium.runtime.sqlite import execute_all, open_book
 else:
     __getattr__ = lazy_exports(__name__)
 
@@ -172,7 +171,6 @@ __all__ = [
     "exact",
     "example",
     "exclusive_lock",
-    "execute_all",
     "find_node",
     "folded",
     "folder_of",
@@ -197,7 +195,6 @@ __all__ = [
     "naming",
     "nobody",
     "one_line",
-    "open_book",
     "open_wallet",
     "option",
     "options",
