@@ -1,4 +1,4 @@
-"""Shared options of the `consilium devices` commands, and access to the institution's local database."""
+"""Shared options of the `consilium devices` commands, and access to the institution's database."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ WhoOption = Annotated[
 
 
 class OpenedDatabase(NamedTuple):
-    """An institution's open local database and its owner."""
+    """An institution's open database and its owner."""
 
     book: DeviceDatabase
     owner: Owner
@@ -83,7 +83,7 @@ class OpenedDatabase(NamedTuple):
 
 @asynccontextmanager
 async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[OpenedDatabase]:
-    """Open the local database of the institution that the session represents or works for.
+    """Open the database of the institution that the session represents or works for.
 
     Raises:
         Refused: `devices.anothers_book` if the database or node belongs to another institution.

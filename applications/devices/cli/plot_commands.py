@@ -182,7 +182,7 @@ def _span(
 
 
 def _as_kept(readings: Sequence[Reading]) -> list[StoredReading]:
-    """Convert a file's readings to the local database's form, skipping those without a time."""
+    """Convert a file's readings to the database's form, skipping those without a time."""
     timed = [(one.moment_ms, one) for one in readings]
     return [
         StoredReading(0, 0, number, ms, ReadingFlag(0), 0, 1, one)

@@ -5,7 +5,7 @@ once. A different value under the same number is shown with the first, which rem
 belongs to the patient who had the device when it was taken, not when it arrived. A gateway's clock comparison
 corrects the time. A reading that is still in the future is rejected, because a guessed time is worse than none.
 
-These functions are pure. The local database supplies the device's state and stores the outcome.
+These functions are pure. The database supplies the device's state and stores the outcome.
 """
 
 from __future__ import annotations

@@ -138,7 +138,7 @@ def _load_log(transaction: DatabaseTransaction, file: sqlite3.Connection, secret
 
 
 def _patient_of(file: sqlite3.Connection, entry: entries.Entry) -> bytes | None:
-    """Return the patient of an entry. For a reading, that is whoever had the device when the reading arrived."""
+    """Return the patient of an entry. For a reading, that is who had the device when the reading arrived."""
     if isinstance(entry, entries.Bound | entries.Watched):
         return entry.person
     if isinstance(entry, entries.Came):

@@ -1,4 +1,4 @@
-"""Shared context of the supply commands: the institution's local database and the scanned codes."""
+"""Shared context of the supply commands: the institution's database and the scanned codes."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Documents for the US Drug Supply Chain Security Act (DSCSA): shipment statements and answers to tracing requests.
 
-They are built from the local database, which has no names or addresses. Those come from a CSV table that the
+They are built from the database, which has no names or addresses. Those come from a CSV table that the
 institution supplies, with a row for each product (by GTIN) and each institution (by id):
 
     code,name,strength,form,container,address

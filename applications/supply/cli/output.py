@@ -186,7 +186,7 @@ def mine(own: Sequence[PackReceipt], found: Sequence[tuple[PackReceipt, contract
 
 
 def stock(found: Sequence[Row]) -> Answer:
-    """Format the stock of each lot in the local database."""
+    """Format the stock of each lot in the database."""
     value = [{"lot_id": one.lot.id.hex(), **_lot(one.lot), **one.packs} for one in found]
     named: tuple[State, ...] = ("held", "coming", "sent", "sold")
     rows = [

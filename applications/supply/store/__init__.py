@@ -1,1 +1,1 @@
-"""The institution's local database for this application."""
+"""This application's store in the institution's database."""

@@ -17,7 +17,7 @@ from consilium.client import Session
 from consilium.ledger.api import Refused
 
 OWN_USE: Final = "04"
-"""The GS1 prefix for internal numbers. These GLNs never leave the local database."""
+"""The GS1 prefix for internal numbers. These GLNs never leave the database."""
 
 _E = TypeVar("_E", bound=Event)
 

@@ -1,6 +1,6 @@
 """Verify whether a pack can be dispensed, and return the verdict with its supporting details.
 
-A pack that arrived with a packing list is in the local database. Any other is looked up in its manufacturer's list
+A pack that arrived with a packing list is in the database. Any other is looked up in its manufacturer's list
 on the nodes. A local dry run of a sale then applies the ledger's rules, so nothing is sold or submitted.
 """
 
