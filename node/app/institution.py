@@ -15,6 +15,7 @@ from consilium.config.loader import Config
 from consilium.config.staff_names import StaffNames
 from consilium.contracts.access import readings
 from consilium.contracts.kernel.private_data_kinds import LetterKind
+from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
@@ -180,18 +181,19 @@ class Institution:
 
     def _erase_patient(self, patient: bytes) -> None:
         """Apply a patient's erasure to the database, into which this first moves an earlier release's files."""
-        from consilium.node.app.erasures import (
-            apply_erasure,  # A node starts without the database's libraries.
-        )
+        # A node starts without the database's libraries.
+        from consilium.node.app.erasures import apply_erasure
 
+        if patient_erased(self._chain.state, patient):
+            self.patients.erase(patient)
         if self.database is not None and self._wallet is not None:
             apply_erasure(self.database(), self._chain.state, self._wallet.identity, patient)
 
     def _clear(self) -> None:
-        """Remove erased patients' data from the stores other than the envelope and share vaults."""
+        """Remove erased patients' emergency summaries, and expired entries of the lookup log."""
         if self._summaries is not None:
             self._summaries.forget()
-        self.patients.sweep()
+        self.patients.expire()
 
 
 def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:

@@ -10,7 +10,6 @@ accounting of disclosures (45 CFR 164.528: six years).
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
 import sqlalchemy as sa
@@ -147,17 +146,6 @@ class Directory:
         with self._database.write() as transaction:
             transaction.execute(REQUESTS.delete().where(REQUESTS.c.at_ms < now_ms - QUESTIONS_KEPT_MS))
             transaction.execute(MATCHES.delete().where(MATCHES.c.at_ms < now_ms - HITS_KEPT_MS))
-
-    def sweep(self, is_erased: Callable[[bytes], bool]) -> int:
-        """Call `erase` for every erased patient in the index, and return their number. This reads the whole index."""
-        with self._database.read() as transaction:
-            rows = (row for page in transaction.pages(ENTRIES) for row in page)
-            erased = set(
-                filter(is_erased, (transaction.unpack(row.entry, IndexEntry).patient for row in rows))
-            )
-        for patient in erased:
-            self.erase(patient)
-        return len(erased)
 
 
 def add_entry(transaction: DatabaseTransaction, locator: bytes, entry: IndexEntry) -> None:

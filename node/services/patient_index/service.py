@@ -154,13 +154,10 @@ class PatientIndexService:
         if self._has_index:
             self._use(lambda index: index.erase(patient))
 
-    def sweep(self) -> int:
-        """Remove erased patients and expired log entries, and return the number of patients. This blocks."""
-        if not self._has_index:
-            return 0
-        state = self._state()
-        self._use(lambda index: index.expire(self._clock()))
-        return self._use(lambda index: index.sweep(lambda patient: patient_erased(state, patient)))
+    def expire(self) -> None:
+        """Delete expired log entries. This blocks."""
+        if self._has_index:
+            self._use(lambda index: index.expire(self._clock()))
 
     # Blocking helpers
 

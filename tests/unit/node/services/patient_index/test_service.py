@@ -114,11 +114,11 @@ async def test_an_erased_patient_is_found_no_more(three: Founders, monkeypatch: 
     south = three.ward.harness.wallets[SOUTH]
     await desk.register(petra.identity, LOCATOR, SEALED, "patient")
     assert await desk.look(question(three, south), LOCATOR) == SEALED
-    assert desk.sweep() == 0
+    desk.expire()
     monkeypatch.setattr(desks, "patient_erased", lambda state, patient: patient == petra.identity)
     three.ward.node.clock.wall_ms += 1
     assert await desk.look(question(three, south), LOCATOR) is None
-    assert desk.sweep() == 1
+    desk.erase(petra.identity)
     assert await desk.seen(question(three, petra, method="patients.seen", payload=b"")) == (0, [])
     assert await code_of(desk.register(petra.identity, LOCATOR, SEALED, "patient")) == "erasure.erased"
 
@@ -179,7 +179,7 @@ async def test_a_node_of_nobody_refuses(tmp_path: Path) -> None:
     )
     assert await code_of(desk.forget(bytes(16))) == "patients.disabled"
     assert await code_of(desk.leave_card(bytes(32), "A")) == "patients.disabled"
-    assert (await desk.key(), desk.sweep()) == ([], 0)
+    assert (await desk.key(), desk.expire()) == ([], None)
 
 
 async def test_cards_are_left_by_patients_one_each(three: Founders) -> None:
