@@ -6,6 +6,7 @@ staff name`. A practitioner who is not listed is shown by id.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -35,15 +36,17 @@ def note_login(folder: Path, who: bytes, name: str) -> None:
 
 
 class StaffNames:
-    """A view of the staff list that reloads when the file changes."""
+    """A view of the staff list that reloads when the file changes. `update` may add names before each read."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, update: Callable[[], None] = lambda: None) -> None:
+        self._update = update
         self._book = staff_address_book(folder)
         self._stamp: tuple[int, int, int] | None = None
         self._names: dict[bytes, str] = {}
 
     def all(self) -> dict[bytes, str]:
         """Return the display names by practitioner id. If the file is unreadable, log that and return none."""
+        self._update()
         try:
             found = self._book.path.stat()
         except OSError:

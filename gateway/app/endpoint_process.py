@@ -24,6 +24,7 @@ from consilium.config.portal_address import addresses
 from consilium.config.reload import ENDPOINT, ConfigReloader
 from consilium.config.sections import LoginSection
 from consilium.config.staff_names import note_login
+from consilium.database import new_staff
 from consilium.gateway.app import dev_auth
 from consilium.gateway.app.mllp_listener import running_mllp_listener
 from consilium.gateway.app.server import InstitutionContext, serve
@@ -148,6 +149,11 @@ async def _run(
             smart = None
             told["token"] = one.token
         else:
+            named = (
+                partial(new_staff.announce, at_node.database)
+                if section.node
+                else partial(note_login, config.folder)
+            )
             smart = await stack.enter_async_context(
                 open_smart_server(
                     _login(config),
@@ -156,7 +162,7 @@ async def _run(
                     fhir=url,
                     host=section.host,
                     pages=_pages(config),
-                    named=partial(note_login, config.folder),
+                    named=named,
                 )
             )
             askers, subscribers = smart.askers, smart.standing

@@ -97,5 +97,5 @@ def _suspend_clients(transaction: DatabaseTransaction, has_journal: bool) -> lis
     return [
         "The gateway's clients are suspended, because the backup may contain clients and staff that were removed "
         "later. Review `consilium gateway clients list` and `consilium gateway staff list`, remove those that must "
-        "not have access, and run `consilium database confirm`."
+        "not have access, and run `consilium database confirm NODE clients`."
     ]

@@ -57,7 +57,7 @@ class Store:
         database.prepare(SCHEMA)
         self.database: Final = database
         self._reloading = threading.Lock()
-        self._revision: str | None = None
+        self._revision: str | None = ""  # No stored revision is empty, so the first call reads.
         self._active: dict[str, tuple[int, Subscription]] = {}
 
     # --- subscriptions ------------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from consilium.appkit import plugins
@@ -17,6 +18,7 @@ from consilium.contracts.access import readings
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
+from consilium.ledger.errors import Refused
 from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
 from consilium.node.consensus.membership import reaches_quorum
@@ -151,7 +153,7 @@ class Institution:
         self.staff: StaffDirectory | None = None
         if parts.wallet is not None:
             self.staff = StaffDirectory(
-                names=StaffNames(config.folder),
+                names=StaffNames(config.folder, self._collect_staff_names),
                 wallet=parts.wallet,
                 chain=store,
                 chain_id=store.chain_id,
@@ -178,6 +180,14 @@ class Institution:
         if self._committer is not None:
             running["local read log committer"] = self._committer.run
         return running
+
+    def _collect_staff_names(self) -> None:
+        """Add the staff whom gateways on other machines have enrolled. After a failure, their names stay queued."""
+        if self.database is not None and self._config.database.url:
+            from consilium.database import new_staff
+
+            with suppress(Refused):
+                new_staff.collect(self.database(), self._config.folder)
 
     def _erase_patient(self, patient: bytes) -> None:
         """Apply a patient's erasure to the database, into which this first moves an earlier release's files."""

@@ -38,11 +38,18 @@ rpc:
   # A Secret of the type kubernetes.io/tls. Empty: plain HTTP, for a proxy or an Ingress with a certificate.
   tlsSecret: ""
 
-# The FHIR endpoint, which runs in the node's pod.
+# The FHIR endpoint.
 fhir:
   enabled: false
   # The address by which apps call it, such as https://fhir.st-anna.example/fhir.
   url: ""
+  # The number of gateways in pods of their own. They need `url`, `database.url` and the Secret RELEASE-gateway
+  # (docs/guides/operators/gateways.md). With 0, one gateway runs in the node's pod.
+  replicas: 0
+  # The resources of each of those pods.
+  resources:
+    requests: { cpu: 250m, memory: 1Gi }
+    limits: { memory: 2Gi }
 
 # Further keys of the configuration: CONSILIUM_LOG_LEVEL: debug (docs/reference/configuration.md).
 environment: {}

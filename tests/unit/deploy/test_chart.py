@@ -96,3 +96,30 @@ def test_the_notes_name_commands_that_exist() -> None:
     assert len(typed) == 3
     for line in typed:
         parse_command(shlex.split(line))
+
+
+def test_several_gateways_run_apart_from_the_node_and_need_postgresql() -> None:
+    given = (*EVERYTHING, "fhir.replicas=3")
+    shown = _helm("template", "st-anna", str(CHART), *(word for one in given for word in ("--set", one)))
+    objects = {
+        (one["kind"], one["metadata"]["name"]): one["spec"] for one in yaml.safe_load_all(shown) if one
+    }
+    gateways = objects["Deployment", "st-anna-fhir"]
+    labels, pod = gateways["template"]["metadata"]["labels"], gateways["template"]["spec"]
+    assert gateways["replicas"] == 3
+    assert [one["name"] for one in _pod(given)["containers"]] == ["node"]
+    selecting = [
+        name
+        for (kind, name), one in objects.items()
+        if kind == "Service" and one["selector"].items() <= labels.items()
+    ]
+    assert selecting == ["st-anna-fhir"]
+    assert not any("persistentVolumeClaim" in one for one in pod["volumes"])
+    (container,) = pod["containers"]
+    parse_command(container["args"])
+    variables = {one["name"] for one in container["env"]}
+    assert unknown_variables(variables) == []
+    assert {"CONSILIUM_DATABASE_URL", "PGPASSWORD", "CONSILIUM_GATEWAY_URL"} <= variables
+    assert not any("RPC" in one or "PASSPHRASE" in one for one in variables)
+    with pytest.raises(AssertionError, match=r"needs database\.url"):
+        _helm("template", "st-anna", str(CHART), "--set", "fhir.enabled=true,fhir.replicas=2")

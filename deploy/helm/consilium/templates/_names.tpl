@@ -3,6 +3,12 @@ app.kubernetes.io/name: consilium
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
+{{/* The separate gateways have another name, so that the node's Services and disruption budget do not select them. */}}
+{{- define "consilium.gatewayLabels" -}}
+app.kubernetes.io/name: consilium-gateway
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
 {{- define "consilium.image" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -40,16 +46,21 @@ securityContext:
 {{- if .Values.passphrase.secret }}
 - { name: CONSILIUM_CUSTODIAN_PASSPHRASE_FILE, value: /run/consilium/passphrase }
 {{- end }}
+{{- if .Values.rpc.tlsSecret }}
+- { name: CONSILIUM_RPC_TLS_CERTIFICATE, value: /run/certificate/tls.crt }
+- { name: CONSILIUM_RPC_TLS_KEY, value: /run/certificate/tls.key }
+{{- end }}
+{{- include "consilium.sharedEnvironment" . }}
+{{- end }}
+
+{{/* The settings that the node's pod and the separate gateways have in common. */}}
+{{- define "consilium.sharedEnvironment" }}
 {{- with .Values.database.url }}
 - { name: CONSILIUM_DATABASE_URL, value: {{ . | quote }} }
 {{- end }}
 {{- with .Values.database.passwordSecret }}
 - name: PGPASSWORD
   valueFrom: { secretKeyRef: { name: {{ . | quote }}, key: password } }
-{{- end }}
-{{- if .Values.rpc.tlsSecret }}
-- { name: CONSILIUM_RPC_TLS_CERTIFICATE, value: /run/certificate/tls.crt }
-- { name: CONSILIUM_RPC_TLS_KEY, value: /run/certificate/tls.key }
 {{- end }}
 {{- if .Values.fhir.enabled }}
 - { name: CONSILIUM_GATEWAY_HOST, value: "::" }

@@ -31,9 +31,13 @@ metadata:
   name: {{ .Release.Name }}-fhir
   labels: {{- include "consilium.labels" . | nindent 4 }}
 spec:
+  {{- if .Values.fhir.replicas }}
+  selector: {{- include "consilium.gatewayLabels" . | nindent 4 }}
+  {{- else }}
   # The endpoint answers for its institution's own records while the node is not ready.
   publishNotReadyAddresses: true
   selector: {{- include "consilium.labels" . | nindent 4 }}
+  {{- end }}
   ports:
     - { name: fhir, port: 7300, targetPort: fhir }
 {{- end }}

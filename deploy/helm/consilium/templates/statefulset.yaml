@@ -68,7 +68,7 @@ spec:
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts: {{- include "consilium.mounts" . | nindent 12 }}
-        {{- if .Values.fhir.enabled }}
+        {{- if and .Values.fhir.enabled (not .Values.fhir.replicas) }}
         - name: fhir
           {{- include "consilium.image" . | nindent 10 }}
           args: [gateway, start, /var/lib/consilium/node]

@@ -1,0 +1,143 @@
+"""`consilium gateway init`: create the folder of a gateway that runs apart from its node."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
+from consilium.cli.context.nodes import node_config
+from consilium.cli.gateway.database import database_of
+from consilium.config import portal_address
+from consilium.config.layout import CARD_FILE, CONFIG_FILE, WALLET_FILE, wallet_path
+from consilium.config.loader import Config, write_config
+from consilium.config.sections import NodeSection, RpcSection
+from consilium.database import wallet_folder
+from consilium.database.layout import ID_FILE
+from consilium.ledger.errors import Refused
+from consilium.runtime import disk_errors, files
+
+EPILOG: Final = example(
+    "consilium gateway init gateway --node /var/lib/consilium/node --node-url https://node.st-anna.example:7200"
+)
+FILE_BYTES_MAX: Final = 64 * 1024 * 1024
+WALLETS_FOLDER: Final = "patients"
+NODE_CA_FILE: Final = "node-ca.pem"
+FILE_KEYS: Final = {
+    "database": ("password_file",),
+    "custodian": ("passphrase_file",),
+    "patients": (),
+    "intake": ("classification_file",),
+    "gateway": ("tls_certificate", "tls_key", "mllp_clients"),
+    "login": ("client_secret",),
+    "telemetry": ("audit_ca_file", "audit_certificate", "audit_key"),
+    "log": (),
+}
+"""The configuration sections that a gateway reads, each with its keys that name a file."""
+
+
+@reported
+def init(
+    folder: Annotated[Path, argument("FOLDER", "The gateway's folder, which must not exist yet.")],
+    node: options.NodeFolder,
+    node_url: Annotated[
+        str, option("--node-url URL", "The node's RPC address, as the gateway's machine reaches it.")
+    ],
+    node_ca: Annotated[
+        Path | None,
+        option(
+            "--node-ca FILE", "The PEM certificates that verify the node, if no public CA has signed its own."
+        ),
+    ] = None,
+) -> Answer:
+    """Create a folder from which gateways can serve the node's institution on other machines.
+
+    The folder has the node's gateway settings, RPC token, genesis and institution wallet, but no node key and no chain.
+    Protect it like the node's folder. The institution must use PostgreSQL.
+    """
+    config = node_config(node)
+    _require_shareable(config)
+    if not re.fullmatch("https?://[^/]+/?", node_url):
+        raise Refused(
+            "cli.bad_value", f"--node-url {node_url}: expected an address such as https://node.example:7200"
+        )
+    if folder.exists():
+        raise Refused("cli.bad_value", f"{folder} exists; name a new folder")
+    settings = {name: _changed_keys(getattr(config, name)) for name in FILE_KEYS}
+    settings["node"] = {"name": config.node.name}
+    settings["custodian"]["wallet_file"] = WALLET_FILE
+    settings["gateway"] |= {"node": node_url, "portal_urls": list(portal_address.addresses(config))}
+    database_of(node).close()  # This checks the connection, and records the database's id.
+    copies = _copied_files(config, settings)
+    if node_ca is not None:
+        settings["gateway"]["node_ca_file"], copies[NODE_CA_FILE] = NODE_CA_FILE, node_ca
+    with (
+        disk_errors.translate_disk_errors(folder),
+        tempfile.TemporaryDirectory(prefix=f".{folder.name}-", dir=folder.parent) as temporary,
+    ):
+        new = Path(temporary) / folder.name
+        new.mkdir(mode=0o700)
+        write_config(new / CONFIG_FILE, settings, config.p2p.peers)
+        for name, source in copies.items():
+            (new / name).parent.mkdir(mode=0o700, exist_ok=True)
+            files.write_atomically(new / name, files.read_bounded(source, FILE_BYTES_MAX), files.SECRET_MODE)
+        new.rename(folder)
+    return Answer(
+        {"folder": str(folder), "node": node_url, "url": config.gateway.url},
+        f"Created {folder}. Copy it to each gateway's machine, and run `consilium gateway start` on the copy.",
+    )
+
+
+def _require_shareable(config: Config) -> None:
+    if config.gateway.node:
+        raise Refused("cli.bad_value", f"{config.folder} is a gateway's folder; name the node's folder")
+    if not config.database.url:
+        raise Refused(
+            "config.invalid_value",
+            "[database] url: gateways on other machines need PostgreSQL. Move there with `consilium database copy`",
+        )
+    if not config.gateway.url:
+        raise Refused(
+            "config.invalid_value",
+            "[gateway] url: set the load balancer's address, such as https://fhir.st-anna.example/fhir",
+        )
+    if not config.ports_path.exists():
+        raise Refused(
+            "rpc.unreachable", "start the node first, because the gateway needs its portal's address"
+        )
+
+
+def _changed_keys(section: msgspec.Struct) -> dict[str, Any]:
+    """Return the keys of a section that differ from their defaults."""
+    defaults = msgspec.structs.asdict(type(section)())
+    return {key: value for key, value in msgspec.structs.asdict(section).items() if value != defaults[key]}
+
+
+def _copied_files(config: Config, settings: dict[str, dict[str, Any]]) -> dict[str, Path]:
+    """Map the names of the gateway's files to their sources, and point the settings at those names."""
+    copies = {
+        NodeSection().genesis_file: config.genesis_path,
+        RpcSection().token_file: config.token_path,
+        WALLET_FILE: wallet_path(config),
+        ID_FILE: config.folder / ID_FILE,
+    }
+    if (config.folder / CARD_FILE).exists():
+        copies[CARD_FILE] = config.folder / CARD_FILE
+    for section, keys in FILE_KEYS.items():
+        for key in keys:
+            if source := settings[section].get(key):
+                settings[section][key] = name = f"{section}.{key}"
+                copies[name] = config.folder / source
+    if (wallets := wallet_folder.folder_of(config)) is not None:
+        wallet_folder.create_folder(config)
+        settings["intake"]["patients_folder"] = WALLETS_FOLDER
+        if (passphrase := wallets / wallet_folder.PASSPHRASE_FILE).exists():
+            copies[f"{WALLETS_FOLDER}/{passphrase.name}"] = passphrase
+    return copies
