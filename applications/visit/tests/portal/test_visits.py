@@ -184,7 +184,7 @@ async def write_note(doctor: Visitor) -> None:
     await doctor.look("note-in-talk")
     await page.get_by_role("button", name="Record in the chart").click()
     await page.get_by_text("Recorded in the chart of").wait_for()
-    assert "403" in doctor.complaints.pop()  # the doctor may write into this chart, and not read it
+    assert doctor.complaints == []  # The page does not request a chart that the doctor may not read.
     await sees(page)
 
 
