@@ -2,7 +2,7 @@
 
 import { html, nothing } from "lit";
 import { repeat } from "lit/directives/repeat.js";
-import { t } from "../parts/language.js";
+import { has, t } from "../parts/language.js";
 import "../parts/refusal.js";
 import type { ClinicianSource } from "./clinician-source.ts";
 import "./large-file.ts";
@@ -40,9 +40,13 @@ class ChartStatus extends SourceElement {
   }
 
   #failure() {
+    const { failure } = this.source;
+    const cause = html`<cs-refusal .error=${failure}></cs-refusal>`;
+    // The error catalogue addresses operators, so its texts start collapsed.
+    const hasPlainText = has(`refused.${(failure as { code?: string }).code}`);
     return html`<div class="chart-notice strong"><p role="alert">${t("source.failed")}</p>
       <button class="second" ?disabled=${this.isRetrying} @click=${() => this.#retry()}>${t(this.isRetrying ? "shell.working" : "shell.again")}</button>
-      <cs-refusal .error=${this.source.failure}></cs-refusal></div>`;
+      ${hasPlainText ? cause : html`<details><summary>${t("source.failed.details")}</summary>${cause}</details>`}</div>`;
   }
 
   #clinician(source: ClinicianSource) {

@@ -12,6 +12,7 @@ export default {
 
   "source.loading": { one: "Ein Eintrag wird geöffnet …", other: "{count} Einträge werden geöffnet …" },
   "source.failed": "Einige Einträge konnten nicht geladen werden. Diese Akte ist möglicherweise unvollständig oder veraltet.",
+  "source.failed.details": "Technische Details",
   "source.denied.clinician": "Sie haben keine Einwilligung für diese Akte. Sie sehen nur, was Ihre Einrichtung dokumentiert hat. Eine leere Liste bedeutet daher nicht, dass es nichts gibt.",
   "source.denied.representative": "Diese Unterlagen werden zurückgehalten. Nur die Person selbst und Sorgeberechtigte können sie lesen. Bitten Sie die Person um einen Link.",
   "source.denied.link": "Diese Unterlagen werden zurückgehalten, weil dieser Link nichts mehr öffnet.",

@@ -12,6 +12,7 @@ export default {
 
   "source.loading": { one: "Opening one record …", other: "Opening {count} records …" },
   "source.failed": "Some records could not be loaded. This chart may be incomplete or out of date.",
+  "source.failed.details": "Technical details",
   "source.denied.clinician": "You have no consent to read this chart. You see only what your own institution recorded, so an empty list does not mean that there is nothing.",
   "source.denied.representative": "These records are withheld. Only the patient and a guardian can read them. Ask the patient to send you a link.",
   "source.denied.link": "These records are withheld, because this link no longer opens anything.",
