@@ -9,7 +9,7 @@ from typing import Any, Final
 from consilium import sdk
 from consilium.client.wallet import Wallet
 from tests.cluster.endpoint import Endpoint, endpoint_of, gateway_command
-from tests.portal.visitor import Visitor
+from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 
 NO_PASSWORD: Final = {"demo": "true"}
 
@@ -26,7 +26,10 @@ async def endpoint_with(
         words = ("staff", "add", one.label, one.identity.hex(), "--node", node, "--name", one.label, "--yes")
         await gateway_command(*words)
     async with endpoint_of(cluster, index, None, login) as endpoint:
+        origin = endpoint.url.removesuffix("/fhir")
+        STOPPED_ENDPOINTS.discard(origin)
         yield endpoint
+        STOPPED_ENDPOINTS.add(origin)
 
 
 async def log_in(visitor: Visitor, cluster: Any, index: int, name: str) -> None:

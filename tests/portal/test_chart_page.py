@@ -83,7 +83,7 @@ async def test_a_chart_is_found_asked_for_and_read(
         await visitor.turn_to("patients")
         await page.get_by_role("link", name="Ben Olsen").click()
         await page.get_by_text("You have no consent to read this chart.").wait_for()
-        await page.get_by_text("Institutions may hold records that are not in this network.").wait_for()
+        await page.locator("[data-section='allergies.current']").get_by_text("Withheld").wait_for()
         await page.get_by_role("button", name="Request the general records").click()
         link = await page.locator(".request-link a").get_attribute("href")
         assert link is not None

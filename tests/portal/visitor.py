@@ -29,6 +29,8 @@ PROBE: Final = "/?intercepted"
 """The server answers this address with its home page, so a probe that reaches it logs no error."""
 PICTURES: Final = "CONSILIUM_SCREENSHOTS"
 """A folder for pictures of every page that the tests look at; none are made without."""
+STOPPED_ENDPOINTS: Final[set[str]] = set()
+"""The origins of the endpoints that tests have finished with. A chart that is still open keeps polling its endpoint."""
 
 
 class Visitor:
@@ -43,6 +45,9 @@ class Visitor:
         page.on("pageerror", lambda error: self.complaints.append(str(error)))
 
     def _heard(self, message: ConsoleMessage) -> None:
+        origin = "/".join(message.location["url"].split("/")[:3])
+        if "net::ERR_" in message.text and origin in STOPPED_ENDPOINTS:
+            return
         if message.type in ("error", "warning"):
             self.complaints.append(message.text)
 

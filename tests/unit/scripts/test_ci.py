@@ -26,7 +26,18 @@ STEPS = [
     "scripts/test --safety --strict-skips",
 ]
 PROGRAMS = sorted({step.split()[0] for step in STEPS})
-TOOLS = ["chromium-headless-shell", "ip", "systemd-analyze", "promtool", "nginx", "helm", "cargo"]
+TOOLS = [
+    "chromium-headless-shell",
+    "firefox-esr",
+    "geckodriver",
+    "initdb",
+    "ip",
+    "systemd-analyze",
+    "promtool",
+    "nginx",
+    "helm",
+    "cargo",
+]
 BASH = shutil.which("bash")
 
 

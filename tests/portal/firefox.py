@@ -1,0 +1,72 @@
+"""A minimal WebDriver client for the distribution's Firefox. Playwright drives only its own patched build."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+
+from tests.portal.visitor import PATIENCE_MS
+
+ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
+"""The key of an element's id in the WebDriver protocol."""
+
+
+class Firefox:
+    """A WebDriver session. Methods take an XPath expression, and wait until an element matches it."""
+
+    def __init__(self, http: aiohttp.ClientSession, url: str) -> None:
+        self._http = http
+        self.url = url
+
+    async def send(self, path: str, **body: Any) -> Any:
+        async with self._http.post(f"{self.url}/{path}", json=body) as response:
+            value = (await response.json())["value"]
+            assert response.ok, f"{path} {body}: {value['message']}"
+            return value
+
+    async def find(self, xpath: str) -> str:
+        return (await self.send("element", using="xpath", value=xpath))[ELEMENT]
+
+    async def click(self, xpath: str) -> None:
+        await self.send(f"element/{await self.find(xpath)}/click")
+
+    async def type(self, xpath: str, text: str) -> None:
+        await self.send(f"element/{await self.find(xpath)}/value", text=text)
+
+
+@asynccontextmanager
+async def firefox(program: str, driver: str, folder: Path) -> AsyncIterator[Firefox]:
+    """Run a headless Firefox with a new profile in `folder`. The system assigns the ports."""
+    options = ("--port", "0", "--websocket-port", "0", "--profile-root", str(folder))
+    process = await asyncio.create_subprocess_exec(driver, *options, stdout=asyncio.subprocess.PIPE)
+    draining = None
+    try:
+        address = re.search(r"Listening on (\S+)", (await process.stdout.readline()).decode())[1]
+        draining = asyncio.create_task(process.stdout.read())
+        async with aiohttp.ClientSession() as http:
+            browser = Firefox(http, f"http://{address}")
+            capabilities = {
+                "moz:firefoxOptions": {
+                    "binary": program,
+                    "args": ["-headless"],
+                    "prefs": {"intl.accept_languages": "en-GB"},
+                },
+                "timeouts": {"implicit": PATIENCE_MS},
+            }
+            session = await browser.send("session", capabilities={"alwaysMatch": capabilities})
+            browser.url += f"/session/{session['sessionId']}"
+            try:
+                yield browser
+            finally:
+                (await http.delete(browser.url)).release()
+    finally:
+        process.terminate()
+        await process.wait()
+        if draining:
+            draining.cancel()

@@ -1,0 +1,280 @@
+"""Who sees what in an open chart: requests, live updates, unconfirmed records, notes, guardians and revocation."""
+
+from __future__ import annotations
+
+import time
+from base64 import b64encode
+from datetime import UTC, datetime
+from typing import Any
+from uuid import uuid4
+
+import pytest
+from playwright.async_api import Locator, Page
+
+from consilium import sdk
+from consilium.client.operations.consent import representation
+from consilium.client.operations.network.history import events_of
+from consilium.client.wallet import Wallet
+from consilium.contracts.access import accounting
+from consilium.ledger import codec
+from consilium.ledger.execution import EVENT_BYTES_MAX
+from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.charts import allergy, document, import_chart, medication, open_document, write_record
+from tests.portal.visitor import Visitor
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+
+DAY_MS = 86_400_000
+HOSPITAL, CLINIC, STRANGER = 0, 1, 3
+LETTER = document("Discharge letter", "text/plain", b"Broken wrist. Cast for four weeks.", released=False)
+
+
+def section(page: Page, name: str) -> Locator:
+    return page.locator(f"[data-section='{name}']")
+
+
+async def requests(cluster: Any, reader: Wallet) -> list[bool]:
+    """Return, for each request of a reader in the patient's access log, whether all of it was allowed."""
+    await cluster.wait_level()
+    events = events_of(cluster.clients[CLINIC], [accounting.DECIDED.name], cluster.patient.identity)
+    decided = [
+        codec.decode(one.event.data, accounting.AccessDecided, EVENT_BYTES_MAX) async for one in events
+    ]
+    return [all(line.allow for line in one.lines) for one in decided if one.reader == reader.identity]
+
+
+async def grant_general(cluster: Any) -> None:
+    clinic, ada = cluster.institution(CLINIC).identity, cluster.patient
+    await sdk.consent.grant(ada, clinic, ["TREAT"], not_after_ms=await ada.tip_ms() + DAY_MS)
+
+
+async def open_chart(visitor: Visitor, cluster: Any) -> None:
+    await log_in(visitor, cluster, CLINIC, "Dr Lee")
+    await visitor.turn_to(f"chart/{cluster.patient.identity.hex()}")
+
+
+async def guardian_at(visitor: Visitor, cluster: Any) -> tuple[Visitor, Wallet]:
+    """Appoint a guardian, who opens the patient's home page on her own phone."""
+    child, mother = cluster.patient, await cluster.new_patient("Grace")
+    next_year = datetime.fromtimestamp(await child.tip_ms() / 1000, UTC).year + 1
+    end_ms = int(datetime(next_year + 1, 1, 1, tzinfo=UTC).timestamp()) * 1000
+    await representation.appoint(
+        child, await representation.appointment(child, mother.identity, "guardian", end_ms)
+    )
+    guardian = await visitor.somebody_else()
+    await guardian.log_in(cluster, mother.wallet)
+    await guardian.page.locator(".whose select").select_option(child.identity.hex())
+    await guardian.page.get_by_text("Penicillin").first.wait_for()
+    return guardian, mother.wallet
+
+
+async def write_note(page: Page, text: str) -> None:
+    await page.get_by_role("link", name="Write a note").click()
+    await page.get_by_text("Notes are restricted").wait_for()
+    await page.get_by_label("Note about").fill(text)
+    await page.get_by_role("button", name="Record in the chart").click()
+
+
+async def press(button: Locator) -> None:
+    await button.focus()
+    await button.page.keyboard.press("Enter")
+
+
+async def test_a_clinician_requests_restricted_documents_until_the_patient_revokes(
+    consilium_cluster, visitor
+) -> None:
+    cluster, page, lee = consilium_cluster, visitor.page, Wallet.create("Dr Lee", "practitioner")
+    await import_chart(cluster, allergy("Penicillin"), LETTER)
+    await grant_general(cluster)
+    patient = await visitor.somebody_else()
+    await patient.log_in(cluster, cluster.patient.wallet)
+    dialog = patient.page.get_by_role("dialog")
+    async with endpoint_with(cluster, CLINIC, lee):
+        await open_chart(visitor, cluster)
+        await section(page, "immunizations.current").get_by_text("None recorded.").wait_for()
+        await section(page, "documents").get_by_text("are withheld").wait_for()
+        await section(page, "problems.current").get_by_text("are withheld").wait_for()  # There are none.
+        assert set(await requests(cluster, lee)) == {True}
+
+        await page.get_by_role("button", name="Request restricted and sensitive records").click()
+        await page.get_by_text("The request has been sent").click()
+        assert (await page.locator(".request-link a").get_attribute("href")).endswith("/TREAT/sensitive")
+        await visitor.look("chart-requested")
+        await patient.page.get_by_text("asks to read restricted documents and sensitive records").wait_for()
+        await patient.page.get_by_role("link", name="Let them read").click()
+        await dialog.get_by_text("They asked for all of these.").wait_for()
+        await patient.look("sharing-requested")
+        await press(dialog.get_by_role("button", name="Let them read"))
+        await patient.page.locator("li[data-consent]:focus", has_text="everything").wait_for()
+
+        await section(page, "problems.current").get_by_text("None recorded.").wait_for()
+        letter = await open_document(page, "Discharge letter")
+        await letter.get_by_text("Broken wrist.").wait_for()
+        assert (
+            await letter.get_by_role("button", name="Release as general").count() == 0
+        )  # Another hospital wrote it.
+        await page.get_by_text("The request has been sent").wait_for(state="detached")
+
+        await write_record(cluster, CLINIC, medication("Amoxicillin"))
+        await page.locator("#tab-summary").click()
+        await page.get_by_text("Amoxicillin").first.wait_for()
+        for ended in (
+            "access to restricted and sensitive records has ended",
+            "Only your institution's own records",
+        ):
+            await press(patient.page.get_by_role("button", name="Take back").last)
+            await press(dialog.get_by_role("button", name="Take back"))
+            await patient.page.locator("details[open] li[data-consent]:focus").wait_for()
+            await page.get_by_text(ended).wait_for()
+            await page.get_by_text("Discharge letter").wait_for(state="detached")
+        await section(page, "allergies.current").get_by_text("Your access has ended").wait_for()
+        await page.get_by_text("Amoxicillin").first.wait_for()
+        assert await page.get_by_text("Penicillin").or_(page.get_by_text("None recorded")).count() == 0
+        await visitor.look("chart-ended")
+        assert (await requests(cluster, lee)).count(False) == 1  # Only the deliberate request was refused.
+
+
+async def test_new_and_unconfirmed_records_reach_every_open_chart(consilium_cluster, visitor) -> None:
+    cluster, ada, lee = consilium_cluster, consilium_cluster.patient, Wallet.create("Dr Lee", "practitioner")
+    await import_chart(cluster, allergy("Penicillin"), LETTER)
+    await grant_general(cluster)
+    link = await sdk.guests.invite(
+        ada, "Sam", not_after_ms=await ada.tip_ms() + DAY_MS, name="Ada", passcode="123"
+    )
+    patient, guest = await visitor.somebody_else(), await visitor.somebody_else()
+    await patient.log_in(cluster, ada.wallet)
+    await guest.go(cluster)
+    await guest.page.evaluate("(token) => { location.hash = `#/open/${token}`; }", link.token)
+    await guest.page.get_by_label("Passcode").fill("123")
+    await guest.page.keyboard.press("Enter")
+    guardian, mother = await guardian_at(visitor, cluster)
+    async with endpoint_with(cluster, CLINIC, lee):
+        await open_chart(visitor, cluster)
+        pages = [one.page for one in (visitor, patient, guardian, guest)]
+        for page in pages:
+            await section(page, "allergies.current").get_by_text("Penicillin").wait_for()
+
+        await write_record(cluster, HOSPITAL, allergy("Latex"))
+        begun = time.monotonic()
+        for page in reversed(pages):
+            await section(page, "allergies.current").get_by_text("Latex").wait_for()
+        print(f"four open charts show a new record after {time.monotonic() - begun:.1f} s")
+        for reader in (
+            lee,
+            mother,
+        ):  # One request opens the chart, and one reads the record. Each may be retried.
+            assert 2 <= len(await requests(cluster, reader)) <= 4
+        for name in ("Warfarin", "Digoxin"):
+            await write_record(cluster, STRANGER, medication(name))
+        for page in pages:
+            unconfirmed = section(page, "medications.current").locator(".unconfirmed")
+            for name in ("Warfarin", "Digoxin"):
+                await (
+                    unconfirmed.locator("li", has_text=name).get_by_text("without a known reason").wait_for()
+                )
+            can_decide = page in (patient.page, guardian.page)
+            assert await unconfirmed.get_by_role("button", name="Hide").count() == (2 if can_decide else 0)
+        await patient.look("home-unconfirmed")
+
+        for name, action in (("Warfarin", "Confirm"), ("Digoxin", "Hide")):
+            line = section(patient.page, "medications.current").locator("li", has_text=name)
+            await line.get_by_role("button", name=action).click()
+            await patient.page.get_by_role("dialog").get_by_text(name).wait_for()
+            await patient.page.get_by_role("dialog").get_by_role("button", name=action).click()
+            await patient.page.locator("h1:focus").wait_for()
+        for page in pages:
+            await section(page, "medications.current").locator(".current").get_by_text("Warfarin").wait_for()
+            await section(page, "medications.current").get_by_text("Digoxin").wait_for(state="detached")
+
+        await patient.turn_to("notices")
+        await patient.page.get_by_role("button", name="Confirm and show them").click()
+        await patient.page.get_by_role("dialog").get_by_role("button", name="Confirm and show them").click()
+        await (
+            section(visitor.page, "medications.current").locator(".current").get_by_text("Digoxin").wait_for()
+        )
+
+        await representation.dismiss(ada, mother.identity)
+        await section(guardian.page, "allergies.current").get_by_text("Your access has ended").wait_for()
+        assert await guardian.page.get_by_text("Penicillin").count() == 0
+        assert all([*await requests(cluster, lee), *await requests(cluster, mother)])
+
+
+async def test_an_author_releases_a_note_for_the_guardian(consilium_cluster, visitor) -> None:
+    cluster, page = consilium_cluster, visitor.page
+    scan = {
+        "resourceType": "Binary",
+        "id": str(uuid4()),
+        "contentType": "text/plain",
+        "data": b64encode(b"X-ray").decode(),
+    }
+    files = [
+        *LETTER["content"],
+        {"attachment": {"contentType": "text/plain", "url": f"urn:uuid:{scan['id']}"}},
+    ]
+    author = {"resourceType": "Practitioner", "id": str(uuid4()), "name": [{"text": "Dr Kim"}]}
+    signed = {**LETTER, "author": [{"reference": f"urn:uuid:{author['id']}"}]}
+    referral = {**signed, "type": {"text": "Referral"}, "content": files}
+    await import_chart(cluster, allergy("Penicillin"), signed, referral, author, scan)
+    guardian, _ = await guardian_at(visitor, cluster)
+    await guardian.page.get_by_text("Are you missing a letter?").click()
+    await guardian.page.get_by_text("Ask the hospital or practice that wrote the letter").wait_for()
+    assert (
+        await guardian.page.get_by_text("Discharge letter").or_(guardian.page.locator(".refusal")).count()
+        == 0
+    )
+    await guardian.look("guardian-withheld")
+    patient = await visitor.somebody_else()
+    await patient.log_in(cluster, cluster.patient.wallet, "records/documents")
+
+    async with endpoint_with(cluster, HOSPITAL, Wallet.create("Dr Kim", "practitioner")):
+        await log_in(visitor, cluster, HOSPITAL, "Dr Kim")
+        await visitor.turn_to(f"chart/{cluster.patient.identity.hex()}")
+        await guardian.turn_to("records")
+        for title, waiting, text in (
+            ("Discharge letter", "2 documents", "Broken wrist."),
+            ("Referral", "One document", "X-ray"),
+        ):
+            await page.get_by_text(f"{waiting} of your institution").wait_for()
+            await (await open_document(page, title)).get_by_role("button", name="Release as general").click()
+            await (await open_document(guardian.page, title)).get_by_text(text).wait_for()
+        await page.get_by_text("2 documents were released").wait_for()
+
+        await write_note(page, "Cast removed.")
+        label = section(patient.page, "documents").locator("summary", has_text="Restricted")
+        assert "Sensitive" not in await label.inner_text()
+        await page.get_by_role("button", name="Release as general").click()
+        await page.locator("cs-release :focus", has_text="Released.").wait_for()
+        await label.wait_for(state="detached")
+        await visitor.look("note-released")
+        await page.get_by_role("link", name="To the chart").click()
+        await write_note(page, "Started lithium for bipolar disorder.")
+        await page.get_by_text("This document stays restricted").wait_for()
+        assert "Sensitive" not in await label.inner_text()
+        await page.get_by_role("link", name="To the chart").click()
+        await page.locator("#tab-documents").click()
+        await section(page, "documents").get_by_text("Progress note").nth(1).wait_for()
+        await (await open_document(guardian.page, "Progress note")).get_by_text("Cast removed.").wait_for()
+
+
+async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, visitor) -> None:
+    cluster, page = consilium_cluster, visitor.page
+    await import_chart(cluster, allergy("Penicillin"))
+    await write_record(cluster, CLINIC, medication("Amoxicillin"))
+    await grant_general(cluster)
+    async with endpoint_with(cluster, CLINIC, Wallet.create("Dr Lee", "practitioner")):
+        await log_in(visitor, cluster, CLINIC, "Dr Lee")
+        await cluster.kill(HOSPITAL)
+        await visitor.turn_to(f"chart/{cluster.patient.identity.hex()}")
+        await page.get_by_text("Amoxicillin").first.wait_for()
+        await section(page, "allergies.current").get_by_text("Could not be loaded.").wait_for()
+        assert await page.get_by_text("None recorded").count() == 0
+        await visitor.look("chart-incomplete")
+        await cluster.restart(HOSPITAL)
+        await cluster.wait_level()
+        retry, loaded = page.get_by_role("button", name="Try again"), page.get_by_text("Penicillin").first
+        while (
+            not await loaded.is_visible()
+        ):  # The restarted custodian releases nothing until it has caught up.
+            await retry.evaluate_all("(buttons) => buttons.forEach((button) => button.click())")
+            await retry.or_(loaded).first.wait_for()
+        await section(page, "immunizations.current").get_by_text("None recorded.").wait_for()
