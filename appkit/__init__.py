@@ -69,6 +69,7 @@ if TYPE_CHECKING:
         unsigned,
     )
     from consilium.appkit.cli.start_time import began_s
+    from consilium.appkit.cli.stores import LazyStore, StoreLocation
     from consilium.appkit.cli.timestamps import when
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_output import Stage, Teller
@@ -94,7 +95,6 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.staff_actions import Act, Desk
-    from consilium.appkit.stores import LazyStore, StoreLocation
     from consilium.config.loader import Config
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (

@@ -15,7 +15,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     # Ingestion
     "consilium.ingest.matching.tables",
     "consilium.database.managed_wallets",
-    "consilium.ingest.queue.tables",
+    "consilium.ingest.queue.erasure",  # This module adds the erasure hook to `queue.tables`.
     "consilium.gateway.mllp.tables",
     "consilium.gateway.connector.tables",
     # The endpoint

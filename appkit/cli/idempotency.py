@@ -19,10 +19,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from consilium.appkit.cli.idempotency_entry import SENT, TOLD, Kept, read_entry
 from consilium.appkit.cli.start_time import began_s
 from consilium.appkit.cli.timestamps import when
 from consilium.client.rpc import Committed
@@ -30,28 +31,16 @@ from consilium.client.session import Keep as Keep, Session
 from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
 from consilium.runtime.clock import wall_s
-from consilium.runtime.files import exclusive_folder_lock, read_bounded
+from consilium.runtime.files import exclusive_folder_lock
 
 if TYPE_CHECKING:
     from consilium.appkit.cli.idempotency_table import EntryRow
-    from consilium.appkit.stores import LazyStore
+    from consilium.appkit.cli.stores import LazyStore
     from consilium.database import DatabaseTransaction
 
-SENT, TOLD = ".sent", ".told"
-"""File suffixes for an entry whose result has not been reported to the user, and one whose result has."""
-FILE_BYTES_MAX: Final = 512 * 1024
-BESIDE_MAX: Final = 1_000
 RETYPED_MS: Final = 60 * 60_000
 """A command that is repeated within this period counts as a retry of the same operation."""
-
-
-class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A stored outbox entry: the signed transaction and the values stored with it."""
-
-    transaction: Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
-    beside: Annotated[tuple[str, ...], msgspec.Meta(max_length=BESIDE_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,14 +229,6 @@ class _DatabaseEntry:
 def _holds_entry(path: Path, kept: Kept) -> bool:
     """Return whether the file still holds this entry, and not one that another command has saved since."""
     return path.exists() and read_entry(path) == kept
-
-
-def read_entry(path: Path) -> Kept:
-    """Read an entry's file. Raises Refused `cli.bad_value` if it is malformed."""
-    try:
-        return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Refused("cli.bad_value", f"{path}: {error}") from None
 
 
 async def _resume(outbox: Outbox[Kept], store: _EntryFile | _DatabaseEntry, kept: Kept) -> Committed | None:

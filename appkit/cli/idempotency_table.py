@@ -12,7 +12,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.appkit.cli.idempotency import SENT, TOLD, Kept, read_entry
+from consilium.appkit.cli.idempotency_entry import SENT, TOLD, Kept, read_entry
 from consilium.database import DatabaseTransaction, StoreSchema
 from consilium.runtime.files import names_in
 

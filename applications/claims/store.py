@@ -16,15 +16,23 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias, TypeVar
 
 from consilium.appkit import StoreLocation
 from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.contract import Claim
+from consilium.applications.claims.database.values import (
+    BOOK_FILE as BOOK_FILE,
+    NAMED_MAX as NAMED_MAX,
+    ImportedHistory as ImportedHistory,
+    KnownClaim as KnownClaim,
+    KnownCover as KnownCover,
+    KnownPayment as KnownPayment,
+    PendingEntry as PendingEntry,
+    Side as Side,
+)
 from consilium.applications.claims.errors import BOOK_UNUSABLE
-from consilium.applications.claims.model.cards import Card, ProviderView
 from consilium.applications.claims.model.documents import Bill, Names
-from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
 from consilium.client import Outcome
 from consilium.ledger.api import Refused, refused_by_others
 
@@ -32,12 +40,7 @@ if TYPE_CHECKING:  # Commands without a database also import this module, and mu
     from consilium.applications.claims.database.tables import ClaimsTables
     from consilium.database import Database
 
-BOOK_FILE: Final = "claims.sqlite"
-"""The store's path in a node's folder, where an earlier release kept a file."""
-NAMED_MAX: Final = 64
-"""The maximum number of results from a look-up by name."""
 
-Side = Literal["payer", "provider"]
 Kind = Literal["claim", "coverage", "line", "number", "own", "payment", "reply"]
 """What a name in the index identifies.
 
@@ -50,33 +53,6 @@ Write: TypeAlias = "Callable[[ClaimsTables], None]"
 _T = TypeVar("_T")
 
 
-class KnownCover(NamedTuple):
-    """The latest known version of a coverage. `card` is set only if this institution is the payer."""
-
-    card: Card | None
-    view: ProviderView
-    version: int
-    text: CoverText
-
-
-class KnownClaim(NamedTuple):
-    """A stored claim, for payer or provider. `number` is its index among the provider's claims on the coverage.
-
-    `look` gives access to the coverage, so `repr` omits it.
-    """
-
-    id: bytes
-    look: bytes
-    provider: bytes
-    payer: bytes
-    number: int
-    text: BillText
-    reply: SignedReply | None
-
-    def __repr__(self) -> str:
-        return f"{type(self).__name__}({self.id.hex()})"
-
-
 class RelatedRecords(NamedTuple):
     """The stored data that relates to a claim before it is submitted.
 
@@ -87,35 +63,6 @@ class RelatedRecords(NamedTuple):
     before: list[KnownClaim]
     covers: list[KnownCover]
     linked: frozenset[bytes]
-
-
-class PendingEntry(NamedTuple):
-    """An outbox entry whose outcome is unknown, with the id of its coverage, claim or payment."""
-
-    thing: bytes
-    act: Unfinished
-
-
-class KnownPayment(NamedTuple):
-    """A stored payment, for payer or provider. `claims` has the claim id for each remittance line, in order."""
-
-    id: bytes
-    payer: bytes
-    provider: bytes
-    text: PaymentText
-    claims: tuple[bytes, ...]
-
-
-class ImportedHistory(NamedTuple):
-    """A patient's history that was imported from a previous payer, and the time at which that payer exported it."""
-
-    look: bytes
-    payer: bytes
-    made_ms: int
-    bundle: bytes
-
-    def __repr__(self) -> str:
-        return f"{type(self).__name__}(…)"
 
 
 class ClaimsDatabase:

@@ -18,6 +18,7 @@ from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats import display, typed_orders
 from consilium.applications.prescription.model import permits, slip as slips
+from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.submission import Keep
 from consilium.applications.prescription.workflows import prescribing
@@ -26,7 +27,6 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
 )
-from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.ledger.api import Refused
 
 HELD_MAX: Final = 200

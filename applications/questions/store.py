@@ -9,41 +9,19 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
-
-import msgspec
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from consilium.appkit import LazyStore, StoreLocation
 from consilium.applications.questions.contract import BOTH_WAYS, EXACT, Way
+from consilium.applications.questions.database.values import FOLDER as FOLDER, Answer as Answer
 from consilium.client import private_folder
 
 if TYPE_CHECKING:
     from consilium.applications.questions.database.tables import AnswerTables
 
-FOLDER: Final = "questions"
-"""The store's path in a node's folder, where an earlier release kept its files."""
 SCHEMA_MODULE: Final = "consilium.applications.questions.database.schema"
 
 _T = TypeVar("_T")
-
-
-class StoredTable(NamedTuple):
-    """A stored table with its mode and document, and the number of patients that it shares with a given cohort."""
-
-    id: bytes
-    way: str
-    document: bytes
-    shared: int
-
-
-class Answer(msgspec.Struct, frozen=True):
-    """A saved answer with its salt. `counts` holds the released counts of an exact table."""
-
-    table: str
-    document: str
-    salt: str
-    content: str
-    counts: list[int | None]
 
 
 class AnswerStore:

@@ -13,11 +13,17 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
-
-import msgspec
+from typing import TYPE_CHECKING, Final
 
 from consilium.appkit import StoreLocation
+from consilium.applications.trials.database.values import (
+    FOLDER as FOLDER,
+    NAME_CHARS_MAX as NAME_CHARS_MAX,
+    SUFFIX as SUFFIX,
+    Asked as Asked,
+    Batch as Batch,
+    Person as Person,
+)
 from consilium.applications.trials.errors import BAD_BOOK
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import Entry, require_text
@@ -27,36 +33,7 @@ if TYPE_CHECKING:  # Commands without a database also import this module, and mu
     from consilium.applications.trials.database.tables import LogTables
     from consilium.database import Database
 
-FOLDER: Final = "trials"
-SUFFIX: Final = ".book"
-"""A trial's default log has the path `FOLDER/<trial's id>SUFFIX`, where an earlier release kept a file."""
-NAME_CHARS_MAX: Final = 200
 LOCK_TIMEOUT_S: Final = 5.0
-
-
-class Person(msgspec.Struct, frozen=True, kw_only=True):
-    """The site's name for a participant. `of_age_ms` is when a minor, for whom a parent signed, comes of age."""
-
-    participant: bytes
-    name: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
-    of_age_ms: int | None = None
-
-
-class Batch(msgspec.Struct, frozen=True):
-    """An encrypted batch and the number of entries up to its end, saved so that a retry submits the same bytes."""
-
-    number: int
-    entries: int
-    sealed: bytes
-
-
-class Asked(msgspec.Struct, frozen=True):
-    """An invitation and its recipients, saved before it is sent so that no patient is invited twice."""
-
-    invitation: bytes
-    call: bytes
-    sealed: bytes
-    people: list[bytes]
 
 
 class SiteLog:

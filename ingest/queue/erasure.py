@@ -62,6 +62,7 @@ def stop_ingestion(database: Database, identity: bytes) -> None:
             inbox.upsert_people(transaction, [inbox.QueuedPatient(identity, b"")])
 
 
+@SCHEMA.before_erasure
 def prepare_erasure(transaction: DatabaseTransaction, identity: bytes) -> None:
     """Block a patient whose rows are about to be deleted, and remove them from shared batches. It is idempotent."""
     database = transaction.database

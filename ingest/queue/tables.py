@@ -104,13 +104,6 @@ for _table in (BLOCKED, ERASED_ACCOUNTS):
     _table.dialect_options["sqlite"]["with_rowid"] = False
 
 
-@SCHEMA.before_erasure
-def _prepare_erasure(transaction: DatabaseTransaction, patient: bytes) -> None:
-    from consilium.ingest.queue.erasure import prepare_erasure
-
-    prepare_erasure(transaction, patient)
-
-
 @SCHEMA.after_restore
 def _recount(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
     """End all leases, and correct the totals for the parts of erased patients, which a restore omits."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from pathlib import Path
 from typing import Annotated, Final
 
 from consilium.appkit import (
@@ -22,13 +21,16 @@ from consilium.appkit import (
     exclusive_lock,
     option,
 )
+from consilium.applications.accounts.database.note_files import (
+    FOLDER,
+    NOTES_BYTES_MAX,
+    NOTES_FILE,
+    read_notes,
+)
 from consilium.client import SECRET_MODE, Committed, Session, private_folder, read_bounded, write_over
 from consilium.ledger.api import Refused
 
-FOLDER: Final = "accounts"
 SCHEMA_MODULE: Final = "consilium.applications.accounts.database.schema"
-NOTES_FILE: Final = "notes"
-NOTES_BYTES_MAX: Final = 64 * 1024 * 1024
 NOTE_CHARS_MAX: Final = 200
 
 NoteOption = Annotated[
@@ -101,14 +103,3 @@ class PaymentService:
             path = self._folder / NOTES_FILE
             before = read_bounded(path, NOTES_BYTES_MAX) if path.exists() else b""
             write_over(path, before + f"{payment.hex()} {json.dumps(note)}\n".encode(), SECRET_MODE)
-
-
-def read_notes(path: Path) -> dict[bytes, str]:
-    """Return the notes in a file by transaction id. Raises Refused `cli.bad_value` if the file is malformed."""
-    if not path.exists():
-        return {}
-    try:
-        lines = read_bounded(path, NOTES_BYTES_MAX).decode().splitlines()
-        return {bytes.fromhex(line[:64]): str(json.loads(line[65:])) for line in lines}
-    except (ValueError, RecursionError) as error:
-        raise Refused("cli.bad_value", f"{path}: {error}") from None

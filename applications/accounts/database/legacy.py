@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from consilium.appkit import Config, idempotency_table
-from consilium.applications.accounts.cli.context import FOLDER, NOTES_FILE, read_notes
+from consilium.applications.accounts.database.note_files import FOLDER, NOTES_FILE, read_notes
 from consilium.applications.accounts.database.schema import SCHEMA
 from consilium.applications.accounts.database.tables import put_notes
 from consilium.database import DatabaseTransaction

@@ -21,11 +21,7 @@ from consilium.applications.claims.database.schema import (
     STAGES,
     UNREAD,
 )
-from consilium.applications.claims.errors import ANOTHERS_BOOK
-from consilium.applications.claims.model.cards import Card, ProviderView
-from consilium.applications.claims.model.nullifiers import mark_of
-from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
-from consilium.applications.claims.store import (
+from consilium.applications.claims.database.values import (
     NAMED_MAX,
     ImportedHistory,
     KnownClaim,
@@ -34,6 +30,10 @@ from consilium.applications.claims.store import (
     PendingEntry,
     Side,
 )
+from consilium.applications.claims.errors import ANOTHERS_BOOK
+from consilium.applications.claims.model.cards import Card, ProviderView
+from consilium.applications.claims.model.nullifiers import mark_of
+from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
 from consilium.client import OPEN_BYTES_MAX
 from consilium.database import DatabaseTransaction, PatientRef
 from consilium.ledger.api import codec

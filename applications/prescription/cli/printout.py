@@ -12,9 +12,10 @@ from rich.text import Text
 
 from consilium.appkit import Answer, qr
 from consilium.applications.prescription.formats.fhir import Order
+from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.dispensing_point import value
-from consilium.applications.prescription.workflows.status_text import Seen, ordered
+from consilium.applications.prescription.workflows.status_text import ordered
 from consilium.client import SECRET_MODE, write_new
 
 _PAGE: Final = """<!doctype html>

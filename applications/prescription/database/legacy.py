@@ -7,7 +7,7 @@ from pathlib import Path
 
 from consilium.appkit import Config
 from consilium.applications.prescription.database.tables import SlipTables
-from consilium.applications.prescription.workflows.slip_files import FOLDER, SUFFIX, read_saved
+from consilium.applications.prescription.formats.slip_files import FOLDER, SUFFIX, read_saved
 from consilium.database import DatabaseTransaction
 
 

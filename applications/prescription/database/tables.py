@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from consilium.appkit import utc_now
 from consilium.applications.prescription.database.schema import PREFIXES, SLIPS
+from consilium.applications.prescription.formats.slip_files import Kept, Saved, local_names
 from consilium.applications.prescription.model.slip import Slip, View
-from consilium.applications.prescription.workflows.slip_files import Kept, Saved, local_names
 from consilium.database import DatabaseTransaction, PatientRef
 
 

@@ -16,11 +16,11 @@ from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.prescription import client
 from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.formats import fhir, orders, typed_orders as typed
+from consilium.applications.prescription.formats.slip_files import SlipFiles
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.applications.prescription.tests.test_client import Town, given
 from consilium.applications.prescription.tests.test_fhir import bundle, raw, request
-from consilium.applications.prescription.workflows.slip_files import SlipFiles
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import wallet as wallets
 from consilium.client.operations.records import records

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from consilium.appkit import StoreLocation
 from consilium.applications.prescription.database.schema import SCHEMA
 from consilium.applications.prescription.database.tables import SlipTables
+from consilium.applications.prescription.formats.slip_files import Kept, SlipFiles
 from consilium.applications.prescription.model import slip as slips
-from consilium.applications.prescription.workflows.slip_files import Kept, SlipFiles
+from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.workflows.slip_store import SlipStore
-from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of
 from tests.databases import leaked, store_location

@@ -21,7 +21,8 @@ from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import BAD_DOCUMENT
 from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import Dispense, Entry, Prescription, Text
-from consilium.applications.prescription.workflows.status_text import State, state_of
+from consilium.applications.prescription.model.last_seen import State
+from consilium.applications.prescription.workflows.status_text import state_of
 from consilium.client import IDENTITY_SYSTEM
 from consilium.formats import encode_document as encoded, xml_of
 from consilium.ledger.api import Refused

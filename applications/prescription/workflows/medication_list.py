@@ -16,10 +16,10 @@ from consilium.appkit import Answer, table
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.formats import chart, interactions
 from consilium.applications.prescription.formats.interactions import InteractionReport
+from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, value
-from consilium.applications.prescription.workflows.slip_files import Kept
-from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.client import in_parts
 from consilium.ledger.api import Refused
 

@@ -16,9 +16,7 @@ from msgspec.structs import replace
 from consilium.appkit import LazyStore, StoreLocation, read_bounded
 from consilium.applications.prescription.client import Unfinished
 from consilium.applications.prescription.errors import BAD_CODE
-from consilium.applications.prescription.model import slip as slips
-from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.workflows.slip_files import (
+from consilium.applications.prescription.formats.slip_files import (
     FILE_BYTES_MAX,
     SUFFIX,
     Kept,
@@ -26,7 +24,9 @@ from consilium.applications.prescription.workflows.slip_files import (
     SlipFiles,
     read_saved,
 )
-from consilium.applications.prescription.workflows.status_text import Seen
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.last_seen import Seen
+from consilium.applications.prescription.model.slip import View
 from consilium.client import Outcome, named_file
 from consilium.formats import secret_codes
 from consilium.ledger.api import Refused, codec

@@ -11,7 +11,7 @@ import msgspec
 
 from consilium.appkit import Config, names_in, read_bounded
 from consilium.applications.questions.database.tables import AnswerTables
-from consilium.applications.questions.store import FOLDER, Answer
+from consilium.applications.questions.database.values import FOLDER, Answer
 from consilium.database import DatabaseTransaction
 
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024

@@ -9,7 +9,7 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.applications.questions.database.schema import ANSWERS, MEMBERS, TABLES
-from consilium.applications.questions.store import Answer, StoredTable
+from consilium.applications.questions.database.values import Answer, StoredTable
 from consilium.database import DatabaseTransaction, PatientRef
 
 PATIENTS_PER_QUERY: Final = 500

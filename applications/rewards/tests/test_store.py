@@ -2,7 +2,7 @@
 
 import msgspec
 
-from consilium.appkit.cli.idempotency import Kept
+from consilium.appkit.cli.idempotency_entry import Kept
 from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.rewards.database.schema import SCHEMA
 from tests.databases import leaked

@@ -11,8 +11,8 @@ import msgspec
 
 from consilium.appkit import Config
 from consilium.applications.trials.database.tables import LogTables, log_key
+from consilium.applications.trials.database.values import FOLDER, SUFFIX, Asked, Batch, Person
 from consilium.applications.trials.model.private_data import Entry
-from consilium.applications.trials.store import FOLDER, SUFFIX, Asked, Batch, Person
 from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Refused, codec
 

@@ -18,9 +18,9 @@ from consilium.applications.trials.database.schema import (
     RECIPIENTS,
     SCHEMA,
 )
+from consilium.applications.trials.database.values import FOLDER, Asked, Batch, Person
 from consilium.applications.trials.errors import BAD_BOOK
 from consilium.applications.trials.model.private_data import Entry
-from consilium.applications.trials.store import FOLDER, Asked, Batch, Person
 from consilium.database import Database, DatabaseTransaction, PatientRef
 
 _T = TypeVar("_T")

@@ -4,7 +4,7 @@ from importlib import import_module
 
 import pytest
 
-from consilium.appkit.cli.idempotency import Kept
+from consilium.appkit.cli.idempotency_entry import Kept
 from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.claims.tests import test_store as claims
 from consilium.applications.prescription.tests import test_slip_store as prescription

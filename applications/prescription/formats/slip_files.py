@@ -9,8 +9,8 @@ import msgspec
 
 from consilium.appkit import read_bounded
 from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.client import SECRET_MODE, private_folder, write_over
 from consilium.ledger.api import Refused
 
