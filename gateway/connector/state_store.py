@@ -106,9 +106,9 @@ class SyncStateStore:
             found += self._page("", ROWS_PER_STATEMENT, RESOURCES.c.source == self._source, some)
         return {one.name: one for one in sorted(found)}
 
-    def note(self, things: Sequence[ResourceState], delivery: bytes = b"") -> None:
+    def note(self, states: Sequence[ResourceState], delivery: bytes = b"") -> None:
         """Durably store resource states. If `delivery` is given, also track that batch as pending."""
-        if not things and not delivery:
+        if not states and not delivery:
             return
         with self._database.write() as transaction:
             rows = [
@@ -122,11 +122,11 @@ class SyncStateStore:
                     "is_submitted": one.is_there,
                     "state": transaction.pack(None, one),
                 }
-                for one in things
+                for one in states
             ]
             transaction.upsert(RESOURCES, rows)
             if delivery:
-                self.track(delivery, [one.name for one in things])
+                self.track(delivery, [one.name for one in states])
 
     def track(self, delivery: bytes, names: Sequence[str]) -> None:
         """Track a batch with these references as pending. Its key is a keyed hash already."""
