@@ -39,6 +39,7 @@ def _everything() -> Metrics:
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
     metrics.owing(_Nothing(), lambda: 0, lambda: 0)
+    metrics.backups(lambda: (0, 0))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.beside(lambda: 0, lambda: 0)
     return metrics
