@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 from base64 import b64encode
 
 import pytest
 from playwright.async_api import expect
 
+from scripts import _portal
 from tests.portal.mounted import Record
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
@@ -446,3 +448,41 @@ async def test_tabs_and_search_work_by_keyboard_and_survive_new_records(chart):
     await expect(chart.section("found").locator(".name-of")).to_have_text(["Methotrexate"])
     await page.get_by_role("searchbox").fill("nothing like this")
     await page.get_by_text("0 entries match.").wait_for()
+
+
+async def test_every_resource_type_renders_in_every_tab(chart):
+    types = json.loads((_portal.ROOT / "formats" / "fhir" / "fhir_r4.json").read_text("utf-8"))["types"]
+    records = [
+        {"resourceType": name}
+        for name, one in types.items()
+        if one["kind"] == "resource" and not one["abstract"]
+    ]
+    records += [
+        {"resourceType": "Observation", "id": own, "hasMember": [{"reference": f"Observation/{other}"}]}
+        for own, other in ("ab", "ba", "cc")
+    ]
+    # These values have no range to plot.
+    records += [result("1-1", "Constant", MORNING, 0, "g")] * 2
+    await chart.show(records)
+    for tab in await chart.page.get_by_role("tab").all():
+        await tab.click()
+        await chart.expand("button.more, button.expand[aria-expanded=false]")
+        await chart.expand("cs-paged-entries > ul > li > * > details:not([open]) > summary")
+    await chart.show_saved_page()
+    await expect(chart.section("timeline").locator("li")).to_have_count(len(records))
+
+
+async def test_a_saved_page_contains_its_attachments(chart):
+    content = b"<script>alert(1)</script>"
+    files = [
+        {"contentType": "text/html", "title": "Letter", "data": b64encode(content).decode()},
+        {"contentType": "application/pdf", "title": "Scan", "url": "https://hospital.example/scan.pdf"},
+    ]
+    await chart.show(
+        [{"resourceType": "DocumentReference", "content": [{"attachment": one} for one in files]}]
+    )
+    await chart.show_saved_page()
+    await chart.page.get_by_text("The file Scan is not included.").wait_for()
+    async with chart.page.expect_download() as saving:
+        await chart.page.get_by_role("link", name="Save the file Letter").click()
+    assert (await (await saving.value).path()).read_bytes() == content

@@ -232,6 +232,14 @@ async def check_first_screen(mounted, text):
         for name in ("allergies.current", "medications.current"):
             await expect(mounted.section(name)).to_be_in_viewport(ratio=1)
 
+    # On a phone, the banner has the allergies, and the medications begin below it.
+    await page.set_viewport_size({"width": 390, "height": 844})
+    for reader in ("clinician", "patient"):
+        await mounted.show(records, reader)
+        await expect(page.locator(".alerts")).to_be_in_viewport(ratio=1)
+        await expect(mounted.section("medications.current").locator("li, p").first).to_be_in_viewport(ratio=1)
+    await page.set_viewport_size({"width": 1440, "height": 900})
+
     # A click on the tab and a click on a test show every value. A third click opens its details.
     await mounted.show(records)
     await mounted.open_tab("Results")
