@@ -184,7 +184,7 @@ async def serve(
         subscriptions.routes,
         deciding.routes(askers, stores.proposals, accountings, stores.shared_accountings),
         StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
-        desks.routes(smart.at_portal, session, own.folder, own.desks) if smart else (),
+        desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
         stores.bulk.routes(askers, stores.charts),
         writing.routes(askers, stores.charts, own.road, fresh),

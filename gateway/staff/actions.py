@@ -13,6 +13,7 @@ from aiohttp import web
 
 from consilium.appkit.staff_actions import Act, Desk, StaffActionsByApplication
 from consilium.client.session import Session
+from consilium.database import Database
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.routes import ROOT, person
@@ -21,15 +22,19 @@ DESK: Final = f"{ROOT}/desk"
 
 
 def routes(
-    askers: TokenResolver, institution: Session, folder: Path, desks: StaffActionsByApplication
+    askers: TokenResolver,
+    institution: Session,
+    folder: Path,
+    desks: StaffActionsByApplication,
+    database: Database,
 ) -> list[web.RouteDef]:
-    """Return a route for each staff action. `folder` is the node's folder."""
+    """Return a route for each staff action. `folder` is the gateway's folder."""
 
     async def handle(act: Act, request: web.Request) -> web.Response:
         asker = await person(request, askers)
         asked = await read_value(request, act.asked)
         return private_json_response(
-            await act.perform(Desk(institution, asker.session.identity, folder), asked)
+            await act.perform(Desk(institution, asker.session.identity, folder, database), asked)
         )
 
     return [

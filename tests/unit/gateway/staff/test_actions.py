@@ -18,12 +18,15 @@ from consilium.testkit.memory.network import network, staff
 
 pytestmark = pytest.mark.integration
 
+DATABASE = object()
+
 
 class Asked(msgspec.Struct, forbid_unknown_fields=True):
     count: int
 
 
 async def add(desk: Desk, asked: Asked) -> dict[str, Any]:
+    assert desk.database is DATABASE
     return {"count": asked.count + 1, "who": desk.person.hex(), "at": desk.session.identity.hex()}
 
 
@@ -47,7 +50,9 @@ async def test_who_acts(token: str, body: Any, status: int, tmp_path: Path) -> N
                 session = type(care.south)(care.rpc, care.harness.genesis, dora)
                 return FhirRequester(session, automated=token == "robot")
 
-        routes = actions.routes(Askers(), care.south, tmp_path, {"visits": {"add": Act(Asked, add)}})
+        routes = actions.routes(
+            Askers(), care.south, tmp_path, {"visits": {"add": Act(Asked, add)}}, DATABASE
+        )
         async with TestClient(TestServer(application(routes))) as http:
             headers = {"Authorization": f"Bearer {token}"}
             async with http.post("/staff/desk/visits/add", headers=headers, json=body) as answer:
