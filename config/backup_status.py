@@ -11,6 +11,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded, write_atomically
 
 FILE: Final = "backup.json"
+RESTORED_FILE: Final = "database.restored"
+"""A marker in the data folder: the node has not yet applied the ledger's erasures to the restored database."""
 BYTES_MAX: Final = 16 * 1024 * 1024
 
 

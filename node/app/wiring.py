@@ -590,6 +590,9 @@ class _Node:
         }
         beside |= self._institution.parts()
         beside["backup journal"] = self._backups.ship_journal
+        beside["erasures after a restore"] = partial(
+            self._backups.finish_restore, lambda: self._custody.current, self._reapply_erasures
+        )
         beside["backup status"] = self._backups.watch_status
         beside["member names"] = self._read_names
         beside["call forwarding"] = self._calls.run
@@ -597,6 +600,13 @@ class _Node:
         if self._reloads is not None:
             beside["configuration reload"] = partial(self._reloads.run, self._reload)
         return beside
+
+    def _reapply_erasures(self) -> None:
+        from consilium.node.app.erasures import reapply_erasures  # It imports the database's libraries.
+
+        database, wallet = self._institution.database, self._parts.wallet
+        if database is not None and wallet is not None:
+            reapply_erasures(database(), self._parts.executor.store, wallet.identity)
 
     async def _read_names(self) -> None:
         """Periodically read from state the names of members that are not in the configuration."""

@@ -90,7 +90,8 @@ def create_backup(
             writer = PackWriter(repository, index, reusable, destroyed, progress)
             with journal_lock(config):  # No later segment may hold values that are older than the snapshot.
                 segment = shipper.ship(always_writes_head=True)
-                snapshot = stack.enter_context(database.read())
+                reading = stack.enter_context(ExitStack())
+                snapshot = reading.enter_context(database.read())
                 snapshot.execute(POSITION.select()).all()  # The first read fixes the snapshot.
             time_ms = clock()
             chain, vault, shares = (
@@ -98,6 +99,7 @@ def create_backup(
             )
             height = tip_of(chain).height
             definitions = tables.save_tables(writer, snapshot, schemas)
+            reading.close()  # An open snapshot keeps the database from reclaiming space.
             folders.save_files(writer, config, owners)
             stores.save_vault(writer, vault, owners)
             stores.save_shares(writer, shares, owners)

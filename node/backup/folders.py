@@ -37,8 +37,10 @@ Chunk: TypeAlias = tuple[bytes, int, int, bytes]
 """A file's relative path and mode, and the offset and bytes of one of its chunks."""
 
 _SQLITE_MAGIC: Final = b"SQLite format 3\x00"
-_TRANSIENT_NAME: Final = re.compile(r".*\.log(\.[0-9]+)?|.*\.pid|.*-(wal|shm|journal)|\..*\.[0-9a-f]{8}")
-"""Logs, process ids, SQLite's companion files, and the temporary files of `write_atomically`."""
+_PROCESS_FILE: Final = re.compile(r".*\.(log(\.[0-9]+)?|pid)")
+"""Logs and process ids. They are left out only at the top, because an application's store may use such names."""
+_TEMPORARY_FILE: Final = re.compile(r"\..*\.[0-9a-f]{8}")
+_SQLITE_COMPANION: Final = re.compile(r"(.+)-(wal|shm|journal)")
 _PATIENT_NAME: Final = re.compile(r"([0-9a-f]{32})(\..*)?")
 _OTHER_FILE_SETTINGS: Final = ("tls_certificate", "tls_key", "client_secret")
 _NOT_IN_DATA: Final = (
@@ -55,8 +57,11 @@ _NOT_IN_DATA: Final = (
 def save_files(writer: PackWriter, config: Config, owners: Owners) -> None:
     """Add the files. One that is named after a patient is encrypted under that patient's key."""
     folder, data = config.folder, config.data_dir
-    copies = [path for name in disk.FOLDERS for path in data.glob(f"{name}.*")]
-    excluded = [folder / layout.FOLDER, folder / layout.ID_FILE, *copies]
+    stores = [data, folder / layout.FOLDER, *(data / name for name in disk.FOLDERS)]
+    # A store that was set aside, such as `shares.damaged`, may hold an old vote log or erased patients' keys.
+    excluded = [path for store in stores for path in store.parent.glob(f"{store.name}.*") if path.is_dir()]
+    excluded += [path for path in folder.iterdir() if _PROCESS_FILE.fullmatch(path.name) and path.is_file()]
+    excluded += [folder / layout.FOLDER, folder / layout.ID_FILE]
     excluded += [*(data / name for name in _NOT_IN_DATA), folder / config.backup.target]
     seen = {path.resolve() for path in (folder, data, *excluded)}
     found = {path.relative_to(folder): path for path in _walk(folder, seen, set(excluded))}
@@ -124,8 +129,15 @@ def _walk(folder: Path, seen: set[Path], excluded: set[Path]) -> Iterator[Path]:
             if path.resolve() not in seen:
                 seen.add(path.resolve())
                 yield from _walk(path, seen, excluded)
-        elif path.is_file() and not _TRANSIENT_NAME.fullmatch(name):
+        elif path.is_file() and not _is_transient(path):
             yield path
+
+
+def _is_transient(path: Path) -> bool:
+    companion = _SQLITE_COMPANION.fullmatch(path.name)
+    return bool(
+        _TEMPORARY_FILE.fullmatch(path.name) or (companion and path.with_name(companion[1]).is_file())
+    )
 
 
 def _patient_of(path: Path, owners: Owners) -> bytes | None:

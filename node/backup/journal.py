@@ -14,14 +14,18 @@ from typing import Any, Final, TypeAlias, TypeVar
 import msgspec
 import sqlalchemy as sa
 
+from consilium.appkit import plugins
+from consilium.config.loader import Config
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, journal
 from consilium.database.journal import CHANGES, POSITION
 from consilium.database.keys import PATIENT_KEYS, key_id_of
 from consilium.database.schema import PATIENT
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
-from consilium.node.backup.repository import JOURNAL, JOURNAL_HEAD, Repository, encode
+from consilium.node.backup.repository import JOURNAL, JOURNAL_HEAD, Repository, encode, open_repository
 from consilium.node.backup.tables import key_of_rows, typed
+from consilium.node.backup.workspace import journal_lock
+from consilium.runtime.clock import wall_ms
 
 SEGMENT_CHANGES_MAX: Final = 2_000
 
@@ -159,6 +163,12 @@ class Shipper:
             transaction.execute(POSITION.update().values(segment=segment, rounds=rounds, has_gap=False))
 
 
+def ship_once(config: Config, database: Database) -> None:
+    """Ship the waiting changes from a process other than the node."""
+    with open_repository(config) as repository, journal_lock(config):
+        Shipper(repository, database, plugins.schemas(), wall_ms).ship()
+
+
 def stop_recording(database: Database, schemas: Sequence[StoreSchema]) -> None:
     """Remove the triggers and the waiting changes, after the operator has turned backups off."""
     database.prepare(journal.SCHEMA)
@@ -178,6 +188,7 @@ class JournalReader:
         damage: The errors of the objects that are damaged or missing, by name.
         gaps: Other reasons why the segments do not contain every change.
         time_ms: The last time at which the node confirmed the journal.
+        is_partial: Whether the node was still shipping changes after the last segment.
     """
 
     repository: Repository
@@ -186,13 +197,14 @@ class JournalReader:
     damage: dict[str, str] = field(default_factory=dict)
     gaps: list[str] = field(default_factory=list)
     time_ms: int = 0
+    is_partial: bool = False
 
     def segments(self) -> Iterator[tuple[Segment, KeyPart | None]]:
         """Yield the intact segments in order, each with its keys unless the key store has them."""
         head = self._read(JOURNAL_HEAD, Head)
         self.time_ms = head.time_ms if head else 0
         present = [number for number in _segments(self.repository) if number > self.after]
-        is_partial, previous = False, self.after
+        previous = self.after
         for number in present:
             self._note_missing(previous + 1, number - 1)
             previous = number
@@ -200,12 +212,10 @@ class JournalReader:
                 continue
             if segment.follows_gap:
                 self.gaps.append("the database was copied, restored or upgraded after the backup")
-            is_partial = segment.is_partial
+            self.is_partial = segment.is_partial
             has_keys = segment.has_keys and number > self.keys_until
             yield segment, self._read(journal_keys_name(number), KeyPart) if has_keys else None
         self._note_missing(previous + 1, head.segment if head else 0)
-        if is_partial:
-            self.gaps.append("the node had not finished shipping its last changes")
 
     def _note_missing(self, first: int, last: int) -> None:
         if first <= last:
@@ -244,6 +254,8 @@ def replay(
                 if exists and not transaction.insert_new(table, values):
                     reader.gaps.append(f"a change conflicts with another row of {table.name}")
         applied += len(usable)
+    if reader.is_partial:
+        reader.gaps.append("the node had not finished shipping its last changes")
     return applied
 
 

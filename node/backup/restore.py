@@ -15,6 +15,7 @@ from typing import Any, Final
 import sqlalchemy as sa
 
 from consilium.appkit import plugins
+from consilium.config.backup_status import RESTORED_FILE
 from consilium.config.editor import change_config
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import CONFIG_FILE
@@ -198,6 +199,8 @@ class Restore:
         self._journal = {"complete": not gaps, "until_ms": reader.time_ms, "changes": changes, "gaps": gaps}
         for schema in schemas:
             versions.upgrade(database, schema)
+        config.data_dir.mkdir(0o700, parents=True, exist_ok=True)
+        files.write_atomically(config.data_dir / RESTORED_FILE, b"")
         with database.write() as transaction:
             for hook in (hook for schema in schemas for hook in schema.restore_hooks):
                 self._notes += hook(transaction, not gaps)

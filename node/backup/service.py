@@ -29,6 +29,7 @@ from consilium.node.rpc.streams import PIECE_TIMEOUT_S, Route
 from consilium.node.stores.disk import Stores
 from consilium.runtime import disk_errors
 from consilium.runtime.clock import monotonic_s, thread_cpu_s, wall_ms
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import own_threads
 
 if TYPE_CHECKING:
@@ -42,6 +43,7 @@ HEAD_EVERY_S: Final = 60.0
 STATUS_EVERY_S: Final = 5.0
 PROGRESS_EVERY_S: Final = 1.0
 PAUSE_MAX_S: Final = 1.0
+CAUGHT_UP_POLL: Final = Retry(first_s=0.5)
 
 _log = structlog.get_logger("consilium.backup")
 
@@ -78,6 +80,23 @@ class BackupService:
             await asyncio.to_thread(self._read_status)
             await asyncio.sleep(STATUS_EVERY_S)
 
+    async def finish_restore(
+        self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
+    ) -> None:
+        """After a restore of the database, apply the ledger's erasures to it: now, and once the node has caught up."""
+        marker = self._config.data_dir / backup_status.RESTORED_FILE
+
+        async def has_caught_up() -> bool:
+            return is_current()
+
+        if await asyncio.to_thread(marker.exists):
+            await asyncio.to_thread(reapply_erasures)
+            await CAUGHT_UP_POLL.poll(has_caught_up)
+            await asyncio.to_thread(reapply_erasures)
+            await asyncio.to_thread(marker.unlink)
+            _log.info("backup.erasures_reapplied")
+        await asyncio.Event().wait()
+
     async def ship_journal(self) -> None:
         """Ship the journal while a target is configured."""
         while True:
@@ -87,9 +106,12 @@ class BackupService:
                 await self._reconfigured.wait()
                 self._reconfigured.clear()
                 continue
-            with ExitStack() as stack:
+            stack = ExitStack()
+            try:
                 shipper = await asyncio.to_thread(self._open_shipper, config, stack)
                 await self._ship_with(config, shipper)
+            finally:
+                await asyncio.to_thread(stack.close)
 
     async def _ship_with(self, config: Config, shipper: Shipper) -> None:
         from consilium.node.backup.workspace import journal_lock
@@ -172,11 +194,12 @@ class BackupService:
         self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], pace: _Pace
     ) -> dict[str, Any]:
         try:
-            # The operator may have set up backups since the node started.
+            # The operator may have set a new target or key. Replacing the configuration reopens the journal.
             fresh = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
-            if fresh.backup != self._config.backup:
-                self._config = msgspec.structs.replace(self._config, backup=fresh.backup)
+            if not self._config.backup.target:
                 self._shipped_s = monotonic_s()
+            self._config = msgspec.structs.replace(self._config, backup=fresh.backup)
+            if fresh.backup.target:
                 self._reconfigured.set()
             return {"result": await asyncio.to_thread(work, self._config, pace)}
         except Refused as refusal:
