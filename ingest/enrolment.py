@@ -5,7 +5,7 @@ Both `consilium records import` and `ingest.importer` use this module.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 
 from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.records import Imported
@@ -18,9 +18,12 @@ from consilium.ledger.errors import Refused
 
 
 async def admit(
-    session: Session, patient: Wallet, others: Mapping[bytes, RpcClient]
+    session: Session,
+    patient: Wallet,
+    others: Mapping[bytes, RpcClient],
+    before_enrolment: Callable[[], Awaitable[object]] | None = None,
 ) -> dict[bytes, RpcClient]:
-    """Enrol a new patient as the session's institution.
+    """Enrol a new patient as the session's institution. `before_enrolment` is awaited only if the patient is new.
 
     Returns:
         The custodians from `others` to which `records.open_compartments` should give key shares.
@@ -31,6 +34,8 @@ async def admit(
     if await session.state(records.PATIENTS, patient.identity) is not None:
         await require_custody(session, patient.identity)
         return dict(others)
+    if before_enrolment is not None:
+        await before_enrolment()
     await recording.enrol(session, "patient", patient)
     settled = await session.state(settings.SETTINGS) or settings.DEFAULTS
     # Use one custodian more than the threshold, to tolerate one outage. Each extra custodian adds exposure.

@@ -12,7 +12,7 @@ import secrets
 import string
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -30,6 +30,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
+from consilium.database.journal import wait_until_shipped
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
 from consilium.ingest.classification.table import Table
@@ -46,6 +47,9 @@ from consilium.runtime import files
 
 OPENED_MAX: Final = 1_000
 """The maximum number of decrypted wallets cached during an import."""
+
+JOURNAL_TIMEOUT_S: Final = 2.0
+"""How long an enrolment waits until the backup target has the new wallet."""
 
 
 class ValidatedFile(Document, Protocol):
@@ -483,7 +487,10 @@ class Intake:
     async def _admit(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> Wallet:
         """Enrol the patient, open their compartments, deliver key shares, and return the updated wallet."""
         own = Session(self._rpc, self._genesis, patient)
-        others = await enrolment.admit(self._session, patient, self._others)
+        # A restore must know the wallet of every account on the ledger, or the patient would get a second account.
+        # If the backup target is unreachable, an alert fires and the enrolment proceeds.
+        shipped = partial(wait_until_shipped, self._journal.database, JOURNAL_TIMEOUT_S)
+        others = await enrolment.admit(self._session, patient, self._others, shipped)
         await asyncio.to_thread(self._whose.opened, file, patient.identity)
         patient = await recording.open_compartments(
             own,

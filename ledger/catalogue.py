@@ -529,6 +529,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Name an empty database with --database, or move a damaged one away. If the institution's database is "
             "intact, keep it with --keep-database.",
         ),
+        "backup.not_shipped": _entry(
+            "The change is in effect, but it has not reached the backup target, so a restore would undo it.",
+            "Start the node, and make the backup target reachable. Then check that `consilium backup status` shows no "
+            "waiting changes. If you must restore before that, use --stale-journal.",
+        ),
         "backup.unreachable": _entry(
             "The backup target cannot be read or written, or it is not the one that was set up.",
             "Mount its disk, and check its free space, its permissions and the settings in [backup].",

@@ -15,7 +15,7 @@ from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
-from consilium.cli.gateway.database import database_of
+from consilium.cli.gateway.database import database_of, require_in_backup
 from consilium.gateway.smart.clients import SERVICE_SCOPE, STANDARD_SCOPE, Client
 from consilium.gateway.smart.keysets import JSON_BYTES_MAX, key_set
 from consilium.ledger.errors import Refused
@@ -132,8 +132,11 @@ def list_(node: options.NodeFolder) -> Answer:
 @reported
 def remove(identifier: IdArgument, node: options.NodeFolder) -> Answer:
     """Remove a client application. Its tokens become invalid immediately."""
-    with _clients(node) as clients:
-        clients.remove(identifier)
+    from consilium.gateway.smart.client_registry import Clients
+
+    with database_of(node) as database:
+        Clients(database).remove(identifier)
+        require_in_backup(database)
     return Answer({"id": identifier}, f"{identifier} is no longer registered")
 
 

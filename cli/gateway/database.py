@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.client.wallet import Wallet
+from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
     from consilium.database import Database
@@ -22,3 +24,22 @@ def database_of(folder: Path, wallet: Wallet | None = None) -> Database:
 
     config = node_config(folder)
     return open_database(config, wallet or wallet_of(config))
+
+
+def require_in_backup(database: Database) -> None:
+    """Return once the backup target has the database's journaled changes, so that no restore can undo a removal.
+
+    Raises:
+        Refused: `backup.not_shipped`.
+    """
+    from consilium.database.journal import wait_until_shipped
+    from consilium.node.backup.journal import ship_once
+
+    if asyncio.run(wait_until_shipped(database)):
+        return
+    if database.config is None or not database.config.backup.target:
+        raise Refused("backup.not_shipped", "the node has not shipped it")
+    try:
+        ship_once(database.config, database)  # The node is stopped, or its own attempts fail.
+    except Refused as refusal:
+        raise Refused("backup.not_shipped", str(refusal)) from None

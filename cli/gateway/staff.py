@@ -16,7 +16,7 @@ from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, signed
-from consilium.cli.gateway.database import database_of
+from consilium.cli.gateway.database import database_of, require_in_backup
 from consilium.cli.identity.staff import note_name
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -94,7 +94,10 @@ def list_(node: options.NodeFolder) -> Answer:
 @reported
 def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
     """Remove a login and revoke its tokens. To block the practitioner everywhere, use `consilium staff suspend`."""
-    with _logins(node) as store:
-        if not store.forget_person(subject):
+    from consilium.gateway.smart.store import Store
+
+    with database_of(node) as database:
+        if not Store(database, wall_ms).forget_person(subject):
             raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
+        require_in_backup(database)
     return Answer({"subject": subject}, f"{subject} can no longer log in")

@@ -5,10 +5,14 @@ import os
 import shutil
 import sqlite3
 from contextlib import closing
+from functools import partial
 
 import pytest
 import sqlalchemy as sa
+from typer.testing import CliRunner
 
+from consilium.cli.gateway.database import require_in_backup
+from consilium.cli.main import app
 from consilium.client.crypto.envelope import envelope_digest, envelope_hasher
 from consilium.config.backup_status import read_status
 from consilium.config.editor import change_config
@@ -85,6 +89,10 @@ def test_everything_but_the_vote_log_and_tokens_is_restored(institution):
     kept |= {
         path: path.read_bytes() for path in (folder / "node.key", folder / "rpc.token", folder / "backup.key")
     }
+    for name in ("plugin", "data.lost"):
+        (folder / name).mkdir()
+        (folder / name / "000003.log").write_bytes(b"rows")
+    kept[folder / "plugin" / "000003.log"] = b"rows"
     shutil.copy(institution.recovery_key, folder / "forgotten")
     (folder / "node.log").write_text("a log")
     tables = {name: institution.rows(name) for name in ("notes", "wallets", "clients")}
@@ -109,7 +117,7 @@ def test_everything_but_the_vote_log_and_tokens_is_restored(institution):
     assert not any(b"a vote" in path.read_bytes() for path in (data / "promise").iterdir())
     assert {path: path.read_bytes() for path in kept} == kept
     assert (folder / "node.key").stat().st_mode & 0o777 == 0o600
-    assert not {"forgotten", "node.log"} & {*os.listdir(folder)}
+    assert not {"forgotten", "node.log", "data.lost"} & {*os.listdir(folder)}
     with closing(sqlite3.connect(folder / "plugin.sqlite")) as plugin:
         assert plugin.execute("SELECT n FROM t").fetchall() == [(95,)]
     assert institution.back_up()["backup"] == 2
@@ -453,3 +461,37 @@ def test_a_target_that_is_unmounted_or_misplaced_is_refused(institution, tmp_pat
     shutil.rmtree(institution.target)
     assert code_of(institution.back_up) == "backup.unreachable"
     assert not institution.target.exists()
+
+
+def test_a_removal_is_not_acknowledged_until_the_target_has_it(institution, monkeypatch):
+    monkeypatch.setattr(
+        journal.journal, "wait_until_shipped", partial(journal.journal.wait_until_shipped, timeout_s=0)
+    )
+    institution.insert("clients", name="stolen", edition=1)
+    institution.back_up()
+    institution.execute(institution.table("clients").delete())
+    institution.database.config = institution.config
+    unmounted = institution.target.rename(institution.root / "unmounted")
+    assert code_of(lambda: require_in_backup(institution.database)) == "backup.not_shipped"
+    unmounted.rename(institution.target)
+    require_in_backup(institution.database)
+    assert institution.lose_and_restore()["journal"]["complete"]
+    assert institution.rows("clients") == []
+
+
+@pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
+def test_the_journal_continues_after_a_move_to_postgresql(institution, postgresql):
+    institution.back_up()
+    institution.stack.close()
+    moved = CliRunner().invoke(
+        app, ["database", "copy", str(institution.folder), "--to", postgresql.new_database()]
+    )
+    assert moved.exit_code == 0, moved.output
+    institution.open()
+    institution.ship()
+    assert institution.verify()["journal_gaps"]
+    institution.back_up()
+    institution.admit(ADA, "Ada")
+    institution.ship()
+    assert institution.lose_and_restore()["journal"]["complete"]
+    assert (institution.config.database.url, institution.texts("wallets")) == ("", ["Ada"])
