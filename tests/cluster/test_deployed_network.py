@@ -2,97 +2,34 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
-import shutil
-import signal
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
-from typer.testing import CliRunner
 
 from consilium import sdk
-from consilium.cli.context.nodes import target
-from consilium.cli.main import app
 from consilium.client.rpc.proxy import PIECE_BYTES_MAX
 from consilium.client.wallet import Wallet
-from consilium.ledger.errors import Refused
-from consilium.runtime.net.ports import Reservation
-from consilium.testkit.cluster import processes
 from tests.cluster.endpoint import Endpoint, endpoint_at
+from tests.cluster.founded_network import command, founded, session_at
 from tests.cluster.test_fhir_writing import anchored, send
 
 NAMES = ("west", "north", "south", "east")
-WITHIN_S = 90.0
 PULSE = {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]}
 HIV = {"coding": [{"system": "http://snomed.info/sct", "code": "86406008"}]}
 
 Hospitals = dict[str, Path]
 
 
-def run(*words: object) -> Any:
-    done = CliRunner().invoke(app, [*map(str, words), "--json"])
-    assert done.exit_code == 0, done.output
-    return json.loads(done.stdout)
-
-
-async def command(*words: object) -> Any:
-    return await asyncio.to_thread(run, *words)
-
-
-async def wait_healthy(folder: Path) -> None:
-    async with asyncio.timeout(WITHIN_S):
-        while True:
-            try:
-                status = await target(str(folder)).status()
-                if status["healthy"] and all(one["connected"] for one in status["validators"]):
-                    return
-            except Refused as refusal:
-                if refusal.code != "rpc.unreachable":
-                    raise
-            await asyncio.sleep(0.1)
-
-
-def stop(child: processes.Child) -> None:
-    child.mark.send(signal.SIGKILL)
-    child.wait(WITHIN_S)
-
-
 @pytest.fixture(scope="module")
 def hospitals(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hospitals]:
-    """Follows "Create a network" in docs/guides/users/cli.md. The operators exchange only their cards and the
-    genesis document."""
-    folders = {name: tmp_path_factory.mktemp(name) / "srv" / "node" for name in NAMES}
-    mail = tmp_path_factory.mktemp("mail")
-    with ExitStack() as stack:
-        reserved = stack.enter_context(Reservation(2 * len(NAMES)))
-        addresses = (f"127.0.0.1:{port}" for port in reserved.ports)
-        for name, folder in folders.items():
-            folder.parent.mkdir()
-            p2p = next(addresses)
-            places = ("--address", p2p, "--listen", p2p, "--rpc", next(addresses))
-            run("node", "init", folder, "--name", name, *places, "--generate-passphrase")
-        cards = [shutil.copy(folder / "card.json", mail / f"{name}.json") for name, folder in folders.items()]
-        run("network", "found", *cards, "--issuer", NAMES[-1], "--out", mail / "genesis.json")
-        reserved.yield_to_nodes()
-        for folder in folders.values():
-            run("node", "join", folder, "--genesis", mail / "genesis.json", *cards)
-            stack.callback(stop, processes.start_node(folder, owned=True))
-        for folder in folders.values():
-            asyncio.run(wait_healthy(folder))
-        yield folders
-
-
-@asynccontextmanager
-async def session_at(folder: Path, wallet: Wallet | None = None) -> AsyncIterator[sdk.Session]:
-    node = target(str(folder))
-    async with sdk.connect(node.url, wallet or node.institution(), token=node.token) as session:
-        yield session
+    with founded(tmp_path_factory, NAMES, NAMES[-1:]) as network:
+        yield network.folders
 
 
 @asynccontextmanager
