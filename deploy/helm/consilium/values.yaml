@@ -25,6 +25,17 @@ database:
   # A Secret that exists, with the user's password under the key `password`.
   passwordSecret: ""
 
+# A CronJob that takes and verifies a backup. Run `consilium backup init` in the node's pod first
+# (docs/guides/operators/backup.md).
+backup:
+  # A Secret that exists, with the contents of the node's rpc.token under the key `token`. Empty: no CronJob.
+  tokenSecret: ""
+  schedule: "0 2 * * *"
+  # The node's RPC address, with a name that its certificate has. Empty: the chart's own Service.
+  nodeUrl: ""
+  # A ConfigMap with the certificate's private CA under the key `ca.crt`. Empty: the public CAs.
+  caConfigMap: ""
+
 # The address at which peers reach this node. Port 7100 needs plain TCP: the node terminates TLS, so an HTTP proxy cannot work.
 peers:
   type: LoadBalancer
