@@ -85,7 +85,9 @@ def test_every_container_gets_the_database() -> None:
 @pytest.mark.parametrize(("certificate", "scheme"), [("", "http"), ("certificate", "https")])
 def test_the_backup_job_calls_the_node_and_no_service_selects_it(certificate: str, scheme: str) -> None:
     values = f"backup.tokenSecret=token,backup.caConfigMap=ca,rpc.tlsSecret={certificate}"
-    found = [one for one in yaml.safe_load_all(_helm("template", "st-anna", str(CHART), "--set", values)) if one]
+    found = [
+        one for one in yaml.safe_load_all(_helm("template", "st-anna", str(CHART), "--set", values)) if one
+    ]
     (job,) = (one["spec"]["jobTemplate"]["spec"]["template"] for one in found if one["kind"] == "CronJob")
     (container,) = job["spec"]["containers"]
     parse_command(container["args"])
