@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Protocol
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
@@ -14,6 +15,7 @@ from consilium.client.session import Session
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import Config
 from consilium.database import Database, open_database
+from consilium.gateway.smart.session_keys import stored_session
 from consilium.ingest.queue import wiring as receiving
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ledger.genesis import Genesis
@@ -81,7 +83,9 @@ async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnect
         clock_ms = named_clock(beside.genesis.chain_id) or wall_ms
         institution = Session(rpc, beside.genesis, beside.institution, clock_ms=clock_ms)
         named = [rpc, *others] if beside.custodians else []
-        road = await receiving.open_pipeline(beside.config, database, institution, named)
+        road = await receiving.open_pipeline(
+            beside.config, database, institution, named, partial(stored_session, database, institution)
+        )
         recording = await stack.enter_async_context(background_recording(road))
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)

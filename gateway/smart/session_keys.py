@@ -18,6 +18,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people import identity
 from consilium.contracts.people.sessions import SESSION_MS_MAX
+from consilium.database import Database
 from consilium.gateway.shared import locks
 from consilium.gateway.smart.store import Shift, Store
 from consilium.ledger.errors import Refused
@@ -76,14 +77,7 @@ class SessionKeyManager:
         known = self._open.get(practitioner)
         if known is None or known[0] != stored:
             shift = await self.begin(practitioner, lasting_ms=1)
-            root = boxes.open_sealed(self._institution.wallet.encryption, shift.sealed)
-            session = Session(
-                self._institution.rpc,
-                self._institution.genesis,
-                Wallet.of_root(root, "shift", "practitioner"),
-                clock_ms=lambda: self._institution.clock_ms,
-                sender=practitioner,
-            )
+            session = _session_of(self._institution, shift)
             known = self._open[practitioner] = (stored if shift in stored else [shift, *stored], session)
         return known[1]
 
@@ -95,3 +89,20 @@ class SessionKeyManager:
                 # The private key is already deleted, so a failed revocation is harmless: the key will expire.
                 with contextlib.suppress(Refused):
                     await sessions.end(self._institution, practitioner, shift.key)
+
+
+def stored_session(database: Database, institution: Session, practitioner: bytes) -> Session | None:
+    """Return a session with a practitioner's newest key, or None if they are not logged in. This blocks."""
+    shifts = Store(database, lambda: institution.clock_ms).shifts(practitioner)
+    return _session_of(institution, shifts[0]) if shifts else None
+
+
+def _session_of(institution: Session, shift: Shift) -> Session:
+    root = boxes.open_sealed(institution.wallet.encryption, shift.sealed)
+    return Session(
+        institution.rpc,
+        institution.genesis,
+        Wallet.of_root(root, "shift", "practitioner"),
+        clock_ms=lambda: institution.clock_ms,
+        sender=shift.practitioner,
+    )

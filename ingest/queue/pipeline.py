@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections import OrderedDict
-from collections.abc import AsyncIterator, Sequence
+from collections import OrderedDict, deque
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from itertools import accumulate
 from typing import Final
@@ -58,10 +58,19 @@ _LOGGED_OUT: Final = frozenset({"identity.key_not_authorised", "identity.session
 _log: Final = structlog.get_logger("gateway")
 
 
-class Recorders:
-    """An LRU cache of practitioners' sessions, used to sign their records while they are logged in."""
+StoredSessions = Callable[[bytes], Session | None]
 
-    def __init__(self) -> None:
+
+class Recorders:
+    """An LRU cache of practitioners' sessions, used to sign their records while they are logged in.
+
+    `stored` blocks, and returns the session of a practitioner whose write another process has accepted.
+    """
+
+    def __init__(self, stored: StoredSessions | None = None) -> None:
+        self._stored = stored
+        self._ended: deque[bytes] = deque(maxlen=RECORDERS_MAX)
+        """The keys that the ledger has rejected, although they may still be stored."""
         self._known: OrderedDict[bytes, Session] = OrderedDict()
 
     def note(self, session: Session) -> None:
@@ -71,13 +80,24 @@ class Recorders:
         while len(self._known) > RECORDERS_MAX:
             self._known.popitem(last=False)
 
+    async def recall(self, identities: Iterable[bytes]) -> None:
+        """Load the stored sessions of those practitioners whom this process does not know."""
+        if self._stored is None:
+            return
+        for identity in set(identities) - {b""} - self._known.keys():
+            session = await asyncio.to_thread(self._stored, identity)
+            if session is not None and session.wallet.signing.public not in self._ended:
+                self.note(session)
+
     def find(self, identity: bytes) -> Session | None:
         """Return a practitioner's session, or None if the institution must sign instead."""
         return self._known.get(identity)
 
     def forget(self, identity: bytes) -> bool:
         """Drop an ended session, and return whether it was cached."""
-        return self._known.pop(identity, None) is not None
+        if (session := self._known.pop(identity, None)) is not None:
+            self._ended.append(session.wallet.signing.public)
+        return session is not None
 
 
 class IngestionPipeline:
@@ -284,6 +304,7 @@ class IngestionPipeline:
         if not is_again:
             await asyncio.to_thread(self._inbox.leave, person, batch, numbers)
         shares = await asyncio.to_thread(self._as_they_stand, group.parts)
+        await self._recorders.recall(one.recorder for one in shares)
         arrived = RecordingProgress()
         try:
             await self._recording.record(person, batch, shares, arrived, is_again=is_again)

@@ -20,7 +20,7 @@ from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.queue.patients import PatientResolver
-from consilium.ingest.queue.pipeline import IngestionPipeline, Recorders
+from consilium.ingest.queue.pipeline import IngestionPipeline, Recorders, StoredSessions
 from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
@@ -33,11 +33,16 @@ INCOMPLETE_S: Final = 2.0
 
 
 async def open_pipeline(
-    config: Config, database: Database, session: Session, custodians: Sequence[RpcClient]
+    config: Config,
+    database: Database,
+    session: Session,
+    custodians: Sequence[RpcClient],
+    stored_sessions: StoredSessions | None = None,
 ) -> IngestionPipeline:
     """Open the ingestion pipeline of the session's institution. Several processes may share its database.
 
     New patients' sensitive compartments go to `custodians`, or if that is empty to those that the node can reach.
+    With `stored_sessions`, a record names its practitioner even if another process has accepted it.
 
     Raises:
         Refused: `database.*` or `classification.bad_table`.
@@ -45,7 +50,7 @@ async def open_pipeline(
     section = config.intake
     inbox = await asyncio.to_thread(Inbox, database, section.waiting_bytes)
     await asyncio.to_thread(wallet_folder.create_folder, config)
-    hasher, table, recorders = QueueHasher(session.wallet), table_of(config), Recorders()
+    hasher, table, recorders = QueueHasher(session.wallet), table_of(config), Recorders(stored_sessions)
     systems, folder = section.record_number_systems, wallet_folder.folder_of(config)
     journal = IntakeJournal(database)
     accounts = Accounts(folder, ManagedWallets(database), journal)

@@ -319,6 +319,8 @@ async def test_two_gateways_lose_nothing_and_record_nothing_twice(tmp_path):
 
         records = await sdk.history.records_of(cluster.clients[HOSPITAL], ward.patient.identity)
         assert len(records) == records_before + 2 + WRITERS * WRITES
+        (lee,) = StaffNames(node.path).all()
+        assert sum(one.written.practitioner == lee for one in records) == 2 + WRITERS * WRITES
         texts = {
             one["code"].get("text"): one["id"]
             for one in await exported(balancer, await start_export(balancer))
