@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-import tempfile
+import shutil
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -78,17 +79,16 @@ def init(
     copies = _copied_files(config, settings)
     if node_ca is not None:
         settings["gateway"]["node_ca_file"], copies[NODE_CA_FILE] = NODE_CA_FILE, node_ca
-    with (
-        disk_errors.translate_disk_errors(folder),
-        tempfile.TemporaryDirectory(prefix=f".{folder.name}-", dir=folder.parent) as temporary,
-    ):
-        new = Path(temporary) / folder.name
-        new.mkdir(mode=0o700)
-        write_config(new / CONFIG_FILE, settings, config.p2p.peers)
-        for name, source in copies.items():
-            (new / name).parent.mkdir(mode=0o700, exist_ok=True)
-            files.write_atomically(new / name, files.read_bounded(source, FILE_BYTES_MAX), files.SECRET_MODE)
-        new.rename(folder)
+    contents = {name: files.read_bounded(source, FILE_BYTES_MAX) for name, source in copies.items()}
+    with disk_errors.translate_disk_errors(folder), ExitStack() as on_failure:
+        folder.mkdir(mode=0o700, parents=True)
+        on_failure.callback(shutil.rmtree, folder, ignore_errors=True)
+        if config.intake.patients_folder:
+            (folder / WALLETS_FOLDER).mkdir(mode=0o700)
+        for name, content in contents.items():
+            files.write_atomically(folder / name, content, files.SECRET_MODE)
+        write_config(folder / CONFIG_FILE, settings, config.p2p.peers)
+        on_failure.pop_all()
     return Answer(
         {"folder": str(folder), "node": node_url, "url": config.gateway.url},
         f"Created {folder}. Copy it to each gateway's machine, and run `consilium gateway start` on the copy.",
