@@ -14,3 +14,4 @@ def load(name):
 
 
 DOSAGES, RESULTS, LISTS = load("dosages"), load("results"), load("lists")
+COURSES, DIRECTIVES = load("courses"), load("directives")

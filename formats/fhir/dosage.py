@@ -191,7 +191,8 @@ def _duration(limits: Limits, unit: Any) -> str:
     return f"{low} to {end}" if high else end
 
 
-def _time_unit(quantity: Any) -> str:
+def time_unit(quantity: Any) -> str:
+    """Return the UCUM code of a Duration's unit, or an empty string."""
     name = text(mapping(quantity).get("code")) or text(mapping(quantity).get("unit"))
     spelled = (code for code, word in _UNITS.items() if word == name.lower().removesuffix("s"))
     return name if name in _UNITS else next(spelled, "")
@@ -203,9 +204,9 @@ def _per(unit: str) -> str:
 
 def _duration_quantity(value: Any) -> str:
     quantity = mapping(value)
-    if not _time_unit(quantity):
+    if not time_unit(quantity):
         return _required(text(quantity.get("unit")) and quantity_text(quantity))
-    length = _duration((_positive(quantity.get("value")), ""), _time_unit(quantity))
+    length = _duration((_positive(quantity.get("value")), ""), time_unit(quantity))
     return compared(quantity.get("comparator"), length)
 
 
@@ -213,7 +214,7 @@ def _duration_range(value: Any) -> str:
     low, high = (_only(value, "low", "high").get(name) for name in ("low", "high"))
     if low is None or high is None:
         return compared("<=" if low is None else ">=", _duration_quantity(low or high))
-    has_same_unit = _time_unit(low) and _time_unit(low) == _time_unit(high)
+    has_same_unit = time_unit(low) and time_unit(low) == time_unit(high)
     first = _required(quantity_text(low, with_unit=False)) if has_same_unit else _duration_quantity(low)
     return f"{first} to {_duration_quantity(high)}"
 
@@ -325,8 +326,8 @@ def _dose_and_rate(value: Any, is_labelled: bool) -> str:
 def _maximum_per_period(value: Any) -> str:
     ratio = _only(value, "numerator", "denominator")
     amount, period = _required(quantity_text(ratio.get("numerator"))), mapping(ratio.get("denominator"))
-    if period.get("value") == 1 and not period.get("comparator") and _time_unit(period):
-        return f"{amount} {_per(_time_unit(period))}"
+    if period.get("value") == 1 and not period.get("comparator") and time_unit(period):
+        return f"{amount} {_per(time_unit(period))}"
     return f"{amount} in {_duration_quantity(period)}"
 
 

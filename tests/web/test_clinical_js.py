@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.clinical_vectors import DOSAGES, LISTS, NOW_MS, RESULTS
+from tests.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, LISTS, NOW_MS, RESULTS
 from tests.web.clinical_charts import build, chart, texts
 
 UNSUPPORTED = {"en": "This dosage cannot be summarised", "de": "Diese Dosierung lässt sich hier nicht"}
@@ -72,6 +72,45 @@ def test_list_vectors_in_either_order_of_records(run_node):
         assert len(reconciled["unconfirmed"]) == len(row.get("unconfirmed", ()))
         lines = reconciled["current"] + reconciled["negated"]
         assert set(row["contradictions"]) <= {text for line in lines for text in texts(line["warnings"])}
+
+
+def test_course_vectors(run_node):
+    for row, built in zip(COURSES, build(run_node, *(chart(row["order"]) for row in COURSES)), strict=True):
+        [line] = built["medications"]["current"]
+        assert any("may have ended" in text for text in texts(line["warnings"])) == row["over"], row
+
+
+def test_directive_vectors(run_node):
+    charts = build(run_node, *(chart(row["resource"]) for row in DIRECTIVES))
+    for row, built in zip(DIRECTIVES, charts, strict=True):
+        assert [line["title"] for line in built["banner"]["flags"]] == (
+            [row["banner"]] if row["banner"] else []
+        )
+
+
+def test_the_banner_shows_only_the_newest_code_status(describe):
+    status = {"resourceType": "Observation", "code": {"text": "Code status"}}
+    built = describe(
+        status | {"valueString": "DNR", "effectiveDateTime": "2025"},
+        status | {"valueString": "Full code", "effectiveDateTime": "2026"},
+    )
+    assert [line["title"] for line in built["banner"]["flags"]] == ["Code status: Full code"]
+
+
+def test_lines_and_series_say_what_they_contain(describe):
+    product = {"coding": [{"system": "http://hl7.org/fhir/sid/ndc", "code": "1"}]}
+    built = describe(
+        request("", medicationCodeableConcept=product),
+        request("", medicationCodeableConcept=product | {"text": "Citalopram"}, status="completed"),
+        {"resourceType": "Condition", "code": {"text": "Cough"}, "category": [coded("encounter-diagnosis")]},
+        result("1558-6", 90, "mg/dL", "2026-02-01"),
+        result("2345-7", 180, "mg/dL"),
+    )
+    assert built["medications"]["current"][0]["title"] == "Citalopram / code 1"
+    assert texts(built["problems"]["current"][0]["warnings"]) == [
+        "Diagnosis of one visit, without a current status"
+    ]
+    assert [series["title"] for series in built["series"]] == ["Blood sugar"]
 
 
 def test_an_allergy_shows_the_worst_reaction_of_any_source(describe):

@@ -4,13 +4,14 @@ import type { Identifier } from "fhir/r4.js";
 import { isBefore } from "./calendar.ts";
 import { conceptText, nameText, qualified, rankNames, type Formats } from "./datatypes.ts";
 import type { Described } from "./describe.ts";
-import { codes, distinct, groupBy, join, list, objects, text, type Json } from "./elements.ts";
-import { absenceScope, groupByIdentity, hasCode, lineOf, newestFirst, saysNothing } from "./reconcile.ts";
+import { isDirective } from "./directives.ts";
+import { distinct, fold, groupBy, join, list, objects, text, type Json } from "./elements.ts";
+import { absenceScope, dateOf, groupByIdentity, hasCode, lineOf, newestFirst, saysNothing } from "./reconcile.ts";
 import { TIMING } from "./texts/phrases.ts";
 import type { Context } from "./titles.ts";
 import type { Banner, ChartRecord, ClinicalDate, ListItem, Warning } from "./types.ts";
 
-export const BANNER_TYPES = ["Patient", "Flag", "Consent", "ServiceRequest", "Device", "DeviceUseStatement"];
+export const BANNER_TYPES = ["Patient", "Flag", "Device", "DeviceUseStatement"];
 const MONTHS_SHOWN_MAX = 23;
 
 /** Returns the age in days, months or years. If the date of birth is partial, the age can be a range. */
@@ -48,7 +49,23 @@ function linesOf<R extends ChartRecord>(items: Described<R>[]): ListItem<R>[] {
   ];
 }
 
-const isInForce = (item: Described) => !item.standing.ended && !hasCode(item, "inactive", "completed", "stopped", "rejected", "revoked", "draft", "proposed");
+const isInForce = (item: Described) => !item.standing.ended && !hasCode(item, "inactive", "completed", "stopped", "rejected", "revoked", "draft", "proposed",
+  "cancelled", "resolved", "refuted");
+
+/** Returns one line for each distinct decision. A banner may show only titles, so each title includes its negation or value. */
+function directiveLines<R extends ChartRecord>({ language }: Formats, valid: Described<R>[]): ListItem<R>[] {
+  const inForce = valid.filter((item) => isDirective(item.resource) && isInForce(item));
+  const lines = inForce.map((item) => {
+    const { entry } = item;
+    const title = join([entry.negated ? language.phrase("warning.doNotPerform") : "", entry.title, fold(entry.value) === fold(entry.title) ? "" : entry.value], ": ");
+    return { item, title };
+  });
+  // A confirmed observation of the resuscitation status replaces the earlier observations with the same code.
+  const observations = inForce.filter(({ entry }) => entry.type === "Observation" && entry.confirmed && entry.value);
+  const replaced = groupByIdentity(observations).flatMap((group) => group.filter((item) => isBefore(dateOf(item), dateOf(group[0]))));
+  return [...groupBy(lines.filter(({ item }) => !replaced.includes(item)), ({ item, title }) => `${item.entry.confirmed} ${fold(title)}`).values()]
+    .map((same) => ({ ...lineOf(same.map(({ item }) => item)), title: same[0].title, value: "" }));
+}
 
 function devicesInUse<R extends ChartRecord>({ references }: Context, valid: Described<R>[]): Described<R>[] {
   const statements = valid.filter(({ entry }) => entry.type === "DeviceUseStatement");
@@ -81,10 +98,6 @@ export function buildBanner<R extends ChartRecord>(context: Context, all: Descri
   if (differ(deaths) || (isDeceased && patients[0].deceasedBoolean === false)) conflict(language.phrase("conflict.death"));
   if (!isDeceased && records.some(({ resource }) => hasDied(resource))) conflict(language.phrase("unconfirmedDeath"), "unconfirmed");
 
-  const isAlert = ({ entry, resource }: Described) => entry.type === "Flag" || (entry.type === "Consent" && codes(resource.scope).includes("adr"));
-  const prohibitions = valid.filter((item) => item.entry.type === "ServiceRequest" && item.entry.negated && isInForce(item));
-  // A banner may show only titles, so the title of an order not to do something includes the negation.
-  const negate = (line: ListItem<R>) => ({ ...line, title: join([language.phrase("warning.doNotPerform"), line.title], ": ") });
   return {
     name,
     otherNames: others.map(([other, [{ use }]]) => qualified(other, language.code(text(use)))),
@@ -94,7 +107,7 @@ export function buildBanner<R extends ChartRecord>(context: Context, all: Descri
     identifiers: identifiers(context, patients),
     deceased: deaths[0] ? language.phrase("died", { date: deaths[0].day }) : isDeceased ? language.phrase("deceased") : "",
     warnings: [...groupBy(warnings, (warning) => warning.text).values()].map(([first]) => first),
-    flags: [...linesOf(valid.filter((item) => isAlert(item) && isInForce(item))), ...linesOf(prohibitions).map(negate)],
+    flags: [...linesOf(valid.filter((item) => item.entry.type === "Flag" && isInForce(item))), ...directiveLines(context, valid)],
     devices: linesOf(devicesInUse(context, valid)),
   };
 }

@@ -4,6 +4,7 @@ import { attachmentElements } from "./attachments.ts";
 import { BANNER_TYPES, buildBanner } from "./banner.ts";
 import { Calendar } from "./calendar.ts";
 import { describe, memberReferences, type Described } from "./describe.ts";
+import { isDirective } from "./directives.ts";
 import { fold, object, objects } from "./elements.ts";
 import { Language } from "./language.ts";
 import { reconcileAllergies, reconcileImmunizations, reconcileProblems } from "./lists.ts";
@@ -67,7 +68,7 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
 
   const byId = lazy(() => new Map(records.map((record) => [record.recordId, record])));
   const entries = lazy(() => records.map(described).sort(newestFirst).map(({ entry }) => entry));
-  const banner = lazy(() => buildBanner(context, ofType(...BANNER_TYPES)));
+  const banner = lazy(() => buildBanner(context, records.filter(({ resource }) => BANNER_TYPES.includes(typeOf(resource)) || isDirective(object(resource))).map(described)));
   const medications = lazy(() => reconcileMedications(context, ofType(...MEDICATION_TYPES)));
   const allergies = lazy(() => reconcileAllergies(context, ofType("AllergyIntolerance")));
   const problems = lazy(() => reconcileProblems(context, ofType("Condition")));

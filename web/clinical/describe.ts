@@ -1,7 +1,10 @@
 // Describes one resource: its title, value, warnings, facts, results and attachments.
 
 import { attachmentsOf } from "./attachments.ts";
+import { DAY_MS } from "./calendar.ts";
+import { courseDays } from "./courses.ts";
 import { conceptText, qualified, quantityText, recordedName } from "./datatypes.ts";
+import { provisionsText } from "./directives.ts";
 import { dosageSteps } from "./dosage.ts";
 import { choiceKey, codes, distinct, fold, join, list, object, objects, select, text, type Json } from "./elements.ts";
 import { FactWriter, findExtensions } from "./facts.ts";
@@ -13,7 +16,7 @@ import { bloodPressure, measure, type Measurement } from "./results.ts";
 import { sortWarnings, standingOf, STATUS_ELEMENTS, type Standing } from "./status.ts";
 import { ELEMENTS } from "./texts/labels.ts";
 import { referenceTitle, titleOf, type Context, type Title } from "./titles.ts";
-import type { ChartRecord, Entry, Fact, Interpretation, ResultRow, Warning } from "./types.ts";
+import type { ChartRecord, ClinicalDate, Entry, Fact, Interpretation, ResultRow, Warning } from "./types.ts";
 
 /** An entry with the intermediate results that lists and series need. */
 export interface Described<R extends ChartRecord = ChartRecord> {
@@ -37,6 +40,9 @@ const SHOWN_ELSEWHERE: Record<string, string[]> = {
 };
 /** Without a name, a record of these types cannot be acted on. */
 const NEEDS_NAME = /^(Medication\w*|AllergyIntolerance|Condition|Immunization|Observation|Flag|DeviceUseStatement)$/;
+
+/** How much later a course can have begun than the first instant of its date. */
+const UNCERTAINTY_DAYS = { year: 366, month: 31, day: 1, time: 1 };
 
 export const memberReferences = (resource: Json): unknown[] =>
   list(typeOf(resource) === "DiagnosticReport" ? resource.result : typeOf(resource) === "Observation" ? resource.hasMember : []);
@@ -64,6 +70,7 @@ function headline(context: Context, writer: FactWriter, resource: Json): string 
   const type = typeOf(resource);
   if (type === "AllergyIntolerance") return reactionsText(context, [resource]);
   if (type === "FamilyMemberHistory") return familyConditions(context, writer, resource);
+  if (type === "Consent") return provisionsText(context, resource);
   if (type === "Condition") return join([writer.member(resource, "severity"), writer.member(resource, "bodySite")]);
   if (ruleOf(resource).category === "billing") return billedAmounts(context, resource);
   return writer.dosage(dosageSteps(resource));
@@ -79,6 +86,14 @@ function riskWarnings(context: Context, resource: Json): Warning[] {
   if (typeOf(resource) !== "AllergyIntolerance") return [];
   const key = resource.criticality === "high" ? "warning.highRisk" : reactionsOf(context, [resource])[0]?.rank >= SEVERE ? "warning.severeReaction" : null;
   return key ? [{ code: "high-risk", severity: "critical", text: context.language.phrase(key) }] : [];
+}
+
+/** Returns whether a course would be over if the patient began it on the date of its record. */
+function mayHaveEnded({ calendar }: Context, resource: Json, standing: Standing, start: ClinicalDate): boolean {
+  const isDated = standing.warnings.some(({ code }) => code === "ended" || code === "not-started");
+  if (isDated || standing.negated || !standing.codes.some((code) => ["active", "unknown", "dispensed"].includes(code))) return false;
+  const days = courseDays(resource);
+  return days !== null && calendar.nowMs > start.ms + (days + UNCERTAINTY_DAYS[start.precision]) * DAY_MS;
 }
 
 /** Returns the rows of a panel's members, with nested panels flattened. A member that occurs twice has one row. */
@@ -151,6 +166,8 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   if (hasOthers) writer.omitted.add("extension");
   const isUnnamed = !title.text && NEEDS_NAME.test(type);
 
+  const date = ruleOf(resource).date.flatMap((path) => select(resource, path)).map((iso) => calendar.date(iso)).find(Boolean) ?? null;
+  const recorded = calendar.instant(record.recordedMs);
   const notice = (applies: unknown, code: Warning["code"], message: string): Warning[] => (applies ? [{ code, severity: "warning", text: message }] : []);
   const focus = type === "Observation" ? join(list(resource.focus).map((target) => referenceTitle(context, located, target).text || language.phrase("unavailable"))) : "";
   const warnings = sortWarnings([
@@ -160,6 +177,7 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
     ...notice(writer.incomplete || isUnnamed, "incomplete", language.phrase("warning.incomplete")),
     ...notice(members.isMissing, "incomplete", language.phrase("warning.missingResults")),
     ...notice(focus, "status", language.phrase("warning.focus", { focus })),
+    ...notice(mayHaveEnded(context, resource, standing, date ?? recorded), "ended", language.phrase("warning.courseOver")),
     ...medication.warnings,
     ...(standing.voided || standing.negated ? [] : [
       ...riskWarnings(context, resource),
@@ -168,8 +186,6 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
     ]),
   ]);
 
-  const date = ruleOf(resource).date.flatMap((path) => select(resource, path)).map((iso) => calendar.date(iso)).find(Boolean) ?? null;
-  const recorded = calendar.instant(record.recordedMs);
   const typeLabel = language.kind(type);
   const name = title.text || (isUnnamed ? language.phrase("unnamed", { type: typeLabel }) : typeLabel);
   const encounter = references.resolve(record, resource.encounter ?? select(resource, "context.encounter")[0] ?? resource.context);

@@ -64,7 +64,7 @@ function duration(formats: Formats, [low, high]: [string, string], unit: unknown
 }
 
 /** Returns the UCUM code of a Duration's unit, or "". */
-function timeUnit(value: unknown): string {
+export function timeUnit(value: unknown): string {
   const { code, unit } = object<Quantity>(value);
   const name = text(code) || text(unit);
   return lookup(TIMING, `one.${name}`) ? name : lookup(UNIT_NAMES, name.toLowerCase().replace(/s$/, "")) ?? "";

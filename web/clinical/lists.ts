@@ -55,6 +55,9 @@ export function reconcileProblems<R extends ChartRecord>(formats: Formats, all: 
       continue;
     }
     const line = lineOf(active, group);
+    if (active.every(({ resource }) => !resource.clinicalStatus && codes(resource.category).includes("encounter-diagnosis"))) {
+      line.warnings.push({ code: "status", severity: "info", text: formats.language.phrase("warning.visitDiagnosis") });
+    }
     builder.list.current.push(line);
     // An episode that ended before the current one began is history, not a contradiction.
     const denial = group.find((item) => isOver(item) && !isBefore(endOf(item), line.date));

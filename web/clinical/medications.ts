@@ -2,16 +2,19 @@
 // A current record leaves the list only because of its own status or period, or because of a later order not to give the medication.
 
 import { DAY_MS, isBefore } from "./calendar.ts";
-import { magnitude, type Formats } from "./datatypes.ts";
+import { daysOf } from "./courses.ts";
+import { magnitude, recordedName, type Formats } from "./datatypes.ts";
 import type { Described } from "./describe.ts";
-import { fold, groupBy, lookup } from "./elements.ts";
+import { distinct, fold, groupBy, join, object } from "./elements.ts";
 import { dateOf, groupByIdentity, hasCode, lineOf, ListBuilder, pastLine } from "./reconcile.ts";
-import { unitCode } from "./results.ts";
-import type { ChartRecord, ListItem, ReconciledList } from "./types.ts";
+import type { Context } from "./titles.ts";
+import type { ChartRecord, ClinicalDate, ListItem, ReconciledList } from "./types.ts";
 
 /** How long a dispensed medication counts as current if the record does not say how long the supply lasts. */
 const SUPPLY_DEFAULT_DAYS = 90;
-const DAYS_PER_UNIT: Record<string, number> = { wk: 7, mo: 30 };
+/** Salts, dose forms and release durations, which do not distinguish substances. */
+const NOT_SUBSTANCE = /^\d+ hr |\b(hydrochloride?|hcl|(?<=\w )(sodium|potassium|calcium|natrium)|oral|tablets?|tabletten?|capsules?)\b/g;
+const STRENGTH = /(\d+(?:[.,]\d+)?) ?(?:mg|mcg|[uμ]g|g)\b/g;
 const NOT_IN_EFFECT = ["completed", "stopped", "cancelled", "expired", "draft", "not-taken", "not-done", "declined", "proposal", "option"];
 
 const isSupply = (item: Described) => item.entry.type === "MedicationDispense" || hasCode(item, "dispensed");
@@ -19,11 +22,16 @@ const isProhibition = (item: Described) => item.entry.type === "MedicationReques
 const isInEffect = (item: Described) => !item.standing.ended && !hasCode(item, ...NOT_IN_EFFECT);
 const words = (title: string): string[] => fold(title).match(/\p{L}{4,}/gu) ?? [];
 
+/** Returns the part of a name that precedes its strength or brand: "warfarin" for "Warfarin Sodium 5 MG Oral Tablet". */
+const substanceOf = ({ title }: Described): string =>
+  (title.concepts.some(recordedName) ? fold(fold(title.text).replace(NOT_SUBSTANCE, "").split(/(?:^| )[\d(]/)[0]) : "");
+const strengthOf = ({ title }: Described): string => [...fold(title.text).matchAll(STRENGTH)].map(([, digits]) => Number(digits.replace(",", ".")))[0]?.toString() ?? "";
+
 function isCurrent({ calendar }: Formats, item: Described): boolean {
   if (item.entry.negated || item.standing.ended) return false;
   if (!isSupply(item)) return item.entry.type === "MedicationAdministration" ? hasCode(item, "in-progress", "on-hold") : isInEffect(item);
-  const { daysSupply } = item.resource;
-  const days = (magnitude(daysSupply) ?? SUPPLY_DEFAULT_DAYS) * (lookup(DAYS_PER_UNIT, unitCode(daysSupply)) ?? 1);
+  const supply = item.resource.daysSupply ?? object(item.resource.dispenseRequest).expectedSupplyDuration;
+  const days = daysOf(supply) ?? magnitude(supply) ?? SUPPLY_DEFAULT_DAYS;
   return hasCode(item, "completed", "dispensed") && calendar.nowMs < dateOf(item).ms + (days + 1) * DAY_MS;
 }
 
@@ -33,16 +41,18 @@ function overrides(order: Described, { entry }: Described): boolean {
   return isPlain && entry.date !== null && order.entry.date !== null && isBefore(entry.date, order.entry.date);
 }
 
+/** Returns when a medication was stopped. The date of a statement is when the patient began to take it. */
+const stopDate = ({ calendar }: Formats, item: Described): ClinicalDate =>
+  calendar.date(object(item.resource.effectivePeriod).end) ?? calendar.date(item.resource.dateAsserted) ?? dateOf(item);
+
 /** A stopped order is dated when it was written, so it also disputes a supply that was dispensed later. */
-function denies(item: Described, newest: Described): boolean {
+function denies(formats: Formats, item: Described, newest: Described): boolean {
   const isStop = ["MedicationRequest", "MedicationStatement"].includes(item.entry.type) && hasCode(item, "stopped", "not-taken");
-  return isStop && !isProhibition(item) && (isSupply(newest) || isBefore(dateOf(newest), dateOf(item)));
+  return isStop && !isProhibition(item) && (isSupply(newest) || isBefore(dateOf(newest), stopDate(formats, item)));
 }
 
 /** Returns one line for each distinct dosage. Records without a dosage join the newest line. */
-function currentLines<R extends ChartRecord>(formats: Formats, current: Described<R>[], group: Described<R>[]): ListItem<R>[] {
-  const orders = current.filter((item) => !isSupply(item));
-  const shown = orders.length ? orders : current;
+function currentLines<R extends ChartRecord>(formats: Formats, shown: Described<R>[], group: Described<R>[]): ListItem<R>[] {
   const dosages = [...groupBy(shown.filter(({ entry }) => entry.value), ({ entry }) => fold(entry.value)).values()];
   const [newest = [], ...others] = dosages;
   const lines = [[...newest, ...shown.filter(({ entry }) => !entry.value)], ...others].map((merged) => lineOf(merged, group));
@@ -52,11 +62,39 @@ function currentLines<R extends ChartRecord>(formats: Formats, current: Describe
   return lines;
 }
 
-export function reconcileMedications<R extends ChartRecord>(formats: Formats, all: Described<R>[]): ReconciledList<R> {
+/** The current records of one medication, and the lines that show them. */
+interface Listed<R extends ChartRecord> {
+  shown: Described<R>[];
+  lines: ListItem<R>[];
+}
+
+/** Reports medications with different codes and the same substance, and orders that a later order replaces. */
+function reportOverlaps<R extends ChartRecord>({ language, references }: Context, builder: ListBuilder<R>, listed: Listed<R>[]): void {
+  for (const [substance, same] of groupBy(listed, ({ shown }) => substanceOf(shown[0]))) {
+    if (!substance || same.length < 2) continue;
+    const titles = join(same.map(({ shown }) => lineOf(shown).title), "; ");
+    builder.contradict(language.phrase("conflict.duplicate", { titles }), ...same.flatMap(({ lines }) => lines));
+  }
+  for (const { shown } of listed) {
+    for (const order of shown) {
+      const prior = references.resolve(order.entry.record, order.resource.priorPrescription)?.resource;
+      const owner = prior && listed.find((other) => other.shown.some(({ resource }) => resource === prior));
+      const replaced = owner?.shown.find(({ resource }) => resource === prior);
+      // A renewal with the same name and dosage changes nothing.
+      if (!owner || !replaced || (replaced.entry.title === order.entry.title && replaced.entry.value === order.entry.value)) continue;
+      const sentence = language.phrase("conflict.replaced", { title: replaced.entry.title, date: dateOf(order).day, other: order.entry.title });
+      builder.contradict(sentence, owner.lines.find(({ value }) => fold(value) === fold(replaced.entry.value)) ?? owner.lines[0]);
+    }
+  }
+}
+
+export function reconcileMedications<R extends ChartRecord>(formats: Context, all: Described<R>[]): ReconciledList<R> {
   const { language } = formats;
   const builder = new ListBuilder(formats, all);
   const { list } = builder;
   const prohibitions: ListItem<R>[] = [];
+  const listed: Listed<R>[] = [];
+  const bySubstance = groupBy(builder.records, substanceOf);
   const sameMedication = new Map<ListItem<R>, ListItem<R>[]>();
   const prohibited = (title: string, order: ListItem<R>) => language.phrase("conflict.prohibited", { title, date: order.date.day, other: order.entry.title });
 
@@ -65,7 +103,8 @@ export function reconcileMedications<R extends ChartRecord>(formats: Formats, al
     const candidates = group.filter((item) => isCurrent(formats, item));
     const isOverridden = (item: Described) => orders.some((order) => overrides(order, item));
     const current = candidates.filter((item) => !isOverridden(item));
-    const lines = current.length ? currentLines(formats, current, group) : [];
+    const shown = current.every(isSupply) ? current : current.filter((item) => !isSupply(item));
+    const lines = shown.length ? currentLines(formats, shown, group) : [];
     list.current.push(...lines);
     if (orders.length) {
       const line = lineOf(orders, group);
@@ -77,10 +116,15 @@ export function reconcileMedications<R extends ChartRecord>(formats: Formats, al
       (group[0].entry.negated && !isProhibition(group[0]) ? list.negated : list.past).push(pastLine(group));
     }
     if (lines.length > 1) builder.contradict(language.phrase("conflict.dosage", { title: lines[0].entry.title }), ...lines);
-    const newest = current.find((item) => !isSupply(item)) ?? current.at(0);
-    const denial = newest && group.find((item) => denies(item, newest));
-    if (denial) for (const line of lines) builder.dispute(line, denial);
+    else if (distinct(shown.map(strengthOf)).length > 1) builder.contradict(language.phrase("conflict.strength", { title: lines[0].title }), ...lines);
+    if (!shown.length) continue;
+    listed.push({ shown, lines });
+    // A record without a strength, such as "Warfarin: stopped", is about every strength.
+    const general = (substanceOf(shown[0]) ? bySubstance.get(substanceOf(shown[0])) ?? [] : []).filter((item) => !strengthOf(item));
+    const denial = [...group, ...general].find((item) => denies(formats, item, shown[0]));
+    if (denial) for (const line of lines) builder.dispute(line, denial, stopDate(formats, denial));
   }
+  reportOverlaps(formats, builder, listed);
 
   // Another strength or brand has another code, so an order not to give a medication is also matched by its first word.
   for (const order of prohibitions) {

@@ -6,6 +6,7 @@ import { codes, distinct, fold, join, list, objects, text, type Json } from "./e
 
 const SEVERITIES = ["mild", "", "moderate", "severe"];
 const ANAPHYLAXIS = "39579001";
+const ANAPHYLAXIS_NAME = /(?<!\b(no|not|non|without|keine?|ohne)[ -])\bana(ph|f)[iy]la/;
 /** The rank of a severe reaction. Anaphylaxis ranks one higher, whatever severity was recorded. */
 export const SEVERE = 3;
 
@@ -15,7 +16,7 @@ export function reactionsOf(formats: Formats, allergies: Json[]): { rank: number
     const severity = text(reaction.severity);
     const symptoms = list(reaction.manifestation);
     return (symptoms.length ? symptoms : [reaction.description]).map((symptom) => {
-      const isAnaphylaxis = codes(symptom).includes(ANAPHYLAXIS) || fold(recordedName(symptom)).startsWith("anaphyla");
+      const isAnaphylaxis = codes(symptom).includes(ANAPHYLAXIS) || ANAPHYLAXIS_NAME.test(fold(recordedName(symptom)));
       const name = conceptText(formats, symptom);
       return { name, rank: isAnaphylaxis ? SEVERE + 1 : Math.max(0, SEVERITIES.indexOf(severity)), text: qualified(name, formats.language.code(severity)) };
     });

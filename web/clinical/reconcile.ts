@@ -4,7 +4,7 @@
 import { isBefore } from "./calendar.ts";
 import { recordedName, type Formats } from "./datatypes.ts";
 import type { Described } from "./describe.ts";
-import { codes, codings, distinct, fold, groupBy, join, lookup, SNOMED, text } from "./elements.ts";
+import { codes, codings, distinct, fold, groupBy, join, lookup, select, SNOMED, text } from "./elements.ts";
 import { sortWarnings } from "./status.ts";
 import { identityKeys } from "./titles.ts";
 import type { ChartRecord, ClinicalDate, ListItem, ReconciledList, Warning } from "./types.ts";
@@ -19,11 +19,17 @@ const ABSENCES: Record<string, string> = {
 };
 /** The same statements as free text. The patterns match whole names, so "No known allergies except latex" remains an allergy. */
 const ABSENCE_NAMES: [RegExp, string][] = [
-  [/^(nka|no (known )?(current )?(allerg(y|ies)|medications?|medicines|problems)|keine (bekannten )?allergien( bekannt)?)\.?$/, "all"],
-  [/^(nkda|no known (drug|medication) allerg(y|ies))\.?$/, "medication"],
-  [/^no known food allerg(y|ies)\.?$/, "food"],
+  [/^(nka|none known|no (known )?(current |active |chronic )?(allerg(y|ies)|(home )?medications?|medicines|problems))\.?$/, "all"],
+  [/^keine (bekannten? )?(allergien?|medikation|medikamente|vorerkrankungen)( bekannt)?\.?$/, "all"],
+  [/^(nkda|nkma|no (known )?(drug|medication|medicine) allerg(y|ies)|keine (bekannten? )?(arzneimittel|medikamenten)allergien?( bekannt)?)\.?$/, "medication"],
+  [/^(nkfa|no (known )?food allerg(y|ies)|keine (bekannten? )?(nahrungs|lebens)mittelallergien?( bekannt)?)\.?$/, "food"],
+  [/^no (known )?environmental allerg(y|ies)\.?$/, "environment"],
+  [/^no (known )?latex allerg(y|ies)\.?$/, "latex"],
 ];
-const NO_INFORMATION = /^(1287211007|no-\w+-info)$/;
+const NO_INFORMATION = /^(1287211007|1631000175102|no-\w+-info)$/;
+const NO_INFORMATION_NAME = /^(not on file|(patient )?not asked)$/;
+/** If the name of a coded absence has one of these words, the record also asserts something. */
+const EXCEPTION = /\b(except|but|apart from|other than|außer|ausser)\b/;
 /** These warnings stay on a line if any of its merged records has them. */
 const CARRIED: Warning["code"][] = ["modifier", "incomplete", "high-risk"];
 
@@ -32,11 +38,13 @@ export const hasCode = ({ standing }: Described, ...wanted: string[]): boolean =
 export const newestFirst = (a: Described, b: Described): number => b.entry.sortMs - a.entry.sortMs || b.entry.record.recordedMs - a.entry.record.recordedMs;
 
 const standardCodes = ({ title }: Described) => codes(codings(title.concepts).filter(({ system }) => system === SNOMED || system === IPS_ABSENT));
-export const saysNothing = (item: Described): boolean => standardCodes(item).some((code) => NO_INFORMATION.test(code));
+export const saysNothing = (item: Described): boolean =>
+  standardCodes(item).some((code) => NO_INFORMATION.test(code)) || NO_INFORMATION_NAME.test(fold(item.title.text));
 
 /** Returns what a statement such as "No known allergy" covers, or "" for any other record. */
 export function absenceScope(item: Described): string {
   const name = fold(recordedName(item.title.concepts[0]));
+  if (EXCEPTION.test(name) || select(item.resource, "reaction.substance").length) return "";
   return standardCodes(item).map((code) => lookup(ABSENCES, code)).find(Boolean) ?? ABSENCE_NAMES.find(([pattern]) => pattern.test(name))?.[1] ?? "";
 }
 
@@ -61,7 +69,10 @@ export function groupByIdentity<T extends Described>(items: T[], qualifier: (ite
 /** Builds a line that shows the first of `merged`. The title keeps every name, so that a shared code hides nothing. */
 export function lineOf<R extends ChartRecord>(merged: Described<R>[], history: Described<R>[] = merged): ListItem<R> {
   const [{ entry }] = merged;
-  const names = [...groupBy(merged, (item) => fold(item.entry.title)).values()].map(([item]) => item.entry.title);
+  // If a record has only a code, another record with that code can supply the name.
+  const isNamed = ({ title }: Described) => title.concepts.some(recordedName);
+  const named = merged.some(isNamed) ? merged : [...history.filter(isNamed).slice(0, 1), ...merged];
+  const names = [...groupBy(named, (item) => fold(item.entry.title)).values()].map(([item]) => item.entry.title);
   const first = merged.reduce((oldest, item) => (item.entry.record.recordedMs <= oldest.entry.record.recordedMs ? item : oldest));
   // "On hold" must stay visible, but one source's "Not verified" must not weaken another source's diagnosis.
   const keepsStatus = entry.category === "medications" || entry.category === "immunizations";

@@ -36,15 +36,21 @@ const LEVELS: [Interpretation["level"], string[]][] = [
 const FLAG_NAMES: Record<string, string> = {
   high: "H", low: "L", normal: "N", abnormal: "A", critical: "AA", panic: "AA", "critical high": "HH", "critically high": "HH", "critical low": "LL",
   "critically low": "LL", hh: "HH", ll: "LL", h: "H", l: "L",
+  aa: "AA", crit: "AA", "high panic": "HH", "low panic": "LL", "panic high": "HH", "panic low": "LL", hi: "H", lo: "L", abn: "A",
+  kritisch: "AA", "kritisch hoch": "HH", "kritisch niedrig": "LL", hoch: "H", erhoht: "H", niedrig: "L", erniedrigt: "L",
 };
 
 export const unitCode = (quantity: unknown): string => text(object<Quantity>(quantity).code) || text(object<Quantity>(quantity).unit);
 const levelRank = ({ level }: Interpretation) => LEVELS.findIndex(([name]) => name === level);
 
 function recordedFlag(formats: Formats, concept: unknown): Interpretation {
-  const standard = codings(concept).filter(({ system }) => !system || /ObservationInterpretation|v2[-/]0078/.test(text(system)));
-  const code = codes(standard)[0] ?? lookup(FLAG_NAMES, fold(recordedName(concept))) ?? "";
-  const level = LEVELS.find(([, members]) => members.includes(code))?.[0] ?? "other";
+  const standard = codings(concept).filter(({ system }) => !system || /ObservationInterpretation|v2[-/]0078|113883\.5\.83$/.test(text(system)));
+  // Of several codings and the text, the most serious wins. "Critical" next to "high" means "critically high".
+  const all = distinct([...codes(standard), lookup(FLAG_NAMES, fold(recordedName(concept))) ?? ""]);
+  if (all.includes("AA")) all.unshift(...all.filter((flag) => flag === "H" || flag === "L").map((flag) => flag + flag));
+  const levelOf = (flag: string) => LEVELS.find(([, members]) => members.includes(flag))?.[0] ?? "other";
+  const [code = ""] = LEVELS.flatMap(([name]) => all.filter((flag) => levelOf(flag) === name));
+  const level = levelOf(code);
   const direction = level === "other" ? null : /^[H>]/.test(code) ? "high" : /^[L<]/.test(code) ? "low" : null;
   const [name, written] = [formats.language.word(INTERPRETATIONS, code), text(object(concept).text)];
   const isRestated = written === code || lookup(FLAG_NAMES, fold(written)) || fold(written) === name;

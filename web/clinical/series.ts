@@ -90,7 +90,9 @@ export function buildSeries(formats: Formats, observations: Described[]): Series
     const [{ item, measurement }] = members;
     const [group, unit] = [item.resource.focus ? undefined : groupOf(measurement), unitText(object(quantity))];
     const points = members.map((result) => pointOf(formats, result, unitCode(quantity))).reverse();
-    const title = measurement.title || item.entry.title;
+    // The name of the newest test, such as "Fasting glucose", must not label the results of other tests.
+    const isMixed = members.some((result) => loincCode(result.measurement.code) !== loincCode(measurement.code));
+    const title = group && isMixed ? formats.language.phrase(group) : measurement.title || item.entry.title;
     const series: Series = {
       key: `${test} ${unitCode(quantity)}`, title, unit, category: item.entry.category === "vitals" ? "vitals" : "results",
       group: `${group ?? test} ${unit}`, groupTitle: group ? formats.language.phrase(group) : title,

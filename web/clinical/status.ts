@@ -1,6 +1,7 @@
 // Reads the modifier elements of a resource: its statuses, its intent, negations and its period of validity.
 
 import { recordedName, type Formats } from "./datatypes.ts";
+import { isDirective } from "./directives.ts";
 import { dosageSteps } from "./dosage.ts";
 import { codes, list, lookup, object, select, text, type Json } from "./elements.ts";
 import { capitalize } from "./language.ts";
@@ -50,6 +51,7 @@ function statusWarning({ code, text: name }: Status): Warning {
 function validity({ calendar }: Formats, resource: Json): { start?: ClinicalDate | null; end?: ClinicalDate | null } {
   const type = typeOf(resource);
   const [own] = type === "Consent" ? select(resource, "provision.period")
+    : type === "ServiceRequest" ? list(isDirective(resource) ? resource.occurrencePeriod : null)
     : /^(MedicationStatement|Flag|DeviceUseStatement|CarePlan|Coverage)$/.test(type) ? list(resource.effectivePeriod ?? resource.timingPeriod ?? resource.period) : [];
   const steps = dosageSteps(resource).map((step) => select(step, "timing.repeat.boundsPeriod")[0]);
   // A dosage has a limit only if each of its steps has one.

@@ -1,7 +1,7 @@
 // Finds the name of a resource, and the codes by which two records are recognized as being about the same thing.
 
-import { conceptText, nameText, qualified, rankNames, ratioText, recordedName, type Formats } from "./datatypes.ts";
-import { codings, distinct, fold, isObject, join, loincCode, object, objects, select, text } from "./elements.ts";
+import { conceptText, nameText, qualified, quantityText, rankNames, ratioText, recordedName, type Formats } from "./datatypes.ts";
+import { codings, distinct, fold, isObject, join, loincCode, object, objects, select, SNOMED, text, type Json } from "./elements.ts";
 import { typeOf, type Located, type References } from "./references.ts";
 import { ruleOf } from "./resource-types.ts";
 import { PATIENT_TESTS } from "./texts/labels.ts";
@@ -23,6 +23,12 @@ const REFERENCE_DEPTH_MAX = 3;
 /** Codes of these systems say that something is unknown, so they identify nothing. */
 const NO_IDENTITY = /NullFlavor|data-absent-reason/;
 
+/** SNOMED CT codes such as "drug allergy", "unknown" and "transfer-degraded medication entry", which name no substance. */
+const GENERIC_CODES = ["419199007", "416098002", "414285001", "419511003", "418038007", "420134006", "609328004", "59037007", "235719002",
+  "261665006", "74964007", "196461000000101", "196471000000108", "196421000000109"];
+const GENERIC_NAME = /^((drug|food|medication) allergy|allergy( to (drug|food|substance))?|other|unknown|(arzneimittel)?allergie)$/;
+const hasNumber = (name: string) => /(?<![\p{L}\d])\d/u.test(name);
+
 const isReference = (value: unknown) => isObject(value) && !("code" in value) && ("reference" in value || "display" in value);
 
 /** Returns the name of a test. LOINC's long names also say how a laboratory measures it, which the facts keep. */
@@ -39,16 +45,42 @@ export function referenceTitle(context: Context, from: Located, reference: unkno
   const target = depth < REFERENCE_DEPTH_MAX ? context.references.resolve(from.record, reference) : undefined;
   const title = target && titleOf(context, target, depth + 1);
   const display = recordedName({ text: object(reference).display });
-  const isNamed = title?.text && (!display || title.concepts.some(recordedName) || !title.concepts.length);
+  // The display text of an order often has the strength that the name of its Medication lacks.
+  const addsStrength = typeOf(target?.resource) === "Medication" && hasNumber(display) && !hasNumber(title?.text ?? "");
+  const isNamed = title?.text && !addsStrength && (!display || title.concepts.some(recordedName) || !title.concepts.length);
   return isNamed ? title : { text: display, concepts: [...(title?.concepts ?? []), display], element: "" };
 }
 
-function ingredientsTitle(context: Context, located: Located, depth: number): Title {
-  const names = objects(located.resource.ingredient).map((ingredient) => {
-    const name = conceptText(context, ingredient.itemCodeableConcept) || referenceTitle(context, located, ingredient.itemReference, depth).text;
-    return qualified(name || context.language.phrase("unavailable"), ratioText(context, ingredient.strength));
-  });
-  return { text: join(names, " + "), concepts: [join(names, " + ")], element: "" };
+/** Formats a strength. Some systems repeat the numerator as the denominator, or send no denominator. */
+function strengthText(formats: Formats, strength: unknown): string {
+  const [amount, per] = [object(strength).numerator, object(strength).denominator].map((term) => quantityText(formats, term));
+  return per && per !== amount ? ratioText(formats, strength) : amount;
+}
+
+/** Names a Medication by its ingredients, or adds them to a name that has no strength. It returns null if they add nothing. */
+function ingredientsTitle(context: Context, located: Located, depth: number): Title | null {
+  const { code, ingredient } = located.resource;
+  const product = recordedName(code);
+  const ingredients = objects(ingredient).filter(({ isActive }) => !product || isActive !== false).map((item) => ({
+    name: conceptText(context, item.itemCodeableConcept) || referenceTitle(context, located, item.itemReference, depth).text || context.language.phrase("unavailable"),
+    strength: strengthText(context, item.strength),
+  }));
+  if (!product) {
+    const names = join(ingredients.map(({ name, strength }) => qualified(name, strength)), " + ");
+    return names ? { text: names, concepts: [code, names], element: "" } : null;
+  }
+  if (hasNumber(product) || (ingredients.length < 2 && !ingredients[0]?.strength)) return null;
+  const contents = ingredients.map(({ name, strength }) => join([ingredients.length === 1 && fold(product).includes(fold(name)) ? "" : name, strength], " "));
+  return { text: qualified(product, join(contents, " + ")), concepts: [code], element: "code" };
+}
+
+/** Adds the substances of an allergy's reactions to its name. If the name is generic, they identify the allergy. */
+function withSubstances(formats: Formats, resource: Json, title: Title): Title {
+  const substances = select(resource, "reaction.substance");
+  const names = distinct(substances.map((concept) => conceptText(formats, concept))).filter((name) => !fold(title.text).includes(fold(name)));
+  if (!names.length) return title;
+  const concepts = identityKeys(title).length ? title.concepts : names.length === 1 ? substances : [join(names)];
+  return { ...title, text: qualified(title.text, ...names), concepts };
 }
 
 export function titleOf(context: Context, located: Located, depth = 0): Title {
@@ -56,10 +88,8 @@ export function titleOf(context: Context, located: Located, depth = 0): Title {
   const type = typeOf(resource);
   const [person] = rankNames(resource.name, context.calendar.nowMs);
   if (person && ruleOf(resource).category === "directory") return { text: nameText(person), concepts: [], element: "" };
-  if (type === "Medication" && !recordedName(resource.code) && objects(resource.ingredient).length) {
-    const title = ingredientsTitle(context, located, depth);
-    return { ...title, concepts: [resource.code, ...title.concepts] };
-  }
+  const composed = type === "Medication" && ingredientsTitle(context, located, depth);
+  if (composed) return composed;
   const candidates = ruleOf(resource).title.flatMap((path) => {
     const values = select(resource, path);
     const shown = path === "reaction.substance" ? values : path === "category" ? values.slice(-1) : values.slice(0, 1);
@@ -70,14 +100,16 @@ export function titleOf(context: Context, located: Located, depth = 0): Title {
     const concepts = distinct(titles.map((title) => title.text)).length > 1 ? [name] : titles.flatMap((title) => title.concepts);
     return name ? [{ text: name, concepts, element: values.length === 1 && !path.includes(".") ? path : "" }] : [];
   });
-  return candidates.find(({ concepts }) => concepts.some(recordedName)) ?? candidates[0] ?? { text: "", concepts: [], element: "" };
+  const best = candidates.find(({ concepts }) => concepts.some(recordedName)) ?? candidates[0] ?? { text: "", concepts: [], element: "" };
+  return type === "AllergyIntolerance" ? withSubstances(context, resource, best) : best;
 }
 
 /** Returns the codes and the name of a title. Records that share one of these keys are about the same thing. */
 export function identityKeys({ concepts }: Title): string[] {
   const all = codings(concepts);
-  const coded = all.filter(({ system, code }) => text(system) && text(code) && !NO_IDENTITY.test(text(system)));
-  const isUnknown = all.length > 0 && !coded.length && all.some(({ system }) => NO_IDENTITY.test(text(system)));
+  const isGeneric = ({ system, code }: Json) => NO_IDENTITY.test(text(system)) || (system === SNOMED && GENERIC_CODES.includes(text(code)));
+  const coded = all.filter((coding) => text(coding.system) && text(coding.code) && !isGeneric(coding));
+  const isUnknown = !coded.length && all.some(isGeneric);
   const names = concepts.map((concept) => fold(isUnknown ? text(object(concept).text) : recordedName(concept)));
-  return distinct([...coded.map(({ system, code }) => `${text(system)}|${text(code)}`), ...names]);
+  return distinct([...coded.map(({ system, code }) => `${text(system)}|${text(code)}`), ...names.filter((name) => !GENERIC_NAME.test(name))]);
 }

@@ -140,7 +140,7 @@ def _listed(
 ) -> dict[str, Any]:
     lines = []
     for one in filled.entries:
-        cells = (what(one, chart), when(one), who(one, chart, names))
+        cells = (what(one, chart, filled.now), when(one), who(one, chart, names))
         lines.append(f"<tr>{''.join(f'<td>{_escaped(cell)}</td>' for cell in cells)}</tr>")
     head = "<tr><th>What</th><th>When</th><th>Recorded by</th></tr>"
     table = f"<table><thead>{head}</thead><tbody>{''.join(lines)}</tbody></table>"

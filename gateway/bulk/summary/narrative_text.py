@@ -5,9 +5,19 @@ from __future__ import annotations
 from typing import Any, Final
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
-from consilium.formats.fhir.display import concept_text, join, mapping, qualified, recorded_name, select
+from consilium.formats.fhir.display import (
+    ClinicalDate,
+    concept_text,
+    join,
+    mapping,
+    qualified,
+    recorded_name,
+    select,
+)
 from consilium.formats.fhir.dosage import dosage_text
 from consilium.formats.fhir.values import Resource, code, parts, text
+from consilium.gateway.bulk.summary.courses import may_have_ended
+from consilium.gateway.bulk.summary.directives import provisions_text
 from consilium.gateway.bulk.summary.records import Record, dosage_steps, modifier_urls, resolve, status_text
 from consilium.gateway.bulk.summary.results import (
     SEVERE,
@@ -33,7 +43,7 @@ def when(record: Record) -> str:
     return f"{record.own_date.iso[:10]} {record.own_date.time}".strip()
 
 
-def what(record: Record, chart: OpenChart) -> str:
+def what(record: Record, chart: OpenChart, now: ClinicalDate) -> str:
     """Describe a record with its values and warnings."""
     resource = record.resource
     found = [
@@ -42,11 +52,12 @@ def what(record: Record, chart: OpenChart) -> str:
     ]
     for reference in select(resource, "result") + select(resource, "hasMember"):
         found.append(_member(resolve(resource, reference, chart), reference))
-    found.append(text(resource.get("conclusion")))
-    return join([join([record.title, join(found, "; ")], ": "), *warnings(record)], ". ")
+    found += [text(resource.get("conclusion")), *map(concept_text, select(resource, "conclusionCode"))]
+    found += [f"Note: {note}" for note in map(text, select(resource, "note.text")) if note]
+    return join([join([record.title, join(found, "; ")], ": "), *warnings(record, now)], ". ")
 
 
-def warnings(record: Record) -> list[str]:
+def warnings(record: Record, now: ClinicalDate) -> list[str]:
     """Return what the modifier elements say, unless readers would assume it."""
     resource, kind = record.resource, record.entry.type
     usual = (*_USUAL_STATUSES, *(["completed"] if kind in _COMPLETED_IS_USUAL else []))
@@ -54,14 +65,23 @@ def warnings(record: Record) -> list[str]:
     is_severe = (
         any(rank >= SEVERE for rank, _ in reactions(resource)) if kind == "AllergyIntolerance" else False
     )
+    is_visit_diagnosis = "encounter-diagnosis" in code(resource.get("category")) and not resource.get(
+        "clinicalStatus"
+    )
     is_no_order = intent in ("proposal", "option") or (intent == "plan" and kind != "CarePlan")
     found = [
         record.is_prohibition and "Do not give or take",
+        kind == "ServiceRequest"
+        and resource.get("doNotPerform") not in (None, False, "false")
+        and "Do not perform",
         "High risk" if resource.get("criticality") == "high" else is_severe and "Severe reaction",
         *(status_text(status) for status in record.statuses if status not in usual),
         is_no_order and f"{intent.capitalize()}, not an order",
         resource.get("isSubpotent") is True and "The dose may not have been fully effective",
         record.ended and f"Ended {record.ended.day}",
+        may_have_ended(record, now)
+        and "This course may have ended. The record gives its length, but no end date.",
+        is_visit_diagnosis and "Diagnosis of one visit, without a current status",
         record.starts and f"Starts {record.starts.day}",
         modifiers
         and f"This record has an extension or rule that may change its meaning ({modifiers}). Read the source.",
@@ -89,6 +109,8 @@ def _value(record: Record) -> str:
         return qualified(_result("", resource), focus and f"about {focus}")
     if record.entry.type == "AllergyIntolerance":
         return join(name for _, name in reactions(resource))
+    if record.entry.type == "Consent":
+        return provisions_text(resource)
     details = select(resource, "severity") + select(resource, "bodySite")
     return dosage_text(dosage_steps(resource)) or join(map(concept_text, details))
 

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -23,6 +23,7 @@ from consilium.formats.fhir.display import (
 )
 from consilium.formats.fhir.dosage import dosage_text
 from consilium.formats.fhir.values import text
+from consilium.gateway.bulk.summary.courses import days_of
 from consilium.gateway.bulk.summary.records import Record, dosage_steps, fold, modifier_urls, status_text
 from consilium.gateway.bulk.summary.results import SEVERE, reactions
 
@@ -43,11 +44,22 @@ _ABSENCES: Final = {
 }
 """Codes that assert an absence, with the allergy category that they cover. `all` covers the whole list."""
 _ABSENCE_NAMES: Final = {
-    r"nka|no (known )?(current )?(allerg(y|ies)|medications?|medicines|problems)": "all",
-    r"keine (bekannten )?allergien( bekannt)?": "all",
-    r"nkda|no known (drug|medication) allerg(y|ies)": "medication",
-    r"no known food allerg(y|ies)": "food",
+    r"no (known )?(current |active |chronic )?(allerg(y|ies)|(home )?medications?|medicines|problems)": "all",
+    r"nka|none known|keine (bekannten? )?(allergien?|medikation|medikamente|vorerkrankungen)( bekannt)?": "all",
+    r"nkda|nkma|no (known )?(drug|medication|medicine) allerg(y|ies)": "medication",
+    r"keine (bekannten? )?(arzneimittel|medikamenten)allergien?( bekannt)?": "medication",
+    r"nkfa|no (known )?food allerg(y|ies)": "food",
+    r"keine (bekannten? )?(nahrungs|lebens)mittelallergien?( bekannt)?": "food",
+    r"no (known )?environmental allerg(y|ies)": "environment",
+    r"no (known )?latex allerg(y|ies)": "latex",
 }
+_EXCEPTION: Final = re.compile(r"\b(except|but|apart from|other than|außer|ausser)\b")
+"""If the name of a coded absence has one of these words, the record also asserts something."""
+_NOT_SUBSTANCE: Final = re.compile(
+    r"^\d+ hr |\b(hydrochloride?|hcl|(?<=\w )(sodium|potassium|calcium|natrium)|oral|tablets?|tabletten?|capsules?)\b"
+)
+"""Salts, dose forms and release durations, which do not distinguish substances."""
+_STRENGTH: Final = re.compile(r"(\d+(?:[.,]\d+)?) ?(?:mg|mcg|[u\u03bc]g|g)\b")
 _OVER: Final = ("inactive", "resolved", "remission", "refuted")
 _NOT_IN_EFFECT: Final = (
     *(
@@ -83,12 +95,17 @@ class Reconciled:
 
 def says_nothing(record: Record) -> bool:
     """Return whether a record only says that no information is available."""
-    return any(re.fullmatch(r"1287211007|no-\w+-info", value) for value in _standard_codes(record))
+    is_coded = any(
+        re.fullmatch(r"1287211007|1631000175102|no-\w+-info", code) for code in _standard_codes(record)
+    )
+    return is_coded or fold(record.name) in ("not on file", "not asked", "patient not asked")
 
 
 def absence_scope(record: Record) -> str:
     """Return what a statement such as "no known allergy" covers, or an empty string for any other record."""
     name = fold(recorded_name(next(iter(record.concepts), None))).removesuffix(".")
+    if _EXCEPTION.search(name) or select(record.resource, "reaction.substance"):
+        return ""
     coded = (_ABSENCES[value] for value in _standard_codes(record) if value in _ABSENCES)
     written = (scope for pattern, scope in _ABSENCE_NAMES.items() if re.fullmatch(pattern, name))
     return next(coded, "") or next(written, "")
@@ -111,6 +128,11 @@ def medications(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
     """Reconcile orders, statements, dispenses and administrations."""
     result = Reconciled()
     prohibitions: list[tuple[Record, list[Record]]] = []
+    # A record without a strength, such as "Warfarin: stopped", is about every strength.
+    general: dict[str, list[Record]] = {}
+    for record in records:
+        if _substance(record) and not _strength(record):
+            general.setdefault(_substance(record), []).append(record)
     for group in _groups(records):
         orders = [record for record in group if record.is_prohibition and is_in_effect(record)]
         candidates = [record for record in group if _is_current_medication(record, now)]
@@ -126,8 +148,12 @@ def medications(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
         result.lines.append(shown)
         if len({fold(_dosage(record)) for record in shown} - {""}) > 1:
             result.contradictions.append(f"{shown[0].title} has current records with different dosages.")
-        if denial := next((record for record in group if _denies(record, shown[0])), None):
-            result.contradictions.append(_disputed(shown, denial, denial.date))
+        elif len(set(map(_strength, shown)) - {0}) > 1:
+            result.contradictions.append(f"{_title(shown)} has current records with different strengths.")
+        related = [*group, *general.get(_substance(shown[0]), ())]
+        if denial := next((record for record in related if _denies(record, shown[0])), None):
+            result.contradictions.append(_disputed(shown, denial, _stop_date(denial)))
+    result.contradictions += _overlaps(result.lines)
     # Another strength has another code, so an order not to give a medication is also matched by its first word.
     for order, same in prohibitions:
         substance = set(_words(order.name)[:1])
@@ -226,6 +252,42 @@ def _dosage(record: Record) -> str:
     return dosage_text(dosage_steps(record.resource))
 
 
+def _substance(record: Record) -> str:
+    """Return the part of a name that precedes its strength or brand, such as `warfarin`."""
+    name = _NOT_SUBSTANCE.sub("", fold(record.name)) if any(map(recorded_name, record.concepts)) else ""
+    return fold(re.split(r"(?:^| )[\d(]", name)[0])
+
+
+def _strength(record: Record) -> float:
+    match = _STRENGTH.search(fold(record.name))
+    return float(match[1].replace(",", ".")) if match else 0
+
+
+def _overlaps(lines: Sequence[list[Record]]) -> Iterator[str]:
+    """Report medications with different codes and the same substance, and orders that a later order replaces."""
+    by_substance: dict[str, list[str]] = {}
+    for line in lines:
+        by_substance.setdefault(_substance(line[0]), []).append(_title(line))
+    for substance, titles in by_substance.items():
+        if substance and len(titles) > 1:
+            yield f"These current medications may contain the same substance: {join(titles, '; ')}."
+    current = {id(record.resource): record for line in lines for record in line}
+    for order in current.values():
+        replaced = current.get(id(order.prior))
+        # A renewal with the same name and dosage changes nothing.
+        if replaced and (replaced.title, _dosage(replaced)) != (order.title, _dosage(order)):
+            yield (
+                f"{replaced.title} is recorded as current, "
+                f"but an order of {order.date.day} for {order.title} replaces it."
+            )
+
+
+def _stop_date(record: Record) -> ClinicalDate:
+    """Return when a medication was stopped. The date of a statement is when the patient began to take it."""
+    values = select(record.resource, "effectivePeriod.end") + select(record.resource, "dateAsserted")
+    return next(filter(None, map(clinical_date, values)), record.date)
+
+
 def _is_supply(record: Record) -> bool:
     return record.entry.type == "MedicationDispense"
 
@@ -238,9 +300,8 @@ def _is_current_medication(record: Record, now: ClinicalDate) -> bool:
     if not _is_supply(record):
         return is_in_effect(record)
     supply = mapping(record.resource.get("daysSupply"))
-    length = number(supply.get("value"))
-    factor = {"wk": 7, "mo": 30}.get(text(supply.get("code")) or text(supply.get("unit")), 1)
-    days = SUPPLY_DEFAULT_DAYS if length is None else length * factor
+    length = days_of(supply) or number(supply.get("value"))
+    days = SUPPLY_DEFAULT_DAYS if length is None else length
     return record.has("completed") and (now.start - record.date.start).days < days + 1
 
 
@@ -261,7 +322,9 @@ def _denies(record: Record, newest: Record) -> bool:
         "stopped", "not-taken"
     )
     return (
-        is_stop and not record.is_prohibition and (_is_supply(newest) or newest.date.is_before(record.date))
+        is_stop
+        and not record.is_prohibition
+        and (_is_supply(newest) or newest.date.is_before(_stop_date(record)))
     )
 
 

@@ -16,6 +16,7 @@ from consilium.formats.fhir.display import (
     join,
     mapping,
     qualified,
+    quantity_text,
     ratio_text,
     recorded_name,
     select,
@@ -38,6 +39,7 @@ _OTHER_NAME_PATHS: Final = {
     "Device": ("type", "deviceName.name"),
     "DeviceUseStatement": ("device",),
     "CarePlan": ("title", "category"),
+    "Consent": ("category", "scope"),
 }
 _DATE_PATHS: Final = (
     *("onsetDateTime", "onsetPeriod.start", "recordedDate", "authoredOn", "whenHandedOver", "whenPrepared"),
@@ -55,7 +57,7 @@ _DATE_PATHS: Final = (
         "timingDateTime",
         "timingPeriod.start",
     ),
-    *("period.start", "issued", "created", "recordedOn", "lastOccurrence"),
+    *("period.start", "issued", "created", "recordedOn", "lastOccurrence", "dateTime"),
     "dosageInstruction.timing.repeat.boundsPeriod.start",
 )
 _OWN_PERIODS: Final = {
@@ -63,6 +65,8 @@ _OWN_PERIODS: Final = {
     "DeviceUseStatement": "timingPeriod",
     "Flag": "period",
     "CarePlan": "period",
+    "Consent": "provision.period",
+    "ServiceRequest": "occurrencePeriod",
 }
 _STATUS_NAMES: Final = {
     "appended": "supplemented",
@@ -80,7 +84,15 @@ _KNOWN_STATUSES: Final = frozenset(
     | {"entered-in-error"}
 )
 """Of several codings of a status, one of these wins."""
-_NO_IDENTITY: Final = re.compile("NullFlavor|data-absent-reason")
+_NO_IDENTITY: Final = re.compile(
+    r"NullFlavor|data-absent-reason|^http://snomed\.info/sct\|(419199007|416098002|414285001|419511003|418038007"
+    r"|420134006|609328004|59037007|235719002|261665006|74964007|196461000000101|196471000000108|196421000000109)$"
+)
+"""Codes such as "unknown" and "drug allergy", which name no substance."""
+_GENERIC_NAME: Final = re.compile(
+    "((drug|food|medication) allergy|allergy( to (drug|food|substance))?|other|unknown|(arzneimittel)?allergie)?"
+)
+_NUMBER: Final = re.compile(r"(?<![^\W_])\d")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -94,6 +106,7 @@ class Record:
         statuses: The codes of its status elements.
         ended: The end of its period, if that has passed.
         starts: The start of its period, if that is still to come.
+        prior: The order that it replaces.
     """
 
     entry: Entry
@@ -103,6 +116,7 @@ class Record:
     statuses: tuple[str, ...]
     ended: ClinicalDate | None
     starts: ClinicalDate | None
+    prior: Resource | None
 
     @property
     def resource(self) -> Resource:
@@ -133,11 +147,12 @@ class Record:
     @property
     def keys(self) -> set[str]:
         """Its codes and names. Records that share one of them are about the same thing."""
-        coded = {f"{system}|{value}" for system, value in self.codes if system and value}
-        known = {key for key in coded if not _NO_IDENTITY.search(key)}
-        is_unknown = coded and not known
-        names = (mapping(concept).get("text") if is_unknown else concept for concept in self.concepts)
-        return known | {fold(recorded_name(name)) for name in names} - {""}
+        return _identity_keys(self.concepts)
+
+    @property
+    def is_coded(self) -> bool:
+        """Whether one of its codes identifies its subject."""
+        return any(value and not _NO_IDENTITY.search(f"{system}|{value}") for system, value in self.codes)
 
     def has(self, *wanted: str) -> bool:
         """Return whether one of the codes is among its statuses or is its intent."""
@@ -147,7 +162,7 @@ class Record:
 def read_record(entry: Entry, chart: OpenChart, now: ClinicalDate) -> Record:
     """Read an entry of a chart at a given time."""
     resource = entry.resource
-    name, concepts = _name(resource, resource, chart, 0)
+    name, concepts = _with_substances(resource, *_name(resource, resource, chart, 0))
     paths = ("recordedDate", *_DATE_PATHS) if entry.type == "AllergyIntolerance" else _DATE_PATHS
     dates = (clinical_date(value) for path in paths for value in select(resource, path))
     statuses = (_status(resource.get(name)) for name in ("status", "clinicalStatus", "verificationStatus"))
@@ -161,6 +176,7 @@ def read_record(entry: Entry, chart: OpenChart, now: ClinicalDate) -> Record:
         statuses=tuple(filter(None, statuses)),
         ended=end if end and end.is_before(now) else None,
         starts=start if start and now.is_before(start) else None,
+        prior=resolve(resource, resource.get("priorPrescription"), chart),
     )
 
 
@@ -215,6 +231,42 @@ def modifier_urls(resource: Resource) -> Iterator[str]:
             pending += value
 
 
+def _identity_keys(concepts: tuple[Any, ...]) -> set[str]:
+    coded = {f"{system}|{value}" for system, value in codes(list(concepts)) if system and value}
+    known = {key for key in coded if not _NO_IDENTITY.search(key)}
+    is_unknown = coded and not known
+    names = (
+        fold(recorded_name(mapping(concept).get("text") if is_unknown else concept)) for concept in concepts
+    )
+    return known | {name for name in names if not _GENERIC_NAME.fullmatch(name)}
+
+
+def _strength(ratio: Any) -> str:
+    """Format a strength. Some systems repeat the numerator as the denominator, or send no denominator."""
+    amount, per = (quantity_text(mapping(ratio).get(name)) for name in ("numerator", "denominator"))
+    return ratio_text(ratio) if per and per != amount else amount
+
+
+def _with_contents(product: str, ingredients: list[tuple[str, str]]) -> str:
+    """Add the names and strengths of ingredients to a name that has no strength."""
+    if _NUMBER.search(product) or (len(ingredients) == 1 and not ingredients[0][1]):
+        return product
+    is_named = len(ingredients) == 1 and fold(ingredients[0][0]) in fold(product)
+    contents = (join(["" if is_named else name, strength], " ") for name, strength in ingredients)
+    return qualified(product, join(contents, " + "))
+
+
+def _with_substances(allergy: Resource, name: str, concepts: tuple[Any, ...]) -> tuple[str, tuple[Any, ...]]:
+    """Add the substances of an allergy's reactions to its name. If the name is generic, they identify the allergy."""
+    substances = select(allergy, "reaction.substance")
+    others = [
+        other for other in dict.fromkeys(map(concept_text, substances)) if fold(other) not in fold(name)
+    ]
+    if others and not _identity_keys(concepts):
+        concepts = tuple(substances) if len(others) == 1 else (join(others),)
+    return qualified(name, *others), concepts
+
+
 def _status(value: Any) -> str:
     found = sorted(code(value) - {""})
     known = (status for status in map(str.lower, [*found, recorded_name(value)]) if status in _KNOWN_STATUSES)
@@ -238,18 +290,27 @@ def _name(
             return concept_text(value), (value,)
         is_contained = text(value.get("reference")).startswith("#")
         name, concepts = _name(target, container if is_contained else target, chart, depth + 1)
-        if any(map(recorded_name, concepts)) or not recorded_name(value):
+        # The display text of an order often has the strength that the name of its Medication lacks.
+        is_medication = target.get("resourceType") == "Medication"
+        adds_strength = is_medication and _NUMBER.search(recorded_name(value)) and not _NUMBER.search(name)
+        if (any(map(recorded_name, concepts)) and not adds_strength) or not recorded_name(value):
             return name, concepts
         return recorded_name(value), (*concepts, value)
 
-    if (ingredients := parts(resource.get("ingredient"))) and not recorded_name(resource.get("code")):
-        substances = (
-            named(item.get("itemCodeableConcept") or item.get("itemReference"))[0] for item in ingredients
+    product = recorded_name(resource.get("code"))
+    ingredients = [
+        (
+            named(item.get("itemCodeableConcept") or item.get("itemReference"))[0]
+            or "not available in this chart",
+            _strength(item.get("strength")),
         )
-        strengths = (ratio_text(item.get("strength")) for item in ingredients)
-        name = join(
-            map(qualified, (item or "not available in this chart" for item in substances), strengths), " + "
-        )
+        for item in parts(resource.get("ingredient"))
+        if not product or item.get("isActive") is not False
+    ]
+    if ingredients and product:
+        return _with_contents(product, ingredients), (resource.get("code"),)
+    if ingredients:
+        name = join((qualified(*ingredient) for ingredient in ingredients), " + ")
         return name, (resource.get("code"), name)
     candidates = []
     for path in _OTHER_NAME_PATHS.get(text(resource.get("resourceType")), _NAME_PATHS):

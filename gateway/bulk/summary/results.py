@@ -84,6 +84,12 @@ _FLAG_NAMES: Final = {
     "ll": "LL",
     "h": "H",
     "l": "L",
+    **dict.fromkeys(("aa", "crit", "kritisch"), "AA"),
+    **dict.fromkeys(("high panic", "panic high", "kritisch hoch"), "HH"),
+    **dict.fromkeys(("low panic", "panic low", "kritisch niedrig"), "LL"),
+    **dict.fromkeys(("hi", "hoch", "erhoht"), "H"),
+    **dict.fromkeys(("lo", "niedrig", "erniedrigt"), "L"),
+    "abn": "A",
 }
 """Flags that sources send as plain text."""
 
@@ -104,11 +110,7 @@ def reference_range_text(holder: Resource) -> str:
 
 def flag_text(holder: Resource) -> str:
     """Format the recorded flags. If none says whether the result is normal, compare it with its reference range."""
-    order = [*_DECISIVE_FLAGS]
-    flags = sorted(
-        map(_flag, select(holder, "interpretation")),
-        key=lambda flag: order.index(flag[0]) if flag[0] in order else order.index("UNE") + 0.5,
-    )
+    flags = sorted(map(_flag, select(holder, "interpretation")), key=lambda flag: _seriousness(flag[0]))
     derived = "" if any(flag in _DECISIVE_FLAGS for flag, _ in flags) else _derived_flag(holder)
     return join(dict.fromkeys([derived, *(name for _, name in flags)]))
 
@@ -120,11 +122,22 @@ def reactions(allergy: Resource) -> list[tuple[int, str]]:
         severity = text(reaction.get("severity"))
         for symptom in select(reaction, "manifestation") or [reaction.get("description")]:
             name = concept_text(symptom)
-            is_anaphylaxis = _ANAPHYLAXIS in code(symptom) or fold(name).startswith("anaphyla")
+            is_anaphylaxis = _ANAPHYLAXIS in code(symptom) or _names_anaphylaxis(name)
             found.append(
                 (SEVERE + 1 if is_anaphylaxis else _SEVERITIES.get(severity, 0), qualified(name, severity))
             )
     return sorted(dict.fromkeys(found), key=lambda reaction: (-reaction[0], -len(reaction[1])))
+
+
+def _names_anaphylaxis(name: str) -> bool:
+    mentions = re.finditer(r"\b((no|not|non|without|keine?|ohne)[ -])?ana(ph|f)[iy]la", fold(name))
+    return any(not mention[1] for mention in mentions)
+
+
+def _seriousness(flag: str) -> float:
+    """Return the position of a flag in the order from critical to normal."""
+    order = [*_DECISIVE_FLAGS]
+    return order.index(flag) if flag in order else order.index("UNE") + 0.5
 
 
 def _is_normal_range(limits: Resource) -> bool:
@@ -152,9 +165,12 @@ def _flag(concept: Any) -> tuple[str, str]:
     standard = (
         text(coding.get("code"))
         for coding in codings(concept)
-        if re.search("^$|ObservationInterpretation|v2[-/]0078", text(coding.get("system")))
+        if re.search(r"^$|ObservationInterpretation|v2[-/]0078|113883\.5\.83$", text(coding.get("system")))
     )
-    flag = next(filter(None, standard), "") or _FLAG_NAMES.get(fold(recorded_name(concept)), "")
+    # Of several codings and the text, the most serious wins. "Critical" next to "high" means "critically high".
+    flags = [*standard, _FLAG_NAMES.get(fold(recorded_name(concept)), "")]
+    flags += [flag * 2 for flag in flags if flag in ("H", "L") and "AA" in flags]
+    flag = min(filter(None, flags), key=_seriousness, default="")
     if flag not in _FLAGS:
         return flag, concept_text(concept)
     written = text(mapping(concept).get("text"))

@@ -16,8 +16,9 @@ from typing import Final
 from consilium.formats.fhir.display import ClinicalDate, date_at
 from consilium.formats.fhir.values import code
 from consilium.gateway.bulk.summary import reconciliation
+from consilium.gateway.bulk.summary.directives import is_directive
 from consilium.gateway.bulk.summary.reconciliation import Reconciled, is_in_effect, is_past_problem
-from consilium.gateway.bulk.summary.records import Record, read_record, resolve
+from consilium.gateway.bulk.summary.records import Record, fold, read_record, resolve
 from consilium.gateway.charts.chart import OpenChart
 
 SHOWN_MAX: Final = 100
@@ -25,6 +26,25 @@ SHOWN_MAX: Final = 100
 
 _MADE: Final = frozenset({"final", "amended", "corrected", "preliminary", "registered", "unknown"})
 """The Observation statuses that indicate a usable result."""
+_CATEGORIES: Final = frozenset(
+    {
+        "laboratory",
+        "imaging",
+        "procedure",
+        "vital-signs",
+        "social-history",
+        "survey",
+        "exam",
+        "therapy",
+        "activity",
+    }
+)
+_VITAL_SIGNS: Final = frozenset(
+    {"29463-7", "3141-9", "8302-2", "39156-5", "85354-9", "55284-4", "8480-6", "8462-4", "8867-4", "9279-1"}
+    | {"8310-5", "2708-6", "59408-5"}
+)
+"""LOINC codes of vital signs, for sources that send no category."""
+_CONTENT: Final = ("value", "component", "hasMember", "result", "conclusion", "presentedForm")
 _PREGNANCY: Final = frozenset(
     ("http://loinc.org", one) for one in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
 )
@@ -43,7 +63,7 @@ _TYPES: Final = (
         "DiagnosticReport",
         "Flag",
     ),
-    *("Immunization", "Observation", "Procedure"),
+    *("Immunization", "Observation", "Procedure", "Consent", "ServiceRequest"),
 )
 
 
@@ -66,9 +86,10 @@ class Section:
 
 @dataclass(frozen=True, slots=True)
 class PopulatedSection:
-    """A section's entries in display order, the number omitted, and its contradictions."""
+    """A section's entries in display order, the number omitted, and its contradictions at the time `now`."""
 
     section: Section
+    now: ClinicalDate
     entries: Sequence[Record]
     left_out: int = 0
     contradictions: Sequence[str] = ()
@@ -90,16 +111,37 @@ def _is_alert(record: Record) -> bool:
     return _of("Flag", statuses=["active"])(record) or (record.is_prohibition and is_in_effect(record))
 
 
+def _is_directive(record: Record) -> bool:
+    is_over = record.has("inactive", "rejected", "revoked", "proposed", "resolved")
+    return is_directive(record.resource) and is_in_effect(record) and not is_over
+
+
 def _is_device(record: Record) -> bool:
     is_used = _of("DeviceUseStatement", statuses=["active", "intended", "on-hold"])(record)
     return is_used or (_of("Device", statuses=["active", "unknown"])(record) and "patient" in record.resource)
+
+
+def _categories(record: Record) -> set[str]:
+    """Return the standard categories of an observation. One without any is a vital sign or a laboratory result."""
+    assumed = "laboratory" if _VITAL_SIGNS.isdisjoint(value for _, value in record.codes) else "vital-signs"
+    return code(record.resource.get("category")) & _CATEGORIES or {assumed}
+
+
+def _kind(record: Record) -> object:
+    """Return what a newer result must share with an older one to replace it. A pending result replaces no value."""
+    resource = record.resource
+    has_content = any(name.startswith(_CONTENT) for name in resource)
+    subjects = tuple(repr(resource.get(name)) for name in ("focus", "bodySite"))
+    # Reports often share a general code, such as "laboratory report", so their names must match too.
+    name = fold(record.title) if record.entry.type == "DiagnosticReport" or not record.is_coded else ""
+    return frozenset(record.codes), name, subjects, has_content
 
 
 def _observed(*categories: str) -> Callable[[Record], bool]:
     def takes(record: Record) -> bool:
         if record.entry.type != "Observation" or not set(record.statuses) <= _MADE:
             return False
-        return not code(record.resource.get("category")).isdisjoint(categories) and not _is_pregnancy(record)
+        return not _categories(record).isdisjoint(categories) and not _is_pregnancy(record)
 
     return takes
 
@@ -110,7 +152,7 @@ def _is_pregnancy(record: Record) -> bool:
 
 def _is_result(record: Record) -> bool:
     is_report = record.entry.type == "DiagnosticReport" and not record.has("cancelled")
-    return is_report or _observed("laboratory", "imaging")(record)
+    return is_report or _observed("laboratory", "imaging", "procedure")(record)
 
 
 def _required(
@@ -130,6 +172,7 @@ SECTIONS: Final = (
     _required("10160-0", "Medicines", _MEDICATION_TYPES, reconciliation.medications),
     _required("11450-4", "Problems", ["Condition"], reconciliation.problems),
     Section("104605-1", "Alerts", _is_alert, shown_max=None),
+    Section("42348-3", "Advance directives", _is_directive, shown_max=None),
     Section("11369-6", "Immunizations", _of("Immunization"), reconcile=reconciliation.immunizations),
     Section("47519-4", "Procedures", _of("Procedure", statuses=["completed", "in-progress"])),
     Section("46264-8", "Devices", _is_device),
@@ -181,9 +224,9 @@ def _filled(section: Section, records: Sequence[Record], now: ClinicalDate) -> P
     if section.newest:
         of_each: dict[object, Record] = {}
         for record in found:
-            of_each.setdefault(frozenset(record.codes) or record.title, record)
+            of_each.setdefault(_kind(record), record)
         found = list(of_each.values())
     if section.shown_max is not None:
         found.sort(key=lambda record: record.date.start, reverse=True)
     shown = found[: section.shown_max]
-    return PopulatedSection(section, shown, len(found) - len(shown), contradictions)
+    return PopulatedSection(section, now, shown, len(found) - len(shown), contradictions)

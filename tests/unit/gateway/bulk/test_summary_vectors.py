@@ -10,7 +10,7 @@ import pytest
 from consilium.formats.fhir.dosage import UNSUPPORTED
 from consilium.gateway.bulk.summary.document import summarize
 from consilium.gateway.bulk.summary.sections import fill
-from tests.clinical_vectors import DOSAGES, LISTS, NOW_MS, RESULTS
+from tests.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, LISTS, NOW_MS, RESULTS
 from tests.fhir_generator import RESOURCES, generate
 from tests.unit.gateway.bulk.some_charts import a_chart, an_entry
 
@@ -21,6 +21,7 @@ SECTIONS = {
     "immunizations": "11369-6",
     "results": "30954-2",
     "alerts": "104605-1",
+    "directives": "42348-3",
 }
 LABORATORY = {
     "resourceType": "Observation",
@@ -50,7 +51,7 @@ def test_dosage_vectors(row):
     }
     [cell] = first_cells("medications", order | {"dosageInstruction": row["dosage"]})
     expected = row.get("en", UNSUPPORTED)
-    assert cell.partition(". This record has")[0] in (
+    assert cell.partition(". This record has")[0].partition(". This course")[0] in (
         f"A: {expected}",
         f"\u2068A\u2069: \u2068{expected}\u2069",
     )
@@ -80,6 +81,37 @@ def test_list_vectors(row, step):
     assert [text for text in paragraphs if text.startswith("Contradiction")] == [
         f"Contradiction: {sentence}" for sentence in row["contradictions"]
     ]
+
+
+@pytest.mark.parametrize("row", COURSES)
+def test_course_vectors(row):
+    [cell] = first_cells("medications", row["order"])
+    assert ("may have ended" in cell) == row["over"]
+
+
+@pytest.mark.parametrize("row", DIRECTIVES)
+def test_directive_vectors(row):
+    if row["summary"]:
+        assert first_cells("directives", row["resource"]) == [row["summary"]]
+    else:
+        sections, _ = fill(a_chart(row["resource"]), NOW_MS)
+        assert not next(item for item in sections if item.section.code == SECTIONS["directives"]).entries
+
+
+def test_a_result_is_replaced_only_by_a_newer_value_of_the_same_test():
+    def result(name, date, system="http://loinc.org", **elements):
+        code = {"coding": [{"system": system, "code": "1"}], "text": name}
+        return {"resourceType": "Observation", "code": code, "effectiveDateTime": date} | elements
+
+    unknown = "http://terminology.hl7.org/CodeSystem/v3-NullFlavor"
+    assert first_cells(
+        "results",
+        result("K", "2026", status="registered"),
+        result("K", "2025", valueInteger=7, note=[{"text": "Haemolysed"}]),
+        result("K", "2024", valueInteger=4),
+        result("A", "2023", unknown, valueInteger=1),
+        result("B", "2022", unknown, valueInteger=2),
+    ) == ["K. No result yet", "K: 7; Note: Haemolysed", "A: 1", "B: 2"]
 
 
 def test_reactions_and_warnings_are_in_the_narrative():
