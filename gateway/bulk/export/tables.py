@@ -70,6 +70,7 @@ class Parquet:
                 ("value", arrow.float64()),
                 ("unit", arrow.string()),
                 ("resource", arrow.string()),
+                ("comparator", arrow.string()),
             ]
         )
         self._writer = self._parquet.ParquetWriter(file, self._schema, compression="zstd")
@@ -157,6 +158,7 @@ def _columns(copy: ExportableEntry, patient: bytes) -> dict[str, Any]:
         "code": text(coding.get("code")) or None,
         "display": text(concept.get("text")) or text(coding.get("display")) or None,
         "value": float(value) if isinstance(value, int | float | Decimal) else None,
+        "comparator": text(quantity.get("comparator")) or None,
         "unit": text(quantity.get("unit")) or text(quantity.get("code")) or None,
     }
 

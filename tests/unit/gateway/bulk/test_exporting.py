@@ -234,19 +234,20 @@ async def test_what_a_consent_opens_is_new_since_then(exports_of):
 async def test_parquet_is_read_by_others(exports_of, tmp_path):
     duckdb = pytest.importorskip("duckdb")
     pytest.importorskip("pyarrow")
-    made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
+    bounded = a_result(1, valueQuantity={"comparator": "<", "value": 0.01, "unit": "mmol/L"})
+    made = await exports_of(FakeCharts(a_chart(bounded, OTHERS)))
     address, manifest = await exported(made, _outputFormat="parquet")
     assert names(manifest)["Observation.parquet"] == 1
     for name in names(manifest):
         async with made.client.get(f"{address}/{name}") as answer:
             (tmp_path / name).write_bytes(await answer.read())
-    columns = "id, code, value, unit, delete_by is null, starts::date::text"
+    columns = "id, code, comparator, value, unit, delete_by is null, starts::date::text"
     status = "json_extract_string(resource, '$.status')"
     files = f"read_parquet('{tmp_path}/Observation*.parquet')"
     rows = duckdb.sql(f"select {columns}, {status} from {files} order by id").fetchall()
     assert rows == [
-        ("o1", "2951-2", 140.5, "mmol/L", True, "2024-05-01", "final"),
-        ("o2", "2951-2", 140.5, "mmol/L", False, "2024-05-01", "final"),
+        ("o1", "2951-2", "<", 0.01, "mmol/L", True, "2024-05-01", "final"),
+        ("o2", "2951-2", None, 140.5, "mmol/L", False, "2024-05-01", "final"),
     ]
 
 
