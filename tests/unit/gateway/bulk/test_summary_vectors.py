@@ -140,7 +140,10 @@ def test_a_panel_shows_its_flags_but_no_value_that_is_wrong_or_may_not_be_read()
     report = {"resourceType": "DiagnosticReport", "code": {"text": "Panel"}}
     report["result"] = [{"reference": "Observation/K"}, {"reference": "Observation/Na"}]
     entries = report, member("K", interpretation=[{"text": "HH"}]), member("Na", status="entered-in-error")
-    assert first_cells("results", *entries) == ["Panel: K 7 (critically high); Na (entered in error)"]
+    assert first_cells("results", *entries) == [
+        "Panel: K 7 (critically high); Na (entered in error)",
+        "K: 7 (critically high)",
+    ]
     assert "7" not in first_cells("results", *entries, may_read=lambda kind: kind != "Observation")[0]
 
 
