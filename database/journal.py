@@ -47,7 +47,7 @@ _EVENTS: Final = {"insert": ("NEW",), "update": ("OLD", "NEW"), "delete": ("OLD"
 async def wait_until_shipped(database: Database, timeout_s: float = SHIPPED_TIMEOUT_S) -> bool:
     """Wait until the backup target has every change committed so far, and return False if that takes too long.
 
-    Call it before acknowledging a change that a restore must never undo. Without backups, it returns True at once.
+    Call it before acknowledging a change that a restore must never undo. Without backups, it returns True immediately.
     """
     first = await database.run(_pending_round, database)
     if first is None:

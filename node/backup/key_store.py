@@ -98,7 +98,7 @@ def destroy_other_copies(repository: Repository, copy: int, journal: int) -> Non
 def read_parts(repository: Repository) -> Iterator[KeyPart]:
     """Yield the parts of the newest copy that was finished. Raises Refused `backup.missing` or `backup.damaged`."""
     copies = _copies(repository)
-    # An interrupted backup leaves an unfinished copy beside the one that it was going to replace.
+    # An interrupted backup leaves an unfinished copy next to the one that it was going to replace.
     while len(copies) > 1 and not _is_finished(repository, newest := max(copies), copies[newest]):
         del copies[newest]
     copy = max(copies, default=1)
