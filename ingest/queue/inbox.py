@@ -375,9 +375,12 @@ class Inbox:
             mine = PEOPLE.update().where(PEOPLE.c.patient == patient)
             transaction.execute(mine, {"recorded_by": self.leases.holder})
             following = transaction.execute(_NEXT_PARTS, {"of": patient}).first()
-            if following is None:
-                transaction.execute(LEASES.delete().where(LEASES.c.patient == patient))
-            elif following.session_at not in (None, self.leases.holder, first and first.session_at):
+            self.leases.finish(transaction, patient, None if following is None else following.number)
+            if following and following.session_at not in (
+                None,
+                self.leases.holder,
+                first and first.session_at,
+            ):
                 # Only that process can have the practitioner sign the next part.
                 self.leases.pass_on(transaction, patient, following.session_at)
 

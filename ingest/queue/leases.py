@@ -3,6 +3,9 @@
 A process renews the leases of the patients that it is recording. If it dies, they expire and another process
 continues. Every write that leads to a ledger transaction checks the lease in the same database transaction, so a
 process that was only frozen cannot record anything twice, whatever the clocks say.
+
+A lease's number is its fencing token. It changes whenever parts are finished, so a frozen process cannot continue its
+old work if it gets the lease back for a later batch.
 """
 
 from __future__ import annotations
@@ -50,6 +53,8 @@ class Leases:
         self._database = database
         self.holder = secrets.token_bytes(HOLDER_BYTES)
         self.is_recording = False
+        self._claimed: dict[PatientRef, int] = {}
+        """The numbers of the leases under which this process is recording."""
 
     def first_lease(self, patient: PatientRef, number: int) -> dict[str, object]:
         """Return the row for a patient who had no pending part before the one with this number."""
@@ -75,6 +80,7 @@ class Leases:
         with self._database.read() as transaction:
             lease = transaction.execute(_LEASE, {"of": patient}).first()
         if lease is not None and lease.holder == self.holder and lease.until_ms > wall_ms() + LEASE_MS // 2:
+            self._claimed[patient] = lease.number
             return True
         with self._database.write() as transaction:
             now_ms = wall_ms()
@@ -84,13 +90,24 @@ class Leases:
                 "holder": self.holder,
                 "until_ms": now_ms + LEASE_MS,
             }
-            return bool(transaction.execute(_CLAIM, {"of": patient, **values}).rowcount)
+            if not transaction.execute(_CLAIM, {"of": patient, **values}).rowcount:
+                return False
+            self._claimed[patient] = transaction.execute(_LEASE, {"of": patient}).one().number
+        return True
 
     def require(self, transaction: DatabaseTransaction, patient: PatientRef) -> None:
-        """Raise Refused `receiving.taken_over` unless this process was the last to take the patient's lease."""
+        """Raise Refused `receiving.taken_over` unless this process still has the lease that it claimed."""
         lease = transaction.execute(_LEASE, {"of": patient}).first()
-        if lease is None or lease.holder != self.holder:
+        if lease is None or (lease.holder, lease.number) != (self.holder, self._claimed.get(patient)):
             raise Refused("receiving.taken_over")
+
+    def finish(self, transaction: DatabaseTransaction, patient: PatientRef, following: int | None) -> None:
+        """End the work under a claimed lease. `following` is the number of the patient's next part, if there is one."""
+        if following is None:
+            transaction.execute(LEASES.delete().where(LEASES.c.patient == patient))
+        else:
+            transaction.execute(_UPDATE, {"of": patient, "number": following})
+        self._claimed.pop(patient, None)
 
     def renew(self, patients: Collection[PatientRef]) -> None:
         """Extend those of the patients' leases that this process holds."""
@@ -104,6 +121,7 @@ class Leases:
 
     def postpone(self, patient: PatientRef, until_ms: int) -> None:
         """Postpone a patient's pending records until `until_ms`. Any process may then take the lease."""
+        self._claimed.pop(patient, None)
         with self._database.write() as transaction:
             values = {"of": patient, "me": self.holder, "due_ms": until_ms, "until_ms": until_ms}
             transaction.execute(_UPDATE_OWN, values)

@@ -431,5 +431,6 @@ def test_what_was_refused_leaves_its_name_to_what_stands(database: Database) -> 
     again = b"S" * 16
     inbox.arrived(who, [first], height=1, code="", same={ids[0]: again})
     for number in others:
+        inbox.leases.claim(database.patient_ref(who))
         inbox.arrived(who, [number], height=0, code="records.not_yours", same={})
     assert inbox.called([mark])[mark][1] == again

@@ -115,12 +115,40 @@ async def test_another_gateway_takes_over_from_a_frozen_one_and_nothing_is_recor
         async with opened() as two:
             let_leases_expire(monkeypatch)
             assert (await two.settled(taken)).standing is QueuedBatchStatus.ANCHORED
+            # This batch gives the first gateway a new lease, under which its old work must not continue.
+            later = await one.road.take(delivery(observation(3)))
             thawed.set()
             await ended.wait()
-            last = await one.bring(observation(3))
+            last = await one.settled(later)
             recorded = {line.record for line in await two.lines(last.records[0])}
             assert len(recorded) == 4
             assert {(await two.road.find(record)).record for record in taken.records} < recorded
+
+
+@pytest.mark.parametrize("is_passed_on", [False, True])
+def test_a_new_lease_does_not_revive_work_that_another_gateway_has_finished(
+    database, monkeypatch, is_passed_on
+):
+    who = b"W" * 16
+    ref, one, two = database.patient_ref(who), Inbox(database, 1_024), Inbox(database, 1_024)
+    one.leases.is_recording = two.leases.is_recording = True
+    first, second = (
+        Row(key, [], [(who, key)], [QueuedPatient(who, b"{}")], [], has_session=key == b"second")
+        for key in (b"first", b"second")
+    )
+    one.keep([first])
+    stale = one.next_group(ref)
+    let_leases_expire(monkeypatch)
+    if is_passed_on:
+        one.keep([second])
+    two.next_group(ref)
+    two.arrived(who, stale.numbers, height=1, code="", same={})
+    one.keep([second])
+    assert one.leases.available((), 1) == [ref]
+    with pytest.raises(Refused, match=r"receiving\.taken_over"):
+        IntakeJournal(database, one.leases.require).begin(bytes(32), who, bytes(16))
+    one.arrived(who, one.next_group(ref).numbers, height=2, code="", same={})
+    assert [one.state(row.key).height for row in (first, second)] == [1, 2]
 
 
 def test_a_lease_excludes_others_until_it_expires_and_follows_a_practitioners_session(database, monkeypatch):
