@@ -125,13 +125,22 @@ def confirm(
 
 
 def migrate_database(config: Config) -> dict[str, int]:
-    """Upgrade every store, import an earlier release's files, and return the version of each store."""
+    """Upgrade every store, import an earlier release's files, and return the version of each store.
+
+    Those files can hold patients whom the ledger has erased, so this also applies the stopped node's erasures.
+    """
+    from consilium.database import open_database
+    from consilium.node.app.erasures import reapply_erasures
+    from consilium.node.stores.disk import open_chain
+
     if not wallet_path(config).exists():
         return {}
     schemas = plugins.schemas()
-    with _opened(config) as database:
+    wallet = wallet_of(config)
+    with open_database(config, wallet) as database, open_chain(config) as chain:
         for schema in schemas:
             database.prepare(schema)
+        reapply_erasures(database, chain, wallet.identity)
     return {schema.name: schema.version for schema in schemas}
 
 

@@ -120,8 +120,8 @@ def resync(
 def migrate(report: Report, folder: FolderArgument) -> Answer:
     """Upgrade a stopped node's stores to the current formats. An interrupted migration resumes.
 
-    This includes the institution's database, into which it moves the files of earlier releases. A migration cannot be
-    undone, so first copy the node's folder.
+    This includes the institution's database, into which it moves the files of earlier releases, without the patients
+    whom the ledger has erased. A migration cannot be undone, so first copy the node's folder.
     """
     from consilium.cli.node.database import migrate_database
     from consilium.node.stores.disk import migrate_stores

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -335,6 +335,13 @@ def migrate_folders(folder: Path, progress: Progress) -> dict[str, list[int]]:
         finally:
             store.close()
     return formats
+
+
+@contextlib.contextmanager
+def open_chain(config: Config) -> Iterator[ChainStore]:
+    """Open a stopped node's chain. Raises Refused `store.*`."""
+    with contextlib.closing(LevelKV(config.data_dir / CHAIN_FOLDER)) as store:
+        yield ChainStore(store, read_genesis(config).chain_id)
 
 
 def request_staging(config: Config) -> None:
