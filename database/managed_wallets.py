@@ -19,6 +19,7 @@ from consilium.database.schema import StoreSchema, patient_column
 from consilium.database.transaction import DatabaseTransaction
 from consilium.database.wallet_folder import KEY_DIGITS, wallet_name
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 
 PREFIX_DIGITS: Final = 4
 """The length of the shortest abbreviation of an account id."""
@@ -49,7 +50,7 @@ class StoredWallet(NamedTuple):
     """A managed wallet, with its account id and the first digits of its patient key.
 
     `contents` is the result of `Wallet.encoded`, or of `Wallet.sealed` if `is_sealed` is set. `folder_passphrase` may
-    open a sealed wallet.
+    open a sealed wallet. `added_ms` is when the wallet was created, or when its imported file was last changed.
     """
 
     identity: bytes
@@ -57,6 +58,7 @@ class StoredWallet(NamedTuple):
     contents: bytes
     is_sealed: bool = False
     folder_passphrase: str = ""
+    added_ms: int = 0
 
     def __repr__(self) -> str:
         return f"StoredWallet({self.name})"
@@ -65,7 +67,7 @@ class StoredWallet(NamedTuple):
     def of(cls, wallet: Wallet, key: str, passphrase: str | None = None) -> StoredWallet:
         """Prepare a wallet for storage under a patient key, optionally protected by an operator's passphrase."""
         contents = wallet.encoded() if passphrase is None else wallet.sealed(passphrase)
-        return cls(wallet.identity, key[:KEY_DIGITS], contents, passphrase is not None)
+        return cls(wallet.identity, key[:KEY_DIGITS], contents, passphrase is not None, added_ms=wall_ms())
 
     @property
     def name(self) -> str:
@@ -116,10 +118,14 @@ class ManagedWallets:
 
     def accounts(self) -> Iterator[bytes]:
         """Yield the id of every managed account, in no particular order."""
+        return (one.identity for one in self.all())
+
+    def all(self) -> Iterator[StoredWallet]:
+        """Yield every wallet, in no particular order."""
         with self.database.read() as transaction:
             for page in transaction.pages(WALLETS):
                 transaction.load_keys([row.patient for row in page])
-                yield from (transaction.unpack(row.wallet, StoredWallet).identity for row in page)
+                yield from (transaction.unpack(row.wallet, StoredWallet) for row in page)
 
     def add(self, new: StoredWallet) -> StoredWallet:
         """Store a new wallet, unless its patient key has one already. Return the wallet that the key now has."""
@@ -205,4 +211,5 @@ class ManagedWallets:
 
 
 def _holding(stored: StoredWallet, wallet: Wallet, passphrase: str | None) -> StoredWallet:
-    return StoredWallet.of(wallet, stored.digits, passphrase)._replace(identity=stored.identity)
+    changed = StoredWallet.of(wallet, stored.digits, passphrase)
+    return changed._replace(identity=stored.identity, added_ms=stored.added_ms)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import secrets
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -9,8 +11,9 @@ from typing import TYPE_CHECKING
 from consilium.client import wallet as wallets
 from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
-from consilium.database.wallet_folder import ACCOUNT_PREFIX, WALLET_NAME, institution_of
+from consilium.database.wallet_folder import ACCOUNT_PREFIX, WALLET_NAME, folder_passphrase, institution_of
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import read_secret
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 
 if TYPE_CHECKING:
@@ -58,3 +61,50 @@ def find_managed_wallet(store: ManagedWallets, path: Path) -> StoredWallet:
             "cli.ambiguous", f"{path}: {len(found)} wallets match this prefix; the first is {found[0].name}"
         )
     return found[0]
+
+
+def load_managed(path: Path, passphrase: str) -> wallets.Wallet | None:
+    """Open a managed wallet for `client.wallet.load`. Return None if the path is not in a node's wallet folder.
+
+    Raises:
+        Refused: `wallet.*`, `database.*`, `config.*`, `cli.ambiguous` or `cli.no_passphrase`.
+    """
+    if (config := managing_institution(path)) is None:
+        return None
+    store = open_managed_wallets(config, _without_prompt)
+    with store.database:
+        return _unlock(find_managed_wallet(store, path), path, passphrase)
+
+
+def save_managed(wallet: wallets.Wallet, path: Path, passphrase: str) -> bool:
+    """Replace a managed wallet for `client.wallet.save`. Return False if the path names none.
+
+    Raises the same errors as `load_managed`.
+    """
+    if (config := managing_institution(path)) is None:
+        return False
+    store = open_managed_wallets(config, _without_prompt)
+    with store.database:
+        try:
+            stored = find_managed_wallet(store, path)
+        except Refused as refusal:
+            if refusal.code == "wallet.missing":
+                return False
+            raise
+        store.save_change(stored.identity, _unlock(stored, path, passphrase), wallet, lambda: passphrase)
+    return True
+
+
+def _unlock(stored: StoredWallet, path: Path, passphrase: str) -> wallets.Wallet:
+    """Open a wallet with its private passphrase or, if it has none, with that of its folder."""
+    wallet, private = stored.open(lambda: passphrase)
+    expected = folder_passphrase(path.parent) if private is None else private
+    if not (expected and secrets.compare_digest(os.fsencode(passphrase), os.fsencode(expected))):
+        raise Refused("wallet.wrong_passphrase", str(path))
+    return wallet
+
+
+def _without_prompt(file: Path | None, what: str, *, variable: str) -> str:
+    if found := (os.environ.get(variable) if file is None else read_secret(file)):
+        return found
+    raise Refused("cli.no_passphrase", f"for {what}; set {variable}")

@@ -17,13 +17,14 @@ from rich.text import Text
 from consilium.appkit.cli import options, qr
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.durations import quorum_clock_time
-from consilium.appkit.cli.inputs import duration, identity_id, wall_ms, when
+from consilium.appkit.cli.inputs import duration, identity_id, passphrase, wall_ms, when
+from consilium.appkit.cli.managed_wallets import open_managed_wallets
 from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, Signer, anybody, institution, person, signed
 from consilium.cli.context.institutions import AgreeingParty, connect_institutions, institution_targets
-from consilium.cli.context.nodes import Target, target
+from consilium.cli.context.nodes import Target, node_config, target
 from consilium.cli.patients import linking, tag_keys
 from consilium.client.operations.identity import patients
 from consilium.client.operations.identity.patients import Found, Member, Shown
@@ -31,6 +32,7 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.user_files import free_path
 from consilium.client.wallet import cards
+from consilium.database.wallet_folder import folder_of
 from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.formats.national_identifiers import OfficialNumber, official_number
 from consilium.ledger.errors import Refused
@@ -76,6 +78,25 @@ async def enrol(session: Session, code: Annotated[dict[str, str], Made(_signed_u
     """Enrol a patient who created a wallet in the portal, using the sign-up code that the portal shows."""
     who = (await records.enrol_signed(session, code)).hex()
     return Answer({"identity": who}, f"patient {who} is enrolled")
+
+
+@app.command("wallets", epilog=example("consilium patients wallets --node demo/node-0"))
+@reported
+def wallets(node: options.NodeFolder) -> Answer:
+    """List the wallets that this institution manages in its database, oldest first.
+
+    Each name begins with the patient's id. The node need not be running.
+    """
+    config = node_config(node)
+    store = open_managed_wallets(config, passphrase)
+    with store.database:
+        found = sorted((one.added_ms, one.name, one.identity) for one in store.all())
+    folder = folder_of(config) or Path()
+    values = [
+        {"patient": identity.hex(), "wallet": str(folder / name), "added_ms": added_ms}
+        for added_ms, name, identity in found
+    ]
+    return Answer(values, "\n".join(name for _, name, _ in found))
 
 
 # --- finding --------------------------------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ import os
 import stat
 import tempfile
 import unicodedata
+from importlib import import_module
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -36,6 +37,11 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
 from consilium.runtime.files import exclusive_folder_lock
 
+MANAGED_WALLETS: Final = "consilium.appkit.cli.managed_wallets"
+"""The module for paths in a node's wallet folder, which name rows of its database and not files.
+
+It belongs to a higher layer, so `load` and `save` import it by name, and only if a file is missing.
+"""
 MAGIC_WORD: Final = b"consilium wallet "
 MAGIC_4: Final = MAGIC_WORD + b"4\n"
 """The prefix of wallet files whose signing key has been or is being replaced."""
@@ -405,11 +411,16 @@ def save(
 ) -> None:
     """Write a wallet atomically to an owner-only file.
 
+    With `replace`, the path may also name a managed wallet, as for `load`.
+
     Raises Refused `wallet.exists` (unless `replace` is set), `wallet.unwritable` or `wallet.weak_passphrase`.
     """
     if not replace and os.path.lexists(path):
         raise Refused("wallet.exists", f"{path} exists")
     require_passphrase(passphrase, str(path))
+    is_missing = replace and not os.path.lexists(path)
+    if is_missing and import_module(MANAGED_WALLETS).save_managed(wallet, Path(path), passphrase):
+        return
     raw = wallet.sealed(passphrase, cost)
     try:
         _write(path, raw, replace)
@@ -457,7 +468,16 @@ def require_passphrase(passphrase: str, what: str) -> None:
 
 
 def load(path: Path, passphrase: str) -> Wallet:
-    """Read and decrypt a wallet file. Raises Refused `wallet.missing`, and as `Wallet.opened`, naming the file."""
+    """Read and decrypt a wallet file, or a managed wallet such as `node/patients/ID`.
+
+    A managed wallet also needs the institution's passphrase, from its configured file or the environment.
+
+    Raises Refused `wallet.missing`, and as `Wallet.opened`, naming the file.
+    """
+    if not os.path.lexists(path):
+        managed: Wallet | None = import_module(MANAGED_WALLETS).load_managed(Path(path), passphrase)
+        if managed is not None:
+            return managed
     try:
         with open(path, "rb", opener=_without_waiting) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):

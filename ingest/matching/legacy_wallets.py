@@ -37,6 +37,7 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
         read_bounded(path, WALLET_BYTES_MAX),
         is_sealed=True,
         folder_passphrase=wallet_folder.folder_passphrase(path.parent),
+        added_ms=max(0, path.stat().st_mtime_ns // 1_000_000),
     )
     if not stored.identity:
         known = IntakeJournal(transaction.database, is_prepared=True).known_by(PatientKey(name["key"]))
@@ -45,12 +46,12 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     existing = wallets.of_account(stored.identity)
     if existing is None:
         wallets.put(stored)
-    elif existing != stored:  # An operator has put an older or newer copy of the file back.
+    elif existing.contents != stored.contents:  # An operator has put an older or newer copy of the file back.
         current, copy = existing.open(_ask)[0], stored.open(_ask)[0]
         if copy.root != current.root:
             raise Refused("wallet.changed", "the database has another wallet for this account")
         merged = current.keeping(*copy.compartments, *current.compartments)
-        wallets.put(StoredWallet.of(merged, existing.digits)._replace(identity=existing.identity))
+        wallets.put(existing._replace(contents=merged.encoded(), is_sealed=False, folder_passphrase=""))
 
 
 def _ask() -> str:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
 from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import open_wallet, open_wallet_to_change
 from consilium.appkit.cli.patient_lists import patients_in
+from consilium.cli.main import app
 from consilium.cli.records.import_run import account_at
 from consilium.client.crypto.sharing import make_compartment
-from consilium.client.wallet import KeptCompartment, Wallet, file as wallet_file, save
+from consilium.client.wallet import KeptCompartment, Wallet, file as wallet_file, load, save
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.layout import node_config, wallet_path
 from consilium.database import open_database
@@ -63,6 +66,40 @@ def test_commands_find_a_new_wallet_by_every_documented_path(database, folder, m
     with pytest.raises(Refused, match=r"cli\.ambiguous"):
         open_wallet(folder / account[:4], None)
     assert open_wallet(folder / account[:5], None).root == ada.root
+
+
+def test_a_program_loads_and_saves_a_managed_wallet_by_its_path(database, folder, monkeypatch):
+    accounts = ManagedAccounts.open(ManagedWallets(database), folder, None)
+    ada, words = accounts.patient(ADA), read_secret(folder / "passphrase")
+    for number, path in enumerate((accounts.path(ADA), folder / ada.identity.hex()), 1):
+        save(with_secret(load(path, words), number), path, words, replace=True)
+        assert len(accounts.patient(ADA).compartments) == number
+    assert [one.name for one in folder.iterdir()] == ["passphrase"]
+    with pytest.raises(Refused, match=r"wallet\.wrong_passphrase"):
+        load(path, PRIVATE)
+    with pytest.raises(Refused, match=r"wallet\.changed"):
+        save(Wallet.create(""), path, words, replace=True)
+    with pytest.raises(Refused, match=r"wallet\.missing"):
+        load(folder / ("0" * 32), words)
+    monkeypatch.delenv(INSTITUTION_VARIABLE)
+    with pytest.raises(Refused, match=INSTITUTION_VARIABLE):
+        load(path, words)
+
+
+def test_the_list_of_wallets_ends_with_the_newest(database, folder):
+    files = FolderAccounts.open(folder, None)
+    ada, bob = files.patient(ADA), files.patient(BOB)
+    for key, changed_s in ((ADA, 2), (BOB, 1)):
+        os.utime(files.path(key), (changed_s, changed_s))
+    store = ManagedWallets(database)
+    cleo = ManagedAccounts(store, folder).patient(CLEO)
+    store.save_change(bob.identity, bob, with_secret(bob, 1), str)
+    listed = CliRunner().invoke(app, ["patients", "wallets", "--node", str(database.folder)]).stdout
+    assert [open_wallet(folder / name, None).root for name in listed.split()] == [
+        bob.root,
+        ada.root,
+        cleo.root,
+    ]
 
 
 def test_concurrent_changes_are_merged_and_an_erased_wallet_stays_erased(database, folder):
