@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
+from consilium.cli.node import database as database_commands
 from consilium.client.crypto.envelope import envelope_digest
+from consilium.config.layout import wallet_path
 from consilium.contracts.erasure import erasure_types
 from consilium.contracts.records import records
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
@@ -20,6 +23,7 @@ from consilium.node.custody.erasure_guard import (
     GuardedVault,
 )
 from consilium.node.custody.replication import CLOCKS_APART_MS_MAX
+from consilium.node.stores import disk
 from consilium.storage.kv import MemoryKV
 from consilium.storage.scrubbing import unscrubbed
 from consilium.storage.vault.anchors import AnchoredInState
@@ -303,6 +307,17 @@ def test_erasures_are_applied_again_to_a_restored_database(chain: Chain, databas
     chain.erase(of_patient())
     assert [reapply_erasures(database, chain, b"i" * 16) for _ in range(2)] == [1, 1]
     assert (journal.person(PATIENT), journal.person(other)) == (None, other.hex())
+
+
+def test_a_migration_erases_the_patients_that_an_earlier_release_kept(chain, database, monkeypatch):
+    journal = IntakeJournal(database)
+    journal.note_known(KnownPerson(PATIENT, PATIENT.hex()))
+    chain.erase(of_patient())
+    wallet_path(database.config).touch()
+    monkeypatch.setattr(database_commands, "wallet_of", lambda config: database.wallet)
+    monkeypatch.setattr(disk, "open_chain", lambda config: nullcontext(chain))
+    database_commands.migrate_database(database.config)
+    assert journal.person(PATIENT) is None
 
 
 async def test_a_refusal_is_tried_again_and_what_stands_is_struck(chain: Chain, nodes: list[Node]) -> None:
