@@ -23,6 +23,8 @@ from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
 
 MESSAGES_PER_CONNECTION: Final = 2_000
+STORE_WAIT_S: Final = 1.0
+"""How long a response waits for its event to be stored. After that, the event is stored in the background."""
 PAUSE: Final = Retry(first_s=1.0, max_s=30.0)
 NOT_AUDITED: Final = ("/metrics", "/livez", "/health", "/healthz", "/fhir/metadata")
 
@@ -36,6 +38,8 @@ class AuditFeed:
     def __init__(self, database: Database, server: syslog.SyslogServer, institution: bytes) -> None:
         self._database, self._server, self._institution = database, server, institution
         self._outbox = AuditOutbox(database)
+        self._storing: set[asyncio.Task[None]] = set()
+        """The events on their way into the database, whose own queue and timeout bound this set."""
         self.metrics = CollectorRegistry()
         self._waiting = Gauge(
             "consilium_gateway_audit_waiting", "Audit events that await delivery.", registry=self.metrics
@@ -71,7 +75,10 @@ class AuditFeed:
                 audited = AuditedRequest(
                     request.method, route, status, request.remote or "", wall_ms(), facts
                 )
-                await asyncio.shield(self._store(audited))
+                task = asyncio.create_task(self._store(audited), name="gateway.audit_event")
+                self._storing.add(task)
+                task.add_done_callback(self._storing.discard)
+                await asyncio.wait([task], timeout=STORE_WAIT_S)
 
     async def run(self) -> None:
         """Deliver the queue until cancelled. Only one of the institution's gateways delivers at a time."""

@@ -20,6 +20,7 @@ from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.shared import containing, opened_anywhere
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
@@ -91,6 +92,7 @@ class _Reader:
             return await _one(request, fresh)
         for chart in await self._where(asker, kind, identifier):
             if (entry := chart.find(kind, identifier)) is not None:
+                request_facts.report(patients=[chart.patient])
                 return await _one(request, entry)
         raise _missing(kind, identifier)
 
@@ -163,12 +165,14 @@ class _Reader:
         for chart in await self._where(asker, "Binary", identifier):
             binary = chart.find("Binary", identifier)
             if binary is not None:
+                request_facts.report(patients=[chart.patient])
                 require_scope(asker, "r", "Binary")
                 if _wants_fhir(request):
                     return await _one(request, binary)
                 return attachment(_content(binary), str(binary.resource.get("contentType", "")))
             for entry in _all(chart):
                 if entry.original and entry.record.hex() == identifier:
+                    request_facts.report(patients=[chart.patient])
                     require_scope(asker, "r", entry.type)
                     if not _wants_fhir(request):
                         return attachment(entry.original, JSON)
@@ -186,6 +190,7 @@ class _Reader:
             newest = chart.find(kind, identifier)
             found = [*([newest] if newest is not None else []), *chart.older.get((kind, identifier), ())]
             if found:
+                request_facts.report(patients=[chart.patient])
                 return found
         raise _missing(kind, identifier)
 

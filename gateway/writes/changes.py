@@ -164,11 +164,11 @@ class ResourceWriter:
         """Queue changes as one batch, and return their record ids."""
         source = f"FHIR {(asker.application or asker.session.identity).hex()}"
         try:
-            records = (await self._road.take(IngestionBatch(key, source, changes, asker.session))).records
+            accepted = await self._road.take(IngestionBatch(key, source, changes, asker.session))
         except Refused as refusal:
             raise as_http_error(refusal) from None
-        request_facts.report(records=filter(None, records))
-        return records
+        request_facts.report(patients=accepted.patients, records=filter(None, accepted.records))
+        return accepted.records
 
     async def identifier(self, kind: str, record: bytes) -> str:
         """Return an accepted resource's FHIR id: its record id, or the account id for a Patient."""

@@ -15,6 +15,7 @@ from typing import Final
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.shared import containing, opened_anywhere
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.writes.shared_writes import AcceptedWrite, SharedWrites
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
@@ -82,7 +83,10 @@ class PendingWrites:
     async def read(self, asker: FhirRequester, kind: str, identifier: str) -> Entry | None:
         """Return the requester's own recent version of a resource, or None."""
         found = await self.find(asker, kind, identifier)
-        return None if found is None else found.entry
+        if found is None:
+            return None
+        request_facts.report(patients=[found.patient])
+        return found.entry
 
     async def find(self, asker: FhirRequester, kind: str, identifier: str) -> CurrentVersion | None:
         """Return the requester's recent write, from the chart once it is anchored, or None if there is none."""

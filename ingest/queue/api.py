@@ -8,7 +8,7 @@ in order for each patient. Submission is idempotent, so senders can retry safely
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, Protocol
 
@@ -69,7 +69,8 @@ class AcceptedBatch:
     """An accepted batch and its status.
 
     `records` has each change's ledger id, or None if the change was ignored. `height` is the anchoring block, and
-    `code` is the ledger's error code if it rejected the batch.
+    `code` is the ledger's error code if it rejected the batch. `patients` has the batch's accounts; only `take` sets
+    it, and may omit it for a repeated batch.
     """
 
     key: bytes
@@ -77,6 +78,7 @@ class AcceptedBatch:
     standing: QueuedBatchStatus = QueuedBatchStatus.PENDING
     height: int | None = None
     code: str = ""
+    patients: tuple[bytes, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ import secrets
 from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from itertools import accumulate
 from typing import Final
 
@@ -160,7 +161,7 @@ class IngestionPipeline:
             self._writing = asyncio.create_task(self._write(), name="receiving.write")
         if (state := await kept) is None:
             raise Refused("erasure.erased", "the patient")
-        return _taken(state)
+        return replace(_taken(state), patients=tuple(one.identity for one in row.people))
 
     async def _write(self) -> None:
         """Commit arriving batches in groups until none is left."""

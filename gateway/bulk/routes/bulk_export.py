@@ -17,7 +17,7 @@ from consilium.gateway.bulk.export.tables import NDJSON, format_of
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID, patients_on
 from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.core import partial_results
+from consilium.gateway.core import partial_results, request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.rest.addresses import ROOT, base_of, patient_of, self_of
 from consilium.gateway.rest.files import FileDownload
@@ -60,6 +60,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
             since_ms=0 if since is None else since.start_ms or 0,
         )
         export = await exports.begin(asker, order)
+        request_facts.report(patients=patients)
         return web.Response(status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _address(request, export)})
 
     async def find(request: web.Request) -> Export:

@@ -20,6 +20,7 @@ from consilium.gateway.bulk.match.local_match import find_own
 from consilium.gateway.bulk.match.network_match import Members, NetworkMatchResult, find_others
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.charts.assembly import placeholder_patient
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, searchset
@@ -66,6 +67,7 @@ def routes(parts: RouteDependencies, members: Members, tries_max: int = TRIES_MA
         )
         if asker.patient not in (None, found.patient):
             found = NetworkMatchResult()
+        request_facts.report(patients=filter(None, [found.patient]))
         _log.info("gateway.matched", asker=asker.session.identity.hex(), found=found.patient is not None)
         return await fhir_response(request, _bundle(request, found))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ import pytest
 from consilium.config.loader import load_config
 from consilium.database import open_database
 from consilium.gateway.charts.assembly import ORIGIN, ChartRecord
+from consilium.gateway.core import request_facts
 from consilium.gateway.smart import scopes
 from consilium.gateway.writes import incoming, routes
 from consilium.gateway.writes.pending_writes import PendingWrites
@@ -80,6 +82,25 @@ async def test_what_was_created_is_read_at_once(desk: Desk) -> None:
     assert await desk.endpoint.get(f"Observation/{made['id']}") == made
     told = await desk.endpoint.get(f"Observation/{made['id']}/$anchor")
     assert told["parameter"][0] == {"name": "standing", "valueCode": "pending"}
+
+
+async def test_the_audit_feed_learns_the_patient_of_each_write_and_read(desk, monkeypatch):
+    facts = request_facts.RequestFacts()
+    monkeypatch.setattr(request_facts, "_current", ContextVar("facts", default=facts))
+    _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
+    assert facts.patients == {desk.patient}
+    record = ChartRecord(b"R" * 16, b"H" * 16, 1, json.dumps(desk.pulse(70)).encode(), "Observation")
+    chart = desk.endpoint.charts.by_patient[desk.patient] = chart_of([record], patient=desk.patient)
+    stored = next(one for one in chart if one.type == "Observation")
+    await desk.endpoint.get(f"Patient/{desk.who}")
+    for path in (
+        f"Observation/{made['id']}",
+        f"{stored.type}/{stored.id}",
+        f"{stored.type}/{stored.id}/_history",
+    ):
+        facts.patients.clear()
+        await desk.endpoint.get(path)
+        assert facts.patients == {desk.patient}
 
 
 async def test_the_same_request_again_makes_nothing_new(desk: Desk) -> None:
