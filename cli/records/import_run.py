@@ -259,6 +259,8 @@ def show_imported_files(taken: Sequence[FileImportResult], console: Console) -> 
     if kept is not None:
         told = "the name of a patient's wallet begins with the patient's id"
         console.print(f"In {kept.parent}, {told}.", markup=False)
+        if not kept.exists():
+            console.print("The wallets are in the database. `consilium patients wallets` lists them.")
     for one in taken:
         if one.found_by:
             console.print(
