@@ -6,7 +6,7 @@ import secrets
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
-from typing import Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import sqlalchemy as sa
 
@@ -24,6 +24,8 @@ from consilium.ledger.errors import Refused
 PROBE_BYTES: Final = 64 * 1024
 CIPHERTEXT_BYTES_MIN: Final = keys.HEADER_BYTES + boxes.CIPHER_NONCE_BYTES + boxes.CIPHER_OVERHEAD_BYTES
 FAULTS_MAX: Final = 20
+
+_State = Literal["is valid", "is plain", "is erased", "is corrupt", "has no key"]
 
 
 class CheckResult(NamedTuple):
@@ -46,11 +48,13 @@ def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
         stack.callback(key_store.close)
         if not data.has_table(IDENTITY.name) and not id_file.exists():
             return []
-        for backend, table, what in ((data, IDENTITY, "data"), (key_store, keys.DATABASE_KEY, "key store")):
+        for backend, table in ((data, IDENTITY), *((key_store, one) for one in keys.METADATA.sorted_tables)):
             if not backend.has_table(table.name):
-                raise Refused("database.missing", f"{backend.name} has no {what}")
+                raise Refused("database.missing", f"{backend.name} has no table {table.name}")
         with data.transaction(write=True) as connection:
-            identity = connection.execute(IDENTITY.select()).one()
+            identity = connection.execute(IDENTITY.select()).first()
+            if identity is None:
+                raise Refused("database.missing", f"{data.name}: the table {IDENTITY.name} is empty")
             if identity.moved_to or (
                 id_file.exists() and id_file.read_bytes().strip() != identity.id.encode()
             ):
@@ -78,11 +82,9 @@ def check(database: Database, schemas: Sequence[StoreSchema]) -> CheckResult:
             faults.append(f"the store {name} belongs to an application that is not installed")
         for schema in schemas:
             for table in schema.tables:
-                failed: Counter[str] = Counter()
-                for page in transaction.pages(table):
-                    rows[schema.name] += len(page)
-                    failed.update(fault for row in page for fault in _row_faults(transaction, row))
-                faults += [f"{table.name}: {fault} in {count} of its rows" for fault, count in failed.items()]
+                count, found = _check_table(transaction, table)
+                rows[schema.name] += count
+                faults += found
     return CheckResult(dict(rows), faults)
 
 
@@ -94,24 +96,50 @@ def _file_faults(database: Database) -> Iterator[str]:
             yield from (f"{backend.name}: {fault}" for fault in found if fault != "ok")
 
 
-def _row_faults(transaction: DatabaseTransaction, row: sa.Row[tuple[object, ...]]) -> Iterator[str]:
-    for column, value in row._asdict().items():
-        if (
-            not isinstance(value, bytes)
-            or len(value) < CIPHERTEXT_BYTES_MIN
-            or value[0] != keys.CIPHERTEXT_VERSION
-        ):
-            continue
-        try:
-            transaction.decrypt(value)
-        except Refused as refusal:
-            if refusal.code == "database.damaged":
-                yield f"the column {column} is corrupt"
-            elif refusal.code != "database.erased":
-                raise
-            elif _lacks_key(transaction, row._asdict().get(PATIENT)):  # Otherwise this is no ciphertext.
-                yield f"the column {column} has no key"
+def _check_table(transaction: DatabaseTransaction, table: sa.Table) -> tuple[int, list[str]]:
+    """Return a table's number of rows and its faults.
+
+    A column counts as encrypted if one of its values authenticates. All its other values must then be ciphertexts.
+    """
+    present = {column["name"] for column in sa.inspect(transaction.connection).get_columns(table.name)}
+    if missing := [column.name for column in table.c if column.name not in present]:
+        return 0, [f"{table.name}: the column {name} is missing" for name in missing]
+    rows, states = 0, Counter[tuple[str, _State]]()
+    for page in transaction.pages(table):
+        rows += len(page)
+        states.update(
+            (column, _state_of(transaction, table, row, value))
+            for row in page
+            for column, value in row._asdict().items()
+            if isinstance(value, bytes) and value
+        )
+    for column, state in list(states):
+        if state == "is valid" and (plain := states[column, "is plain"]):
+            states[column, "is corrupt"] += plain
+    return rows, [
+        f"{table.name}: the column {column} {state} in {count} of its rows"
+        for (column, state), count in states.items()
+        if state in ("is corrupt", "has no key")
+    ]
 
 
-def _lacks_key(transaction: DatabaseTransaction, patient: bytes | None) -> bool:
-    return patient is not None and transaction.database.keys.of_patient(keys.PatientRef(patient)) is None
+def _state_of(transaction: DatabaseTransaction, table: sa.Table, row: sa.Row[Any], value: bytes) -> _State:
+    if len(value) < CIPHERTEXT_BYTES_MIN or value[0] != keys.CIPHERTEXT_VERSION:
+        return "is plain"
+    try:
+        transaction.decrypt(value)
+    except Refused as refusal:
+        if refusal.code == "database.damaged":
+            return "is corrupt"
+        if refusal.code != "database.erased":
+            raise
+        is_owned = row._asdict().get(PATIENT) is not None
+        return "has no key" if is_owned and _still_exists(transaction.database, table, row) else "is erased"
+    return "is valid"
+
+
+def _still_exists(database: Database, table: sa.Table, row: sa.Row[Any]) -> bool:
+    """Return whether a new snapshot has the row, because an erasure may have deleted it since the check began."""
+    query = table.select().where(*(column == row._mapping[column] for column in table.primary_key))
+    with database.read() as transaction:
+        return transaction.execute(query).first() == row
