@@ -237,7 +237,11 @@ class PostgresqlBackend(Backend):
         """Raises Refused `config.invalid_value` if the URL is invalid or the driver is not installed."""
         address = _postgresql_url(url)
         name = address.set(query={}).render_as_string(hide_password=True)
-        defaults = {"connect_timeout": CONNECT_TIMEOUT_S, "tcp_user_timeout": IDLE_WRITER_TIMEOUT_S * 1_000}
+        defaults = {
+            "connect_timeout": CONNECT_TIMEOUT_S,
+            "tcp_user_timeout": IDLE_WRITER_TIMEOUT_S * 1_000,
+            "client_encoding": "utf8",  # Without it, the driver returns bytes for the text of an SQL_ASCII database.
+        }
         try:
             engine = sa.create_engine(
                 address.set(drivername="postgresql+psycopg", password=password or address.password),

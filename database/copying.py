@@ -44,7 +44,7 @@ def copy_to(
         unknown = set(transaction.execute(sa.select(STORES.c.name)).scalars()) - {one.name for one in schemas}
     if unknown:
         raise Refused("database.unknown_store", ", ".join(sorted(unknown)))
-    _reserve(data, key_store, source.keys.database_id)
+    _reserve(data, key_store, source.keys.database_id, tables)
     with source.write() as transaction:
         with data.transaction(write=True) as destination:
             counts = _copy_tables(transaction.connection, destination, tables, progress)
@@ -84,7 +84,7 @@ def retire(key_store: Backend) -> None:
     key_store.scrub(LOCK_TIMEOUT_S)
 
 
-def _reserve(data: Backend, key_store: Backend, database_id: str) -> None:
+def _reserve(data: Backend, key_store: Backend, database_id: str, tables: Iterable[sa.Table]) -> None:
     """Mark the destination as incomplete. It must be empty, or an unused copy of the same database."""
     if data.has_table(IDENTITY.name):
         with data.connection() as connection:
@@ -93,6 +93,8 @@ def _reserve(data: Backend, key_store: Backend, database_id: str) -> None:
             raise Refused("database.not_empty", data.name)
     elif key_store.has_table(keys.DATABASE_KEY.name):
         raise Refused("database.not_empty", f"{key_store.name} has a key store")
+    elif taken := [table.name for table in tables if data.has_table(table.name)]:
+        raise Refused("database.not_empty", f"{data.name} has the table {taken[0]}")
     data.create()
     with data.transaction(write=True) as connection:
         CORE.metadata.create_all(connection)

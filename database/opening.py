@@ -120,7 +120,11 @@ def _require_identity(data: Backend, of_keys: str, expected: str | None) -> None
     if expected not in (None, identity.id):
         raise Refused("database.foreign", f"{data.name} is not the database that {ID_FILE} names")
     if identity.moved_to:
-        raise Refused("database.foreign", f"{data.name} has been copied to {identity.moved_to}")
+        raise Refused(
+            "database.foreign",
+            f"{data.name} has been copied to {identity.moved_to}; "
+            "if `consilium database copy` did not finish, run it again",
+        )
 
 
 @contextmanager

@@ -41,7 +41,10 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
 def _load(transaction: DatabaseTransaction, file: sqlite3.Connection) -> None:
     used = (schema.DEVICES, schema.ENTRIES, schema.GATEWAYS, schema.PLANS, schema.ALERTS)
     if any(transaction.execute(table.select().limit(1)).first() for table in used):
-        raise BOOK_UNUSABLE("the database already has device data, and two gateway logs cannot be merged")
+        raise BOOK_UNUSABLE(
+            "the database already has device data, and two gateway logs cannot be merged; "
+            "move the file out of the node's folder, and select it with --book"
+        )
     secret = b""
     for row in file.execute("SELECT who, secret, zone FROM owner"):
         owner = Owner(*row)

@@ -50,7 +50,10 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
 def _load(store: Inventory, file: sqlite3.Connection) -> None:
     transaction = store.transaction()
     if transaction.execute(schema.REVISION.select()).first() is not None:
-        raise BOOK_UNUSABLE("the database already has an inventory, and two inventories cannot be merged")
+        raise BOOK_UNUSABLE(
+            "the database already has an inventory, and two inventories cannot be merged; "
+            "move the file out of the node's folder, and select it with --book"
+        )
     for gln, who in file.execute("SELECT gln, who FROM partners"):
         if gln:
             queries.introduce(transaction, gln, who)

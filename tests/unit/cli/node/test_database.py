@@ -12,11 +12,11 @@ from consilium.cli.doctor.examined import Examined
 from consilium.cli.main import app
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
-from consilium.database import backends, copying, open_database, suspensions
+from consilium.database import backends, checking, copying, open_database, suspensions
 from consilium.database.keys import PATIENT_KEYS
-from consilium.database.schema import STORES
+from consilium.database.schema import CORE, IDENTITY, STORES
 from consilium.ledger.errors import Refused
-from consilium.node.services.patient_index.directory import ENTRIES, Directory
+from consilium.node.services.patient_index.directory import ENTRIES, SCHEMA, Directory
 
 ADA = b"a" * 16
 
@@ -77,6 +77,50 @@ def test_check_finds_a_corrupt_value_and_a_lost_key(node):
     assert "has no key" in run("database", "check", node, status=1)["faults"][0]
 
 
+def test_check_finds_a_replaced_key_an_overwritten_value_and_a_missing_column(node):
+    def faults():
+        return run("database", "check", node, status=1)["faults"]
+
+    with opened(node) as database:
+        Directory(database).register(b"b" * 16, b"other", b"sealed", "patient", 1)
+        ada = database.patient_ref(ADA)
+        database.keys.destroy(ada)
+        database.keys.create([ada])
+        assert "discovery_entries: the column entry has no key in 1 of its rows" in faults()
+        with database.write() as transaction:
+            transaction.execute(ENTRIES.update().where(ENTRIES.c.patient == ada).values(entry=bytes(100)))
+        assert "discovery_entries: the column entry is corrupt in 1 of its rows" in faults()
+        with database.write() as transaction:
+            transaction.execute(sa.text("ALTER TABLE discovery_entries RENAME COLUMN entry TO other"))
+        assert "discovery_entries: the column entry is missing" in faults()
+
+
+def test_check_ignores_a_patient_who_is_erased_while_it_runs(node, monkeypatch):
+    check_table = checking._check_table
+    with opened(node) as database:
+
+        def erase_first(transaction, table):
+            if table is ENTRIES:
+                database.erase(ADA, [SCHEMA])
+            return check_table(transaction, table)
+
+        monkeypatch.setattr(checking, "_check_table", erase_first)
+        result = checking.check(database, [CORE, SCHEMA])
+    assert (result.rows["discovery"], result.faults) == (1, [])
+
+
+def test_doctor_names_an_empty_identity_and_a_missing_table_of_keys(node):
+    with opened(node) as database:
+        with database.write() as transaction:
+            transaction.execute(IDENTITY.delete())
+        with pytest.raises(Refused, match="database_identity is empty"):
+            checking.probe(database.config, [])
+        with database.keys.backend.transaction(write=True) as connection:
+            PATIENT_KEYS.drop(connection)
+        with pytest.raises(Refused, match="has no table patient_keys"):
+            checking.probe(database.config, [])
+
+
 def test_doctor_names_a_suspension_a_lock_and_a_newer_version(node, monkeypatch):
     assert diagnosed(node) == []
     with opened(node) as database:
@@ -132,3 +176,17 @@ def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monk
     other = new_node(tmp_path / "other", postgresql.new_database())
     refused = run("database", "copy", node, "--to", node_config(other).database.url, status=1)
     assert refused["error"]["code"] == "database.not_empty"
+
+
+@pytest.mark.integration
+def test_copy_keeps_a_foreign_table_and_accepts_a_database_without_an_encoding(tmp_path, postgresql):
+    postgresql.execute("CREATE DATABASE without_encoding ENCODING 'SQL_ASCII' TEMPLATE template0")
+    node, url = new_node(tmp_path / "node"), postgresql.url("without_encoding")
+    other = backends.PostgresqlBackend(url)
+    with other.connection() as connection:
+        connection.exec_driver_sql("CREATE TABLE claims_claims (amount integer)")
+        assert "claims_claims" in run("database", "copy", node, "--to", url, status=1)["error"]["detail"]
+        connection.exec_driver_sql("DROP TABLE claims_claims")
+    other.close()
+    run("database", "copy", node, "--to", url)
+    assert run("database", "check", node)["rows"]["discovery"] == 1
