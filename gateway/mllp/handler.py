@@ -120,9 +120,10 @@ class MessageHandler:
                 if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
                     await asyncio.to_thread(self._standing.undo, key, begun)
                 raise
+            # A resent message returns early, so report its assertions before the next write can fail.
+            for claim in changed.claims:
+                await asyncio.to_thread(self._tell, claim)
             await asyncio.to_thread(self._standing.finish, key, changed.patient.reference, changed.traits)
-        for claim in changed.claims:
-            await asyncio.to_thread(self._tell, claim)
 
     async def _deliver(self, key: bytes, changed: MessageEffects) -> None:
         changes = (changed.patient, *changed.changes) if changed.is_told else tuple(changed.changes)

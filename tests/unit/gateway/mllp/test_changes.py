@@ -6,6 +6,7 @@ import base64
 
 import pytest
 
+from consilium.ledger.errors import Refused
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, admission, letter, message, result, segment
 
 
@@ -154,6 +155,18 @@ async def test_a_merge_is_told_and_changes_no_chart(desk):
     assert claim.says == "one"
     assert [one["value"] for side in (claim.patient, claim.other) for one in side] == ["4711", "X1", "4712"]
     assert len(desk.road.all("Patient")) == len(desk.road.all("Encounter")) == 1
+
+
+async def test_a_merge_is_reported_if_the_database_fails_after_accepting_it(desk, monkeypatch):
+    def fail(*arguments):
+        raise Refused("database.locked")
+
+    merge = message("ADT^A40^ADT_A39", "MRG|4712^^^KH&1.2.276.0.99999.1&ISO^MR")
+    with monkeypatch.context() as patched:
+        patched.setattr(desk.standing, "finish", fail)
+        assert "MSA|AR|" in await desk.answer(merge)
+    await desk.send(merge)
+    assert len(desk.claims) == 1
 
 
 async def test_a_message_of_others(desk, test_data):
