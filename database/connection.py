@@ -10,6 +10,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final, ParamSpec, Self, TypeVar
 
+import sqlalchemy as sa
+
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
 from consilium.database import legacy, versions
@@ -40,6 +42,7 @@ class Database:
         folder: The folder of the process that opened the database.
         config: The configuration in that folder, or None for a database outside a node's folder.
         wallet: The wallet that opened the database, or None if a key file did.
+        imported_files: The number of an earlier release's files and folders that this object has imported.
     """
 
     def __init__(
@@ -50,6 +53,7 @@ class Database:
         self.folder = folder
         self.config = config
         self.wallet = wallet
+        self.imported_files = 0
         self._prepared: set[str] = set()
         self._thread = threading.local()
         self._calls = Bulkhead("database", "database.locked", timeout_s=CALL_TIMEOUT_S)
@@ -80,7 +84,7 @@ class Database:
         for name in schema.after:
             self.prepare(import_module(name).SCHEMA)
         versions.upgrade(self, schema)
-        legacy.import_files(self, schema, legacy_paths)
+        self.imported_files += legacy.import_files(self, schema, legacy_paths)
         self._prepared.add(schema.name)
 
     @contextmanager
@@ -89,8 +93,17 @@ class Database:
         if (current := self._current) is not None:
             yield current
             return
-        with self.backend.transaction(write=False) as connection:
-            yield DatabaseTransaction(self, connection, is_write=False)
+        try:
+            with self.backend.transaction(write=False) as connection:
+                yield DatabaseTransaction(self, connection, is_write=False)
+        except Refused as refusal:
+            if refusal.code in (
+                "database.missing",
+                "database.erased",
+            ):  # A copy may have emptied this database.
+                with self.backend.connection() as connection:
+                    _require_not_moved(connection)
+            raise
 
     @contextmanager
     def write(self) -> Iterator[DatabaseTransaction]:
@@ -103,10 +116,7 @@ class Database:
                 yield current
             return
         with self.backend.transaction(write=True) as connection:
-            if moved_to := connection.execute(_MOVED_TO).scalar():
-                raise Refused(
-                    "database.unreachable", f"the database has moved to {moved_to}; restart this process"
-                )
+            _require_not_moved(connection)
             self._thread.transaction = transaction = DatabaseTransaction(self, connection, is_write=True)
             try:
                 yield transaction
@@ -177,6 +187,11 @@ class Database:
     @property
     def _current(self) -> DatabaseTransaction | None:
         return getattr(self._thread, "transaction", None)
+
+
+def _require_not_moved(connection: sa.Connection) -> None:
+    if moved_to := connection.execute(_MOVED_TO).scalar():
+        raise Refused("database.unreachable", f"the database has moved to {moved_to}; restart this process")
 
 
 def _release_abandoned(attempt: asyncio.Future[Callable[[], None] | None]) -> None:

@@ -5,7 +5,7 @@ Exactly one of the two databases accepts writes at any time, and an interrupted 
 1. The destination is marked as incomplete, and receives all keys and rows while the source's write lock is held.
 2. The source is marked as moved. From then on, it refuses writes.
 3. The destination's mark is removed, and the configuration is changed.
-4. The source's keys are deleted, so that its rows cannot outlive a later erasure.
+4. The source's tables and keys are deleted, so that no data in it can outlive a later erasure.
 """
 
 from __future__ import annotations
@@ -77,8 +77,15 @@ def activate(data: Backend) -> None:
         connection.execute(IDENTITY.update().where(IDENTITY.c.moved_to == INCOMPLETE).values(moved_to=None))
 
 
-def retire(key_store: Backend) -> None:
-    """Delete the patients' keys of a moved database (step 4)."""
+def retire(data: Backend, key_store: Backend, schemas: Sequence[StoreSchema]) -> None:
+    """Delete the tables and the patients' keys of a moved database (step 4). Only its mark remains.
+
+    The tables go first, so that a process that still uses this database cannot mistake a patient for an erased one.
+    """
+    with data.transaction(write=True) as connection:
+        for table in (table for schema in schemas for table in schema.tables if table is not IDENTITY):
+            table.drop(connection, checkfirst=True)
+    data.scrub(LOCK_TIMEOUT_S)
     with key_store.transaction(write=True) as connection:
         connection.execute(keys.PATIENT_KEYS.delete())
     key_store.scrub(LOCK_TIMEOUT_S)

@@ -50,10 +50,15 @@ def read_sqlite(path: Path, version_max: int = 0) -> Iterator[sqlite3.Connection
         yield connection
 
 
-def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] | None) -> None:
-    """Import and destroy those of a store's files that exist. Raises Refused `database.not_migrated`."""
+def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] | None) -> int:
+    """Import and destroy those of a store's files that exist, and return their number.
+
+    Raises:
+        Refused: `database.not_migrated`.
+    """
     if schema.legacy is None or (paths is None and database.config is None):
-        return
+        return 0
+    count = 0
     _unmark_destroyed(database)
     module = import_module(schema.legacy)
     present = (path for path in (module.paths(database.config) if paths is None else paths) if path.exists())
@@ -70,6 +75,8 @@ def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] 
             for folder in {path.parent for path in batch if path.parent.exists()}:
                 sync_folder(folder)
         _unmark_destroyed(database)
+        count += len(batch)
+    return count
 
 
 def destroy(path: Path) -> None:

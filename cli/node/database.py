@@ -70,7 +70,7 @@ def copy(
     """Move the institution's data to another database, and point the node's configuration at it.
 
     Writes are refused with a retryable error from the start of the copy until you restart the node and the gateways.
-    The old database becomes unreadable. If the command is interrupted, run it again.
+    The old database is emptied. If the command is interrupted, run it again.
     """
     from consilium.database import copying
     from consilium.database.opening import backends_of
@@ -89,7 +89,7 @@ def copy(
             with _opened(config) as database, report.progress("rows copied") as progress:
                 rows = copying.copy_to(database, plugins.schemas(), *new, lambda done: progress(done, 0))
         copying.activate(new[0])
-        copying.retire(old[1])
+        copying.retire(*old, plugins.schemas())
         settings = {"database.url": section.url, "database.password_file": section.password_file}
         change_config(config.folder / CONFIG_FILE, settings)
     variable = variable_of("database", "url")
@@ -124,8 +124,8 @@ def confirm(
     return Answer({"confirmed": activity, "suspended": remaining}, f"Confirmed {activity}. {still}")
 
 
-def migrate_database(config: Config) -> dict[str, int]:
-    """Upgrade every store, import an earlier release's files, and return the version of each store.
+def migrate_database(config: Config) -> tuple[dict[str, int], int]:
+    """Upgrade every store and import an earlier release's files. Return each store's version and the number of files.
 
     Those files can hold patients whom the ledger has erased, so this also applies the stopped node's erasures.
     """
@@ -134,14 +134,14 @@ def migrate_database(config: Config) -> dict[str, int]:
     from consilium.node.stores.disk import open_chain
 
     if not wallet_path(config).exists():
-        return {}
+        return {}, 0
     schemas = plugins.schemas()
     wallet = wallet_of(config)
     with open_database(config, wallet) as database, open_chain(config) as chain:
         for schema in schemas:
             database.prepare(schema)
         reapply_erasures(database, chain, wallet.identity)
-    return {schema.name: schema.version for schema in schemas}
+    return {schema.name: schema.version for schema in schemas}, database.imported_files
 
 
 def _opened(config: Config) -> Database:

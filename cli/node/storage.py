@@ -11,7 +11,7 @@ from typing import Annotated, Any, BinaryIO, Final
 
 import typer
 
-from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.output import Answer, Report, example, plural
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
@@ -129,11 +129,15 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
     config = node_config(folder)
     with report.progress("heights rewritten") as progress:
         stores = migrate_stores(config, progress)
-    database = migrate_database(config)
+    database, imported = migrate_database(config)
     changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
+    if imported:
+        changed.append(
+            f"{plural(imported, 'file')} of an earlier release moved into the database and deleted"
+        )
     text = ", ".join(changed) or "the stores have the current formats"
     value = {"folder": str(folder), "formats": stores["chain"], "stores": stores, "database": database}
-    return Answer(value, f"{folder}: {text}")
+    return Answer({**value, "imported_files": imported}, f"{folder}: {text}")
 
 
 @reported

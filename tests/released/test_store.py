@@ -108,3 +108,12 @@ def test_an_answer_that_lacks_or_changes_something_is_told() -> None:
         "list.height was 7, is 'missing'",
         "list.records[0].visible was True, is False",
     ]
+
+
+@pytest.mark.usefixtures("_unpacked")
+def test_a_migration_reports_how_many_files_it_imported() -> None:
+    notes = Path("network/node-0/accounts/notes")
+    notes.parent.mkdir()
+    notes.write_text(f'{"0" * 64} "rent"\n')
+    assert [say("node", "migrate", "network/node-0")["imported_files"] for _ in range(2)] == [1, 0]
+    assert not notes.exists()

@@ -169,6 +169,9 @@ def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monk
             run("database", "copy", node, "--to", to)
             with pytest.raises(Refused, match="restart this process"):
                 index.forget(ADA)
+            with pytest.raises(Refused, match="restart this process"), running.read() as transaction:
+                transaction.execute(ENTRIES.select())
+            assert not running.backend.has_table(ENTRIES.name)
             with running.keys.backend.connection() as connection:
                 assert connection.execute(PATIENT_KEYS.select()).all() == []
         assert node_config(node).database.url == ("" if to == "sqlite" else url)
