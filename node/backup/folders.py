@@ -41,7 +41,7 @@ _PROCESS_FILE: Final = re.compile(r".*\.(log(\.[0-9]+)?|pid)")
 """Logs and process ids. They are left out only at the top, because an application's store may use such names."""
 _TEMPORARY_FILE: Final = re.compile(r"\..*\.[0-9a-f]{8}")
 _SQLITE_COMPANION: Final = re.compile(r"(.+)-(wal|shm|journal)")
-_PATIENT_NAME: Final = re.compile(r"([0-9a-f]{32})(\..*)?")
+_PATIENT_NAME: Final = re.compile(r"([0-9a-f]{32})([-.].*)?")
 _OTHER_FILE_SETTINGS: Final = ("tls_certificate", "tls_key", "client_secret")
 _NOT_IN_DATA: Final = (
     *disk.FOLDERS,
