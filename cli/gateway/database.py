@@ -33,13 +33,16 @@ def require_in_backup(database: Database) -> None:
         Refused: `backup.not_shipped`.
     """
     from consilium.database.journal import wait_until_shipped
-    from consilium.node.backup.journal import ship_once
+    from consilium.node.backup.journal import has_started, ship_once
 
-    if asyncio.run(wait_until_shipped(database)):
+    config = database.config
+    # After a restore, nothing records changes until the node starts. The journal must then report that gap.
+    is_unrecorded = config is not None and bool(config.backup.target) and not has_started(database)
+    if not is_unrecorded and asyncio.run(wait_until_shipped(database)):
         return
-    if database.config is None or not database.config.backup.target:
+    if config is None or not config.backup.target:
         raise Refused("backup.not_shipped", "the node has not shipped it")
     try:
-        ship_once(database.config, database)  # The node is stopped, or its own attempts fail.
+        ship_once(config, database)  # The node is stopped, or its own attempts fail.
     except Refused as refusal:
         raise Refused("backup.not_shipped", str(refusal)) from None

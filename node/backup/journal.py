@@ -87,9 +87,13 @@ class Shipper:
                 position = snapshot.execute(POSITION.select()).one()
                 notes, changes, is_partial = self._read_changes(snapshot)
             segment: int = position.segment
-            if not notes and not position.has_gap:
-                if always_writes_head:
-                    self._repository.write(JOURNAL_HEAD, Head(segment, time_ms))
+            is_idle = not notes and not position.has_gap
+            if is_idle and not always_writes_head:
+                break
+            # If the target's disk has been unmounted, the writes would succeed in the empty mount point.
+            self._repository.require_owner(self._database.keys.database_id)
+            if is_idle:
+                self._repository.write(JOURNAL_HEAD, Head(segment, time_ms))
                 break
             segment += 1
             self._write_segment(segment, changes, follows_gap=position.has_gap, is_partial=is_partial)
@@ -161,6 +165,13 @@ class Shipper:
                 )
             rounds = POSITION.c.rounds + (0 if is_partial else 1)
             transaction.execute(POSITION.update().values(segment=segment, rounds=rounds, has_gap=False))
+
+
+def has_started(database: Database) -> bool:
+    """Return whether the journal has been shipped since the database was created, copied or restored."""
+    database.prepare(journal.SCHEMA)
+    with database.read() as snapshot:
+        return snapshot.execute(POSITION.select()).first() is not None
 
 
 def ship_once(config: Config, database: Database) -> None:

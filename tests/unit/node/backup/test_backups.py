@@ -19,6 +19,7 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.database import suspensions
 from consilium.database.keys import PATIENT_KEYS
+from consilium.database.wallet_folder import wallet_name
 from consilium.ledger.errors import Refused
 from consilium.node.backup import create, journal, key_store, keys, packs
 from consilium.node.backup.repository import Pack, Section, open_repository
@@ -461,6 +462,40 @@ def test_a_target_that_is_unmounted_or_misplaced_is_refused(institution, tmp_pat
     shutil.rmtree(institution.target)
     assert code_of(institution.back_up) == "backup.unreachable"
     assert not institution.target.exists()
+
+
+def test_the_journal_is_not_shipped_into_an_empty_mount_point(institution):
+    institution.back_up()
+    with open_repository(institution.config) as repository:
+        shipper = journal.Shipper(repository, institution.database, institution.schemas, lambda: 1)
+        institution.target.rename(institution.root / "unmounted")
+        institution.target.mkdir()
+        institution.insert("clients", name="ehr", edition=1)
+        assert code_of(shipper.ship) == "backup.unreachable"
+    assert os.listdir(institution.target) == []
+    assert backup_state(institution.config, institution.database)["changes_waiting"] == 1
+
+
+def test_a_second_restore_does_not_hide_a_removal_before_the_node_started(institution):
+    institution.insert("clients", name="stolen", edition=1)
+    institution.back_up()
+    institution.lose_and_restore()
+    institution.execute(institution.table("clients").delete())
+    institution.database.config = institution.config
+    require_in_backup(institution.database)
+    assert institution.lose_and_restore()["notes"] == ["Clients are suspended."]
+
+
+def test_a_patients_wallet_file_is_erased_from_older_backups(institution, monkeypatch):
+    monkeypatch.setattr(create.Owners, "is_patient", lambda _, identity: identity == ADA)
+    wallet = institution.folder / wallet_name(ADA, "ab" * 32)
+    wallet.write_bytes(b"a wallet")
+    first = institution.back_up()["backup"]
+    wallet.unlink()
+    institution.database.erase(ADA, institution.schemas)
+    institution.back_up()
+    assert institution.lose_and_restore(first)["erased"]["files"] == 1
+    assert not wallet.exists()
 
 
 def test_a_removal_is_not_acknowledged_until_the_target_has_it(institution, monkeypatch):
