@@ -240,7 +240,7 @@ def restore(
 ) -> Answer:
     """Restore an institution into an empty folder and an empty database.
 
-    The command replays the journal, and lists everything that is gone. If the journal is incomplete, it suspends
+    The command replays the journal, and lists what it could not restore. If the journal is incomplete, it suspends
     clients and enrolment until you run `consilium database confirm`. Never start the node while the old one may run.
     """
     from consilium.node.backup.repository import Section
@@ -267,6 +267,31 @@ def restore(
         else:
             result = work.only(config, Section[only.name])
     return Answer({"folder": str(folder), **result}, "\n".join(_restore_lines(folder, result)))
+
+
+@app.command("missing", epilog=example("consilium backup missing ./node"))
+@reported
+def missing(report: Report, node: NodeArgument, node_token: NodeToken = None) -> Answer:
+    """List the records that a running node should hold and lacks. Exit with status 1 if there are any.
+
+    Run it after a restore. The node fetches envelopes from their other holders; send the other records again from
+    their source systems.
+    """
+    from consilium.node.backup.service import MISSING_PATH
+
+    with report.progress("records") as progress:
+        result = asyncio.run(_call(node, node_token, MISSING_PATH, lambda done: progress(done, 0)))
+    if not result["total"]:
+        return Answer(
+            result, "The node has the envelope and the key share of every record that it should hold."
+        )
+    rows = [
+        (one["patient"], one["record"], when(one["time_ms"]), ", ".join(one["lacks"]), one["other_holders"])
+        for one in result["missing"]
+    ]
+    title = f"Missing records ({len(rows)} of {result['total']})"
+    columns = ("patient", "record", "recorded", "missing", "other holders")
+    return Answer(result, table(title, columns, rows), ExitStatus.REFUSED)
 
 
 def _database(config: Config) -> Database:
@@ -394,7 +419,15 @@ def _restore_lines(folder: Path, result: dict[str, Any]) -> Iterator[str]:
     yield from missing_lines(result["missing_envelopes"])
     yield from (f"Skipped: {one}" for one in result["skipped"])
     yield from result["notes"]
-    yield "Start the node. It catches up and applies the ledger's erasures. Then create a new backup."
+    if journal is not None:
+        yield (
+            f"Writes that were queued after {when(result['time_ms'])} and not recorded are lost, and so are later "
+            "changes to the tables that the journal does not cover."
+        )
+    yield (
+        "Start the node. It catches up and applies the ledger's erasures. Then run "
+        f"`consilium backup missing {folder}` to list the records that are lost, and create a new backup."
+    )
 
 
 def missing_lines(missing: list[str]) -> Iterator[str]:

@@ -25,13 +25,14 @@ ITEM_KEYS: Final = SCHEMA.table(
 """The rows of the vault and the share store that have a key of their own."""
 
 
-class _State:
+class NewestState:
     """The newest state in a chain store."""
 
     def __init__(self, chain: KeyValueReader) -> None:
         self._chain = chain
 
     def get(self, key: bytes) -> bytes | None:
+        """Return a key's value, or None."""
         row = self._chain.get(schema.STATE + key_hash(key))
         return None if row is None else schema.state_of(row)[1]
 
@@ -46,7 +47,7 @@ class Owners:
     def __init__(
         self, database: Database, chain: KeyValueReader, vault: KeyValueReader, shares: KeyValueReader
     ) -> None:
-        self._database, self._state = database, _State(chain)
+        self._database, self._state = database, NewestState(chain)
         self._vault, self._shares = vault, shares
 
     def of_envelope(self, digest: bytes) -> Key | None:

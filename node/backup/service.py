@@ -2,8 +2,9 @@
 
     POST /backups           take a backup
     POST /backups/verify    verify the backups
+    POST /backups/missing   list the records that a restore has not brought back
 
-Both respond with lines of JSON: `{"done": N}` each second, and then `{"result": …}` or `{"error": …}`. The database's
+All respond with lines of JSON: `{"done": N}` each second, and then `{"result": …}` or `{"error": …}`. The database's
 libraries are imported only if backups are configured.
 """
 
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 
 CREATE_PATH: Final = "/backups"
 VERIFY_PATH: Final = "/backups/verify"
+MISSING_PATH: Final = "/backups/missing"
 SHIP_EVERY_S: Final = 0.25
 HEAD_EVERY_S: Final = 60.0
 STATUS_EVERY_S: Final = 5.0
@@ -53,6 +55,7 @@ class BackupService:
 
     def __init__(self, config: Config, stores: Stores, database: Callable[[], Database] | None) -> None:
         self._config, self._stores, self._database = config, stores, database
+        self._is_current: Callable[[], bool] = lambda: False
         self._verified_ms = 0
         self._shipped_s = monotonic_s()
         self._reconfigured = asyncio.Event()
@@ -63,6 +66,7 @@ class BackupService:
         return (
             Route("POST", CREATE_PATH, partial(self._respond, self._create)),
             Route("POST", VERIFY_PATH, partial(self._respond, self._verify)),
+            Route("POST", MISSING_PATH, partial(self._respond, self._list_missing)),
         )
 
     def ages_s(self) -> tuple[float, float] | None:
@@ -84,6 +88,7 @@ class BackupService:
         self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
     ) -> None:
         """After a restore of the database, apply the ledger's erasures to it: now, and once the node has caught up."""
+        self._is_current = is_current
         marker = self._config.data_dir / backup_status.RESTORED_FILE
 
         async def has_caught_up() -> bool:
@@ -166,6 +171,16 @@ class BackupService:
         result = verify_backups(config, progress)
         self._read_status()
         return result
+
+    def _list_missing(self, _: Config, progress: Callable[[int], None]) -> dict[str, Any]:
+        from consilium.node.backup.missing import list_missing
+        from consilium.node.backup.owners import NewestState
+
+        if (wallet := self._open_database().wallet) is None:
+            raise Refused("backup.not_configured", "the node has no institution's wallet")
+        if not self._is_current():
+            raise Refused("vault.behind", "the node has not caught up yet")
+        return list_missing(self._stores, NewestState(self._stores.chain), wallet.identity, progress)
 
     async def _respond(
         self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], request: web.Request

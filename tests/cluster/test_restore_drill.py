@@ -19,6 +19,7 @@ from consilium.config.layout import node_config
 from consilium.database import open_database
 from tests.cluster.endpoint import endpoint_at
 from tests.cluster.founded_network import command, founded, run, session_at, wait_healthy
+from tests.cluster.test_backup import consilium
 from tests.cluster.test_deployed_network import NAMES, PULSE, chart, permit
 from tests.cluster.test_fhir_writing import anchored, send
 from tests.cluster.test_subscriptions import subscribed
@@ -158,7 +159,8 @@ async def test_a_lost_institution_is_restored_with_one_command(
             # Only the journal knows of these changes.
             written = await send(endpoint, "POST", "", chart(2), 200)
             newcomer = written["entry"][0]["response"]["location"].split("/")[1]
-            await anchored(endpoint, written["entry"][1]["response"]["location"].split("/_history")[0])
+            lost = written["entry"][1]["response"]["location"].split("/")[1]
+            await anchored(endpoint, f"Observation/{lost}")
         await asyncio.to_thread(network.kill, "west")
         await command(
             "gateway", "clients", "remove", "stolen"
@@ -184,6 +186,10 @@ async def test_a_lost_institution_is_restored_with_one_command(
         async with endpoint_at(west, doctor.identity, environment) as endpoint:
             assert await fhir_answers(endpoint, patient, subscription) == resources
             assert await record_pulse(endpoint, taker, patient, 90) > last_event
+            status, listed = await consilium("backup", "missing", str(west))
+            missing = {one["record"]: one for one in listed["missing"]}
+            assert (status, missing[lost]["lacks"]) == (1, ["envelope", "key share"])
+            assert {one["patient"] for one in missing.values()} == {newcomer}
             again = await send(endpoint, "POST", "", chart(2), 200)
             assert again["entry"][0]["response"]["location"].split("/")[1] == newcomer
         await command("database", "check", west)
