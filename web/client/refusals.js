@@ -59,6 +59,7 @@ export default {
   "backup.newer_version": ["The backup was written by a newer program.", "Restore it with the version that wrote it, or a later one."],
   "backup.not_configured": ["No backup target has been set up for this node.", "Run `consilium backup init`."],
   "backup.not_empty": ["The database to restore into already has tables.", "Name an empty database with --database, or move a damaged one away. If the institution's database is intact, keep it with --keep-database."],
+  "backup.not_shipped": ["The change is in effect, but it has not reached the backup target, so a restore would undo it.", "Start the node, and make the backup target reachable. Then check that `consilium backup status` shows no waiting changes. If you must restore before that, use --stale-journal."],
   "backup.unreachable": ["The backup target cannot be read or written, or it is not the one that was set up.", "Mount its disk, and check its free space, its permissions and the settings in [backup]."],
   "backup.wrong_chain": ["The backup belongs to another network than the genesis file in the node's folder.", "Use a backup of this network's node, or the folder of the other network's node."],
   "backup.wrong_key": ["The file is not a key, or the key does not belong to this backup target.", "Use the recovery key that `consilium backup init` created for this target."],
