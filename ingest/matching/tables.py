@@ -70,5 +70,5 @@ def _suspend_enrolment(transaction: DatabaseTransaction, has_journal: bool) -> l
     return [
         "The enrolment of new patients is suspended, because a patient who was enrolled after the backup would get "
         "a second account. Link such patients to their accounts with `consilium records import --patient ID`, and "
-        "then run `consilium database confirm`."
+        "then run `consilium database confirm NODE enrolment`."
     ]
