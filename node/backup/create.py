@@ -61,9 +61,10 @@ def set_up(config: Config, database: Database, target: str, recovery_key: Path) 
         if not target.startswith(S3_SCHEME):
             Path(target).mkdir(0o700, parents=True, exist_ok=True)
         with open_repository(config, keys.load_recovery_key(recovery_key)) as repository:
-            if repository.target.get(IDENTITY) is None:
-                repository.write(IDENTITY, Identity(database.keys.database_id))
-            repository.require_owner(database.keys.database_id)
+            is_used = repository.target.get(IDENTITY) is not None or repository.backups()
+            if is_used and key_store.database_id_of(repository) != database.keys.database_id:
+                raise Refused("backup.foreign", str(repository.target))
+            repository.write(IDENTITY, Identity(database.keys.database_id))
             on_failure.pop_all()
             keys.save_backup_key(config.folder / config.backup.key_file, repository.keys)
             if not repository.backups():

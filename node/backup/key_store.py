@@ -109,6 +109,17 @@ def read_parts(repository: Repository) -> Iterator[KeyPart]:
             return
 
 
+def database_id_of(repository: Repository) -> str:
+    """Return the id of the target's database. If its identity is damaged, the recovery key finds the id here."""
+    try:
+        return repository.identity().database_id
+    except Refused as refusal:
+        if refusal.code != "backup.damaged":
+            raise
+    rows = repository.unseal(next(read_parts(repository)).sealed, KeyRows)
+    return str(rows[DATABASE_KEY.name][0]["database_id"])
+
+
 def restore_key_store(repository: Repository, keys: Backend) -> int:
     """Load the newest copy into an empty key store, and return the last journal segment whose keys it includes."""
     keys.create()

@@ -169,15 +169,22 @@ class Repository:
         return msgspec.msgpack.decode(self.keys.decrypt(sealed), type=kind)
 
     def identity(self) -> Identity:
-        """Return the target's identity. Raises Refused `backup.unreachable` or `backup.wrong_key`."""
+        """Return the target's identity. Raises Refused `backup.unreachable`, `backup.wrong_key` or `backup.damaged`."""
         try:
             return self.read(IDENTITY, Identity)
         except Refused as refusal:
+            if is_damage(refusal) and self._has_signed_a_backup():
+                raise Refused(
+                    "backup.damaged", f"{refusal.detail}; run `consilium backup init` again to repair it"
+                ) from None
             if refusal.code == "backup.missing":
                 raise Refused("backup.unreachable", f"{self.target} holds no backups") from None
             if refusal.code == "backup.damaged":
                 raise Refused("backup.wrong_key", f"this key did not sign {self.target}/{IDENTITY}") from None
             raise
+
+    def _has_signed_a_backup(self) -> bool:
+        return any(self.read_intact(manifest_name(one), Manifest, {}) for one in self.backups())
 
     def require_owner(self, database_id: str) -> None:
         """Check that the target belongs to this database. Raises Refused `backup.*`."""

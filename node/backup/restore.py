@@ -60,7 +60,7 @@ class Restore:
         skips_damaged: bool = False,
         distrusts_journal: bool = False,
     ) -> None:
-        self._database_id = repository.identity().database_id
+        self._database_id = key_store.database_id_of(repository)
         backups = repository.backups()
         if not backups:
             raise Refused("backup.missing", f"{repository.target} has no backup yet")

@@ -307,13 +307,36 @@ def test_verify_notices_every_damaged_or_missing_object(institution):
         for damage in (flip, os.unlink):
             damage(path)
             if path.name == "repository":
-                assert code_of(institution.verify) in ("backup.wrong_key", "backup.unreachable")
+                assert code_of(institution.verify) == "backup.damaged"
             else:
                 assert institution.verify()["problems"], path
             path.write_bytes(original)
     assert read_status(institution.config.data_dir).verified_ms == 0
     assert institution.verify(keys.load_recovery_key(institution.recovery_key))["problems"] == []
     assert read_status(institution.config.data_dir).verified_ms == institution.now_ms
+
+
+@pytest.mark.parametrize("content", [b"damaged", None])
+def test_a_damaged_identity_does_not_make_the_backups_unusable(institution, content):
+    institution.admit(ADA, "Ada")
+    institution.back_up()
+    identity = institution.target / "repository"
+    identity.unlink()
+    if content:
+        identity.write_bytes(content)
+
+    def set_up(key):
+        return create.set_up(institution.config, institution.database, str(institution.target), key)
+
+    assert code_of(institution.verify) == "backup.damaged"
+    assert code_of(lambda: set_up(institution.root / "another.key")) in (
+        "backup.wrong_key",
+        "backup.unreachable",
+    )
+    institution.lose_and_restore()
+    assert institution.texts("notes") == ["Ada"]
+    set_up(institution.recovery_key)
+    assert institution.verify()["intact"] == [1]
 
 
 def test_the_next_backup_replaces_a_damaged_pack(institution):
