@@ -404,6 +404,7 @@ class Intake:
         await asyncio.to_thread(self._journal.begin, file.sha256, patient, bundle)
         await asyncio.to_thread(self._journal.note_recorded, patient, bundle, found.noted, found.corrected)
         await self._classing.note(file.bundle, patient, prepared)
+        await self._classing.note_served_ids(patient, found)
 
         outbox = Outbox[_Closing](self._recorder, _BundleOutbox(self._journal, bundle))
         imported = await outbox.run(

@@ -10,6 +10,7 @@ from consilium.ingest.classification.classifier import Author
 from consilium.ingest.classification.links import SourcedResource, links_of, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
+from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.payloads import Prepared, prepare
@@ -21,6 +22,7 @@ class ImportClassifier:
 
     def __init__(self, session: Session, journal: IntakeJournal, table: Table | None = None) -> None:
         self.table = table or network_table()
+        self._journal = journal
         self._programs = Part2Lookup(session)
         self._earlier = EarlierClasses(journal, session.wallet)
         self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
@@ -36,6 +38,26 @@ class ImportClassifier:
         crash.
         """
         await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
+
+    async def note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
+        """Durably store categories under the ids that the FHIR endpoint gives to the records.
+
+        A client that writes a resource back refers to other records by those ids, not by their names in the file.
+        """
+        await asyncio.to_thread(self._note_served_ids, patient, recorded)
+
+    def _note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
+        # The endpoint serves a resource under the id of its oldest readable version.
+        versions: dict[bytes, list[bytes]] = {}
+        for one in self._journal.recorded(patient) if recorded.corrected else ():
+            versions.setdefault(one.name, []).append(one.record)
+        classes = {
+            f"{payload.header.resource_type}/{record.hex()}": payload.classes
+            for payload, new in zip(recorded.payloads, recorded.noted, strict=True)
+            if payload.header.resource_type not in self.table.no_links_to
+            for record in (new.record, *versions.get(new.name, ()))
+        }
+        self._earlier.note(patient, classes)
 
     def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
         """Remember a bundle's categories for later files of this run, and return them by reference name."""

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
+from consilium.contracts.records import records
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
+from tests.cluster.desk import Desk
 from tests.cluster.endpoint import Endpoint, endpoint_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -66,3 +69,42 @@ async def test_what_a_hospital_writes_over_fhir_is_on_the_ledger() -> None:
             await anchored(endpoint, f"DocumentReference/{made['id']}")
             read = await endpoint.get(f"DocumentReference/{made['id']}")
             assert read["content"] == note["content"]
+
+
+async def test_a_patched_record_keeps_the_category_of_its_imported_reason(
+    consilium_cluster: Any, tmp_path: Path
+) -> None:
+    cluster, desk, kim = (
+        consilium_cluster,
+        Desk(consilium_cluster, tmp_path),
+        Wallet.create("Kim", "practitioner"),
+    )
+    person, reason = (f"urn:uuid:00000000-0000-4000-8000-00000000000{number}" for number in (1, 2))
+    about = {"subject": {"reference": person}}
+    hiv = {"coding": [{"system": "http://hl7.org/fhir/sid/icd-10", "code": "B20"}]}
+    procedure = {
+        "resourceType": "Procedure",
+        "status": "in-progress",
+        "code": {"text": "Blood draw"},
+        **about,
+    }
+    entries = [
+        {"fullUrl": person, "resource": {"resourceType": "Patient", "name": [{"text": "Ada Byron"}]}},
+        {"fullUrl": reason, "resource": {"resourceType": "Condition", "code": hiv, **about}},
+        {"resource": {**procedure, "reasonReference": [{"reference": reason}]}},
+    ]
+    file = tmp_path / "chart.json"
+    file.write_text(json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}))
+    patient, session = cluster.patient.identity.hex(), cluster.session(0)
+    await desk.run("records", "import", str(file), "--node", desk.node(0), "--patient", patient)
+    await sdk.records.enrol(session, "practitioner", kim)
+    async with endpoint_of(cluster, 0, kim.identity) as endpoint:
+        found = await endpoint.get(f"Procedure?patient={patient}")
+        place = f"Procedure/{found['entry'][0]['resource']['id']}"
+        await send(endpoint, "PATCH", place, {"status": "completed"}, 200)
+        await anchored(endpoint, place)
+        status = (await endpoint.get(f"{place}/$anchor"))["parameter"]
+    await cluster.wait_level()
+    record_id = next(one["valueString"] for one in status if one["name"] == "record")
+    record = await session.state(records.RECORDS, bytes.fromhex(record_id))
+    assert not (await session.state(records.COMPARTMENTS, record.compartment)).general

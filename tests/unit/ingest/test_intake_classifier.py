@@ -15,6 +15,7 @@ from consilium.config.loader import load_config
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.classification.table import extended_table
 from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.tables import SCHEMA
 from consilium.ingest.validation.bundle import Bundle, parse_bundle
@@ -185,3 +186,16 @@ def test_a_bad_table_is_refused_with_its_place_and_the_way_out(
     assert told in refused.value.detail
     assert str(tmp_path / "own.json") in refused.value.detail
     assert "intake.classification_file" in refused.value.detail
+
+
+async def test_a_link_by_the_endpoints_id_passes_on_the_category(care: MemoryNetwork, tmp_path: Path) -> None:
+    journal = journal_at(tmp_path / "journal")
+    classifier, deduplicator = ImportClassifier(care.north, journal), RecordDeduplicator(care.north, journal)
+    prepared = await classifier.prepare(bundle(order("75622-1", "hiv-7"), order("718-7", "blood-7")), PETRA)
+    recorded = await deduplicator.sort(PETRA, prepared.payloads)
+    await classifier.note_served_ids(PETRA, recorded)
+    results = [
+        observation(basedOn=[{"reference": f"ServiceRequest/{one.record.hex()}"}])
+        for one in recorded.payloads[1:]
+    ]
+    assert await names(classifier, PETRA, bundle(*results)) == [("hiv",), ("general",)]
