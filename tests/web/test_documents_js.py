@@ -13,6 +13,8 @@ TEXTS = [
     ("text/plain; charset=shift_jis", "食後に二錠".encode("shift_jis"), "text", "食後に二錠", []),
     ("text/plain", DOSE.encode(), "text", DOSE, []),
     ("text/plain; charset=utf-8", DOSE.encode("utf-16"), "text", DOSE, []),
+    ("text/plain; charset=UTF-16", DOSE.encode("utf-16-be"), "text", DOSE, []),
+    ("text/plain; charset=UTF-16", DOSE.encode("utf-16-le"), "text", DOSE, []),
     ("text/plain", DOSE.encode("latin-1"), "text", DOSE, ["charset"]),
     ("text/plain; charset=unheard-of", DOSE.encode(), "text", DOSE, ["charset"]),
     ("text/plain; charset=utf-8", b"50 \xb5g", "text", "50 \ufffdg", ["charset"]),

@@ -27,6 +27,12 @@ export function formatOf(mediaType: string): Format {
   return mediaType.startsWith("text/") || /[/+](json|xml)$/.test(mediaType) ? "text" : "other";
 }
 
+/** Returns the byte order of UTF-16 without a mark. RFC 2781 prescribes big-endian, but Windows writes little-endian. */
+function utf16Order(bytes: Uint8Array): string {
+  const zeros = (parity: number) => bytes.subarray(0, DECLARATION_BYTES_MAX).filter((byte, at) => byte === 0 && at % 2 === parity).length;
+  return zeros(1) > zeros(0) ? "utf-16le" : "utf-16be";
+}
+
 /**
  * Decodes text by its byte order mark, its content type, its own declaration, or else as UTF-8.
  *
@@ -35,7 +41,8 @@ export function formatOf(mediaType: string): Format {
 export function decodeText(bytes: Uint8Array, contentType: string): { text: string; isGuessed: boolean } {
   const head = beginning(bytes);
   const inline = /html|xml/i.test(contentType) ? /<(?:meta[^>]*?charset|\?xml[^>]*?encoding)\s*=\s*["']?([\w.:-]+)/i.exec(head)?.[1] : undefined;
-  const declared = BYTE_ORDER_MARKS.find(([mark]) => head.startsWith(mark))?.[1] ?? /;\s*charset\s*=\s*"?([^";\s]+)/i.exec(contentType)?.[1] ?? inline;
+  const named = BYTE_ORDER_MARKS.find(([mark]) => head.startsWith(mark))?.[1] ?? /;\s*charset\s*=\s*"?([^";\s]+)/i.exec(contentType)?.[1] ?? inline;
+  const declared = named?.toLowerCase() === "utf-16" ? utf16Order(bytes) : named;
   for (const charset of [declared ?? "utf-8", "utf-8"]) {
     try {
       return { text: new TextDecoder(charset, { fatal: true }).decode(bytes), isGuessed: charset !== (declared ?? "utf-8") };
