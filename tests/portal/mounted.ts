@@ -71,5 +71,6 @@ async function expand(selector: string): Promise<void> {
 
 Object.assign(globalThis, {
   mount, expand, add,
+  change: (fields: Partial<ChartSource>) => Object.assign(source, fields).refresh(),
   saved: () => savedPage(source, { title: "Saved chart", withSensitive: true }),
 });

@@ -91,7 +91,8 @@ async def test_a_clinician_requests_restricted_documents_until_the_patient_revok
     dialog = patient.page.get_by_role("dialog")
     async with endpoint_with(cluster, CLINIC, lee):
         await open_chart(visitor, cluster)
-        await section(page, "immunizations.current").get_by_text("None recorded.").wait_for()
+        for name in ("allergies.current", "immunizations.current"):  # An author can label these too.
+            await section(page, name).get_by_text("are withheld").wait_for()
         await section(page, "documents").get_by_text("are withheld").wait_for()
         await section(page, "problems.current").get_by_text("are withheld").wait_for()  # There are none.
         assert set(await requests(cluster, lee)) == {True}
@@ -277,4 +278,4 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
         ):  # The restarted custodian releases nothing until it has caught up.
             await retry.evaluate_all("(buttons) => buttons.forEach((button) => button.click())")
             await retry.or_(loaded).first.wait_for()
-        await section(page, "immunizations.current").get_by_text("None recorded.").wait_for()
+        await section(page, "immunizations.current").get_by_text("None recorded in the general").wait_for()

@@ -486,3 +486,21 @@ async def test_a_saved_page_contains_its_attachments(chart):
     async with chart.page.expect_download() as saving:
         await chart.page.get_by_role("link", name="Save the file Letter").click()
     assert (await (await saving.value).path()).read_bytes() == content
+
+
+async def test_the_banner_says_if_allergies_may_be_missing(chart) -> None:
+    banner = chart.page.locator(".alerts")
+    general = {"scope": {"general": "all", "sensitive": "none"}}
+    await chart.show([])
+    await chart.page.evaluate("(fields) => change(fields)", general)
+    await expect(banner).to_contain_text("None in the general records.")
+    await expect(chart.section("allergies.current")).to_contain_text("are withheld")
+
+    absence = {
+        "coding": [{"system": "http://snomed.info/sct", "code": "716186003"}],
+        "text": "No known allergy",
+    }
+    await chart.add([{"resourceType": "AllergyIntolerance", "code": absence}])
+    await expect(banner).to_contain_text("This covers only the general records.")
+    await chart.page.evaluate("(fields) => change(fields)", {"ended": "all"})
+    await expect(banner).to_contain_text(re.compile("No known allergy.*This list may be incomplete.", re.S))

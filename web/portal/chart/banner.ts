@@ -34,8 +34,19 @@ function chip(context: ChartContext, item: PortalItem, style: string, text = ite
 
 const group = (label: string, content: unknown): TemplateResult => html`<div><dt>${label}</dt><dd>${content}</dd></div>`;
 
+/** Says why the banner has no allergies, or that those shown may not be all. "No known allergy" needs that warning most. */
+function allergyNote(context: ChartContext, hasChips: boolean): string {
+  const { current, past } = context.chart.allergies;
+  const state = context.source.availability("allergies");
+  if (hasChips && state === "complete") return "";
+  if (hasChips && state === "partial") return current.length ? "" : t("chart.generalOnly");
+  if (hasChips) return t("chart.incomplete");
+  if (state === "partial" && !past.length) return t("chart.noneGeneral");
+  return availabilityNote(context, "allergies", !past.length) || t("chart.noCurrent", { count: past.length });
+}
+
 function allergies(context: ChartContext): TemplateResult {
-  const { current, negated, unconfirmed, contradictions, past } = context.chart.allergies;
+  const { current, negated, unconfirmed, contradictions } = context.chart.allergies;
   const isCritical = (item: PortalItem) => item.warnings.some((warning) => warning.severity === "critical");
   const chips = [
     ...current.map((item) => chip(context, item, isCritical(item) ? "critical" : "warning")),
@@ -44,7 +55,7 @@ function allergies(context: ChartContext): TemplateResult {
       chip(context, item, "info", [item.title, ...item.warnings.map((warning) => warning.text)].join(" · ")))),
     ...unconfirmed.map((item) => chip(context, item, "doubtful")),
   ];
-  return group(t("chart.allergies"), html`${chips.length ? chips : html`<span class="soft">${availabilityNote(context, "allergies", !past.length) || t("chart.noCurrent", { count: past.length })}</span>`}
+  return group(t("chart.allergies"), html`${chips}<span class="soft">${allergyNote(context, chips.length > 0)}</span>
     ${contradictions.length ? html`<span class="soft">${t("chart.contradictory")}</span>` : nothing}`);
 }
 

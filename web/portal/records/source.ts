@@ -54,8 +54,6 @@ export const UPDATE_INTERVAL_MS = 2_500;
 const LINGER_MS = 5_000;
 /** Each retry adds a line to the patient's access log, so the delays grow, and then only the reader retries. */
 const RETRY_DELAYS_MS = [5_000, 20_000, 60_000, 300_000];
-/** The classifier files these as general, whatever their substance, unless their author labels them. */
-const GENERAL_KINDS: ReadonlySet<Category> = new Set(["allergies", "immunizations"]);
 
 export abstract class ChartSource {
   readonly reader: Reader;
@@ -113,7 +111,7 @@ export abstract class ChartSource {
     if (this.failure || (kind === "documents" && this.large.length > 0)) return "failed";
     if (!this.scope || !this.hasLoaded(kind)) return "loading";
     if (this.scope.general !== "all") return "withheld";
-    return this.scope.sensitive === "all" || GENERAL_KINDS.has(kind) ? "complete" : "partial";
+    return this.scope.sensitive === "all" ? "complete" : "partial";
   }
 
   protected hasLoaded(_kind: Category): boolean {

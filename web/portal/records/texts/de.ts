@@ -1,7 +1,7 @@
 export default {
   "availability.none": "Nichts dokumentiert.",
   "availability.loading": "Wird geladen …",
-  "availability.partial.empty": "Nichts in den allgemeinen Unterlagen. Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
+  "availability.partial.empty": "In den allgemeinen Unterlagen ist nichts eingetragen. Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
   "availability.partial.some": "Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
   "availability.withheld.empty": "Zurückgehalten: Die Einwilligung umfasst diese Unterlagen nicht. Es kann Einträge geben.",
   "availability.withheld.some": "Etwaige weitere Einträge werden zurückgehalten, weil die Einwilligung sie nicht umfasst.",

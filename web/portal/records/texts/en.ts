@@ -1,7 +1,7 @@
 export default {
   "availability.none": "None recorded.",
   "availability.loading": "Loading …",
-  "availability.partial.empty": "Nothing in the general records. Any restricted or sensitive entries are withheld.",
+  "availability.partial.empty": "None recorded in the general records. Any restricted or sensitive entries are withheld.",
   "availability.partial.some": "Any restricted or sensitive entries are withheld.",
   "availability.withheld.empty": "Withheld: the consent does not cover these records. There may be entries.",
   "availability.withheld.some": "Any other entries are withheld, because the consent does not cover them.",
