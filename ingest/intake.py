@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import secrets
 import string
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from pathlib import Path
@@ -353,12 +353,14 @@ class Intake:
         *,
         again: bool = False,
         keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]] | None = None,
+        recorded: Collection[bytes] = (),
     ) -> FileImportResult:
         """Import a file: enrol its patient if necessary, then classify, encrypt and anchor its new records.
 
         New versions replace old ones, and `again` also imports duplicates. `keep_same` is awaited with `Taken.same`
         before any record is sent, so that the caller can persist it. A retry after a failure creates a new bundle
-        and leaves the partial one unreferenced. `require_new` reports whether the failed import completed.
+        and leaves the partial one unreferenced. `require_new` reports whether the failed import completed. Entries
+        whose ids are in `recorded` are classified with the others, but not sent.
 
         Raises:
             Refused: `records.other_custodian`, a ledger error, or as `Whose.owner`.
@@ -378,6 +380,7 @@ class Intake:
         prepared = await self._classing.prepare(file.bundle, patient)
         conditions = [entry.condition for entry in file.bundle.entries]
         found = await self._recognising.sort(patient, prepared.payloads, conditions, again=again)
+        found.drop(recorded)
         class_map, notes = None, owner.notes
         if wallet is not None:
             class_map = await self._prepare_account(wallet, file, key)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
@@ -71,6 +71,14 @@ class DeduplicationResult:
         """Map the payload's id to the existing record."""
         if payload.record is not None:
             self.same[payload.record] = known.record
+
+    def drop(self, identifiers: Collection[bytes]) -> None:
+        """Skip the payloads with these ids, because the ledger already has them."""
+        remaining = [one for one in self.payloads if one.record not in identifiers]
+        self.known += len(self.payloads) - len(remaining)
+        self.payloads = remaining
+        self.noted = [one for one in self.noted if one.record not in identifiers]
+        self.corrected = {new: old for new, old in self.corrected.items() if new not in identifiers}
 
     @property
     def notes(self) -> tuple[str, ...]:

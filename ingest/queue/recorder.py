@@ -16,9 +16,11 @@ from typing import Final
 import msgspec
 
 from consilium.client.events import wait_until_visible
+from consilium.client.operations.network.history import in_parts
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
+from consilium.contracts.records import records, tombstones
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching.journal import IntakeJournal
@@ -131,9 +133,12 @@ class QueueRecorder:
     ) -> None:
         if is_again and await self._arrived_before(identity, share, items, digest, arrived):
             return
+        recorded = await self._recorded(items) if is_again else set()
         # A retry uses new ids, because the ledger may hold some records under the first ones.
-        ids = {one.record: new_id() if is_again else one.record for one in items}
-        items = [msgspec.structs.replace(one, record=ids[one.record]) for one in items]
+        ids = {
+            one.record: new_id() if is_again and one.record not in recorded else one.record for one in items
+        }
+        renamed = [msgspec.structs.replace(one, record=ids[one.record]) for one in items]
 
         def meant(known: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
             stand = {promised: known.get(sent, sent) for promised, sent in ids.items()}
@@ -145,10 +150,15 @@ class QueueRecorder:
 
         try:
             intake = await self._intake(share, identity)
-            taken = await intake.take(self._file(share, items, digest), keep_same=keep)
-        except Refused:
+            taken = await intake.take(self._file(share, renamed, digest), keep_same=keep, recorded=recorded)
+        except Refused as refusal:
             self._welcomed.pop(identity, None)  # The patient's compartments may have changed.
-            raise
+            if is_again or refusal.code != "records.id_taken":
+                raise
+            # The queue has been restored from a backup, and the run was recorded after that backup.
+            await self.catch_up()
+            await self._one(identity, share, items, digest, arrived, is_again=True)
+            return
         if not taken.imported.records:
             # The journal has no entry for this run, and repeating it would undo later runs.
             await asyncio.to_thread(
@@ -156,6 +166,29 @@ class QueueRecorder:
             )
         arrived.height = max(arrived.height, taken.imported.height)
         arrived.same |= meant(taken.same)
+
+    async def _recorded(self, items: Sequence[Item]) -> set[bytes]:
+        """Return the ids of the items that the ledger has, although a restored import journal does not know them."""
+        found = await in_parts(items, lambda item: self._is_recorded(item.record))
+        return {item.record for item, is_recorded in zip(items, found, strict=True) if is_recorded}
+
+    async def _is_recorded(self, identifier: bytes) -> bool:
+        """Return whether a record is readable or erased. If its envelope is lost, the queue has the only copy."""
+        record = await self._session.state(records.RECORDS, identifier)
+        if record is None or record.author != self._session.identity:
+            return False
+        if record.envelope == tombstones.BLANK:
+            return True
+        bundle = await self._session.state(records.BUNDLES, record.author, record.bundle)
+        if bundle is None or not bundle.complete:
+            return False
+        try:
+            await self._session.rpc.get_envelope(record.envelope)
+        except Refused as refusal:
+            if refusal.code not in ("vault.unknown", "vault.oversized", "vault.deleted"):
+                raise
+            return refusal.code != "vault.unknown"
+        return True
 
     async def _arrived_before(
         self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: RecordingProgress

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import shutil
 
 import pytest
 
 from consilium.contracts.kernel.classes import HIV
+from consilium.contracts.records import records
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue import pipeline
@@ -100,6 +102,32 @@ async def test_what_is_deleted_goes(opened, monkeypatch, cuts, is_at_once):
         assert await chart(hospital, last, first) == (5, 3)
         replaced = {one.record for one in await hospital.lines(first.records[0]) if one.later}
         assert {(await hospital.road.find(one)).record for one in came.records} == replaced
+
+
+@pytest.mark.parametrize("is_lost", [False, True], ids=["envelope kept", "envelope lost"])
+async def test_a_restored_queue_records_again_only_what_was_lost(opened, monkeypatch, tmp_path, is_lost):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA)
+    async with opened(records=False) as hospital:
+        batches = [await take(hospital, result(name, 61)) for name in ("7", "8")]
+    shutil.copytree(tmp_path / "database", tmp_path / "copy")
+    async with opened() as hospital:
+        assert await chart(hospital, batches[-1], first) == (3, 3)
+        rpc, get_envelope = hospital.care.rpc, hospital.care.rpc.get_envelope
+        record = await hospital.care.north.state(records.RECORDS, batches[0].records[0])
+
+    async def without_the_first(digest):
+        if is_lost and digest == record.envelope:
+            raise Refused("vault.unknown", digest.hex())
+        return await get_envelope(digest)
+
+    monkeypatch.setattr(rpc, "get_envelope", without_the_first)
+    shutil.rmtree(tmp_path / "database")
+    (tmp_path / "copy").rename(tmp_path / "database")
+    async with opened() as hospital:
+        assert await chart(hospital, batches[-1], first) == (3 + is_lost, 3 + is_lost)
+        ids = [batch.records[0] for batch in batches]
+        assert [(await hospital.road.find(one)).record == one for one in ids] == [not is_lost, True]
 
 
 @pytest.mark.parametrize("change", [result("7", 62, day=2), gone("7")], ids=["corrected", "deleted"])
