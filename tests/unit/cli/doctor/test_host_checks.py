@@ -3,6 +3,7 @@ that notes how it was called."""
 
 from __future__ import annotations
 
+import gc
 import os
 import resource
 import shutil
@@ -82,7 +83,8 @@ def test_how_fast_a_disk_is_leaves_nothing_behind(tmp_path: Path) -> None:
 def test_too_few_files(sick: Any) -> None:
     """For real: of this process, and of the shell after it."""
     sick.reads(files_max=files_max)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+    gc.collect()  # Earlier tests' databases keep their files open until they are collected.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (900, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     sick.is_healed("store.too_many_files", types="ulimit -n")
 
 

@@ -61,7 +61,8 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
     config = load_config(path, {})
     config.data_dir.mkdir()
     async with empty_network() as care:
-        road = await wiring.open_pipeline(config, open_database(config, care.north.wallet), care.north, ())
+        database = open_database(config, care.north.wallet)
+        road = await wiring.open_pipeline(config, database, care.north, ())
         await care.admit_petra()
         patient = care.petra.identity
         charts = FakeCharts([chart_of(patient=patient)])
@@ -72,6 +73,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
         async with served(charts, parts, fresh) as endpoint:
             endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
             yield Desk(endpoint, road, patient.hex())
+        database.close()
 
 
 async def test_what_was_created_is_read_at_once(desk: Desk) -> None:

@@ -79,6 +79,7 @@ async def founders(ward: MemoryNetwork, folder: Path) -> AsyncIterator[Founders]
         found = Founders(ward, folder, [], [], [])
         for index, wallet in enumerate(ward.harness.wallets[:3]):
             desk = desk_of(ward, folder, index)
+            stack.callback(desk._database.close)
             running = await stack.enter_async_context(served(FakeNode(patients=desk)))
             client = await stack.enter_async_context(RpcClient(running.url, TOKEN, timeout_s=5))
             rpc: Any = OwnNode(ward, client)
