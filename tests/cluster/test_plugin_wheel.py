@@ -9,7 +9,9 @@ import sys
 import pytest
 
 from consilium import sdk
+from consilium.client.operations.network import rules
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.plugin_packages import site  # noqa: F401
 
@@ -73,6 +75,11 @@ async def test_a_running_network_activates_it_by_vote(project, tmp_path, request
 
         for index in range(3):
             await command(index, "governance", "switch", "notary", "--from", "1d")
+        # The nodes report by themselves that they have the application. Without their reports, the upgrade lapses.
+        scheduled = await Retry(first_s=0.2, within_s=60).poll(
+            lambda: rules.overview(cluster.clients[0]), lambda seen: any(one.is_due for one in seen.waiting)
+        )
+        assert [one.is_due for one in scheduled.waiting] == [True]
         await cluster.pass_time(days=2)
 
         await sdk.notary.register(cluster.session(1), b"policy")
