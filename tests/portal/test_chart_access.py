@@ -190,9 +190,9 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(consilium_clus
         await patient.turn_to("notices")
         await patient.page.get_by_role("button", name="Confirm and show them").click()
         await patient.page.get_by_role("dialog").get_by_role("button", name="Confirm and show them").click()
-        await (
-            section(visitor.page, "medications.current").locator(".current").get_by_text("Digoxin").wait_for()
-        )
+        # A request that is in flight when its reader is dismissed would be refused.
+        for page in (visitor.page, guardian.page, guest.page):
+            await section(page, "medications.current").locator(".current").get_by_text("Digoxin").wait_for()
 
         await representation.dismiss(ada, mother.identity)
         await section(guardian.page, "allergies.current").get_by_text("Your access has ended").wait_for()
