@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol
 
 from consilium.ingest.readers.content import Content
+from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.problems import Problem
 
@@ -70,12 +71,14 @@ class Document:
             chose. The reader raises `Refused` for a problem with the whole file.
         is_part: Whether this is part of a multi-file export, with references to other files in its folder.
         remarks: Warnings. They are read after `items`, so a generator can add to them.
+        unconverted: The source's content that no item has. It is also read after `items`.
     """
 
     items: Iterable[Resource | Problem]
     is_part: bool = False
     remarks: Sequence[Problem] = ()
     claims: Sequence[MergeAssertion] = ()
+    unconverted: Sequence[Unconverted] = ()
 
 
 class FormatReader(Protocol):
