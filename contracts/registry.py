@@ -115,8 +115,18 @@ _LATEST: Final = {
     for one in (preferences.CONTRACT, corrections.ERASURE, adoption.CONTRACT, admission.CONTRACT)
 }
 _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.CONTRACT, guests.CONTRACT)
+_CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = ()
+"""The contracts that replace version 4's contracts of the same name."""
+_NEW_IN_FIFTH: Final[tuple[Contract, ...]] = ()
+_FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
 
-SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH}
+SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
+    1: _FIRST,
+    2: _SECOND,
+    3: _THIRD,
+    4: _FOURTH,
+    5: _FIFTH,
+}
 """The shared contracts by protocol version. Old versions must remain, so that old blocks can be replayed."""
 CONTRACTS: Final = SHARED[max(SHARED)]
 

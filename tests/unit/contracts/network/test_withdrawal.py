@@ -54,4 +54,4 @@ def test_earlier_rules_do_not_know_it() -> None:
         for version, contracts in SHARED.items()
         if any(one.name == "governance.withdraw" for contract in contracts for one in contract.operations)
     ]
-    assert having == [4]
+    assert min(having) == 4
