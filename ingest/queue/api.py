@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from consilium.client.session import Session
 from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.source_versions import SourceVersion
 
 KEY_BYTES: Final = 32
 
@@ -26,8 +27,11 @@ class Change:
         reference: The source's name for the resource: `Observation/123` or an absolute URL.
         resource: FHIR R4 JSON, or None for a deletion.
         is_error: Whether the resource was entered in error, for example for the wrong patient.
-        record: The ledger id (16 bytes) to use, or None for a random one.
-        condition: The request's condition, if any.
+        record: The ledger id (16 bytes) to use, or None to let the queue choose one.
+        condition: The request's condition, if any. `condition.record` names the record to update or delete.
+        version: The sender's name and time for this version, and the reports or lists that it replaces.
+        patient: For a deletion, the reference of the resource's patient, if the source knows it. The deletion then
+            also applies to a resource that came from another source, or that arrives late.
     """
 
     reference: str
@@ -35,6 +39,8 @@ class Change:
     is_error: bool = False
     record: bytes | None = None
     condition: Condition | None = None
+    version: SourceVersion | None = None
+    patient: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ import msgspec
 from consilium.client.wallet import Wallet
 from consilium.database import Database
 from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.crypto import Tag
 
 MARK_BYTES: Final = 16
@@ -28,6 +29,7 @@ class Item(msgspec.Struct, frozen=True, array_like=True):
     id: str | None = None
     condition: Condition | None = None
     is_error: bool = False
+    version: SourceVersion | None = None
 
     def meaning(self, stands: Callable[[bytes], bytes]) -> Item:
         """Return the item with its target record id mapped through `stands`, which resolves duplicates."""

@@ -133,6 +133,7 @@ class Assembly:
                     checked.kind,
                     checked.id,
                     resource.condition,
+                    resource.version,
                 )
             )
             if checked.open:

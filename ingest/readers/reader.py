@@ -26,6 +26,7 @@ from consilium.ingest.readers.content import Content
 from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.problems import Problem
+from consilium.ingest.validation.source_versions import SourceVersion
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,7 @@ class Resource:
         full_url: The URL by which the document's other resources may reference it.
         value: The parsed JSON, if the reader already has it.
         condition: The condition of a transaction entry, if any.
+        version: The sender's name and time for a converted resource, if its format has them.
     """
 
     raw: bytes = field(repr=False)
@@ -46,6 +48,7 @@ class Resource:
     checked: Any = field(default=None, repr=False, compare=False)
     """The result of `resource_checks.check`, if the reader already ran it."""
     condition: Condition | None = None
+    version: SourceVersion | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from typing import IO, Final, NamedTuple
 import msgspec
 
 from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
 
 SPOOL_BYTES: Final = 128 * 1024**2
@@ -25,6 +26,7 @@ class SpooledResource(NamedTuple):
     kind: str
     id: str | None
     condition: Condition | None = None
+    version: SourceVersion | None = None
 
 
 _out: Final = msgspec.msgpack.Encoder()

@@ -31,6 +31,7 @@ from consilium.ingest.validation.patient_identifiers import (
 )
 from consilium.ingest.validation.problems import Problem, refuse, shown
 from consilium.ingest.validation.references import Node, reference_problems
+from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ingest.validation.structure import FoundReference, check_element, check_resource
 from consilium.ledger.errors import Refused
 
@@ -74,6 +75,7 @@ class Entry:
     raw: bytes = field(repr=False)
     condition: Condition | None = None
     record: bytes | None = None
+    version: SourceVersion | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,27 @@
+"""What a sender states about a version of a resource, so that versions are ordered independently of their arrival."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class SourceVersion(NamedTuple):
+    """The sender's name and time for one version of a resource, or for its deletion.
+
+    Sources that send FHIR need this only for deletions, because a resource has an id and `meta.lastUpdated`.
+
+    Attributes:
+        key: The sender's name for the resource within the patient's chart. It is the same on every route.
+        group: The report or list that the resource belongs to. Its name must include the sender.
+        sent_ms: When the sender issued this version, or 0 if that is unknown.
+        message_ms: When the sender created the message. It orders versions that have the same `sent_ms`.
+        replaces: The groups that this message carries completely. Their older members are withdrawn.
+        former: The reference under which an earlier release stored the resource, if it differs.
+    """
+
+    key: str = ""
+    group: str = ""
+    sent_ms: int = 0
+    message_ms: int = 0
+    replaces: tuple[str, ...] = ()
+    former: str = ""
