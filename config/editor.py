@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.config.loader import CONFIG_BYTES_MAX, fields_of, load_config, toml_of, value_of
-from consilium.config.sections import SECTIONS
+from consilium.config.sections import SECTIONS, TABLE_LISTS
 from consilium.ledger.errors import Refused
 from consilium.runtime.edited_files import read_edited
 from consilium.runtime.files import exclusive_folder_lock, write_atomically
@@ -68,7 +68,7 @@ def _changed(path: Path, text: str, key: str, value: str) -> str:
     fields = {field.name: field for field in fields_of(SECTIONS[section])}
     wanted: Any = None
     if value:
-        if name not in fields or name == "peers":
+        if name not in fields or name in TABLE_LISTS:
             raise Refused(
                 "config.unknown_key", f"[{section}] {name}: expected one of {', '.join(sorted(fields))}"
             )

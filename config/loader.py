@@ -24,7 +24,7 @@ import msgspec
 from msgspec import Meta
 
 from consilium.client.rpc.values import from_json_value
-from consilium.config.sections import PEERS_MAX, SECTIONS, Config, Peer, Port, Section
+from consilium.config.sections import PEERS_MAX, SECTIONS, TABLE_LISTS, Config, Peer, Port, Section
 from consilium.ledger.errors import Refused
 from consilium.runtime.edited_files import TomlFile, read_toml
 from consilium.runtime.files import read_bounded, write_atomically
@@ -162,7 +162,7 @@ def _section(
     _convert(file.place, name, given, kind)
     for field in fields_of(kind):
         variable = variable_of(name, field.name)
-        if variable not in environment or field.name == "peers":
+        if variable not in environment or field.name in TABLE_LISTS:
             continue
         try:
             given[field.name] = value_of(field, environment[variable])
@@ -218,7 +218,7 @@ def _refuse_strays(environment: Mapping[str, str]) -> None:
         variable_of(name, field)
         for name, kind in SECTIONS.items()
         for field in kind.__struct_fields__
-        if field != "peers"
+        if field not in TABLE_LISTS
     }
     prefixes = tuple(f"{ENVIRONMENT_PREFIX}{name}_".upper() for name in SECTIONS)
     for variable in sorted(environment):
@@ -268,7 +268,7 @@ def _section_lines(kind: type[Section], given: Mapping[str, Any]) -> list[str]:
     hints = get_type_hints(kind, include_extras=True)
     lines: list[str] = []
     for field in fields_of(kind):
-        if field.name == "peers":
+        if field.name in TABLE_LISTS:
             continue
         default = field.default_factory() if callable(field.default_factory) else field.default
         lines.append(f"# {_description(hints[field.name])}")

@@ -5,9 +5,11 @@
 
 from __future__ import annotations
 
+import codecs
 import re
 from pathlib import Path
 from typing import Annotated, Final, Literal
+from zoneinfo import ZoneInfo
 
 import msgspec
 from msgspec import Meta
@@ -16,6 +18,8 @@ from consilium.client.rpc.values import Hex32
 
 PEERS_MAX: Final = 256
 PORTS_FILE: Final = "ports.json"
+TABLE_LISTS: Final = frozenset({"peers", "hl7_senders"})
+"""The keys that hold a list of tables. Only the file can set them."""
 
 _ADDRESS: Final = re.compile(r"(?:\[([0-9a-fA-F:.]{2,45})\]|([A-Za-z0-9._-]{1,253})):([0-9]{1,5})")
 _RELAY: Final = re.compile(
@@ -78,6 +82,17 @@ class NodeSection(Section, frozen=True):
             description="The number of processes that verify client signatures. 0 uses threads instead.",
         ),
     ] = 1
+    time_zone: Annotated[
+        str,
+        Meta(
+            max_length=64,
+            description='The institution\'s time zone, such as "Europe/Berlin". It applies to times that arrive '
+            "without one. Empty: unknown, so such times keep only their date.",
+        ),
+    ] = ""
+
+    def __post_init__(self) -> None:
+        time_zone_of(self.time_zone)
 
 
 class P2pSection(Section, frozen=True):
@@ -490,6 +505,28 @@ class RoomsSection(Section, frozen=True):
             raise ValueError("relay_only needs a TURN server in relay_urls")
 
 
+class Hl7Sender(Section, frozen=True):
+    """The profile of the systems whose HL7 v2 messages match `application` and `facility`."""
+
+    application: Annotated[str, Meta(max_length=256, description="MSH-3. Empty: any.")] = ""
+    facility: Annotated[str, Meta(max_length=256, description="MSH-4. Empty: any.")] = ""
+    time_zone: Annotated[str, Meta(max_length=64, description="The zone of times that have none.")] = ""
+    assigning_authority: Annotated[
+        str, Meta(max_length=1_024, description="The name, OID or URI of the issuer of bare record numbers.")
+    ] = ""
+    processing_id: Annotated[Literal["", "P", "T", "D"], Meta(description="The accepted MSH-11.")] = ""
+    charset: Annotated[str, Meta(max_length=64, description="The character set, overriding MSH-18.")] = ""
+
+    def __post_init__(self) -> None:
+        time_zone_of(self.time_zone)
+        try:
+            is_usable = not self.charset or codecs.encode("MSH|", self.charset) == b"MSH|"
+        except (LookupError, ValueError, TypeError):
+            is_usable = False
+        if not is_usable:
+            raise ValueError('Expected a charset that extends ASCII, such as "iso-8859-1" or "utf-8"')
+
+
 class IntakeSection(Section, frozen=True):
     """How the institution's patient records are imported."""
 
@@ -500,6 +537,14 @@ class IntakeSection(Section, frozen=True):
             description="The identifier systems of the institution's medical record numbers, such as "
             '"https://hospital.example/mrn". Empty: use identifiers whose type is a medical record '
             "number.",
+        ),
+    ] = []
+    hl7_senders: Annotated[
+        list[Hl7Sender],
+        Meta(
+            max_length=1_024,
+            description="The profiles of HL7 v2 senders, as [[intake.hl7_senders]] tables "
+            "(docs/guides/integrators/hl7.md).",
         ),
     ] = []
     classification_file: Annotated[
@@ -843,6 +888,14 @@ SECTIONS: Final[dict[str, type[Section]]] = {
     "telemetry": TelemetrySection,
     "log": LogSection,
 }
+
+
+def time_zone_of(name: str) -> ZoneInfo | None:
+    """Return the IANA time zone with this name, or None for an empty name. Raises ValueError if it is unknown."""
+    try:
+        return ZoneInfo(name) if name else None
+    except (KeyError, ValueError, OSError):
+        raise ValueError('Expected an IANA name as time_zone, such as "Europe/Berlin"') from None
 
 
 def host_and_port(address: str) -> tuple[str, int]:

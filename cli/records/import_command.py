@@ -147,7 +147,7 @@ def import_(
     chosen = target(node)
     targets = custodian_targets(custodian)
     is_named = named is not None or patient_wallet is not None
-    with import_report.read(report, files, same) as delivery, ExitStack() as stack:
+    with import_report.read(report, files, same, chosen.config) as delivery, ExitStack() as stack:
         parts = import_report.accepted(
             report, delivery, files, partial=partial, is_named=is_named, is_check=check
         )

@@ -15,6 +15,8 @@ from typing import Any, Final
 from rich.console import Console
 
 from consilium.appkit.cli.output import Report, say
+from consilium.config.loader import Config
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.input_files import InputFiles, Outcome, Part, Reader
 from consilium.ingest.validation.problems import Problem, Problems
 from consilium.ledger.errors import Refused
@@ -26,9 +28,11 @@ NO_CHART: Final = frozenset({"bundle.empty", "bundle.not_bundle", "bundle.not_fh
 
 
 @contextmanager
-def read(report: Report, paths: Sequence[Path], same: Mapping[str, str]) -> Iterator[InputFiles]:
+def read(
+    report: Report, paths: Sequence[Path], same: Mapping[str, str], config: Config | None
+) -> Iterator[InputFiles]:
     """Read and validate all files. The parsed data is available until the block ends."""
-    reader = Reader(same)
+    reader = Reader(same, SenderProfiles.of(config))
     try:
         with report.progress("checking") as bar:
             done = iter(range(1, 1 << 62))

@@ -20,6 +20,7 @@ from consilium.gateway.mllp.settings import networks
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import SAID, accounts, command, describe_action
 from consilium.ingest.queue.api import IngestionQueue
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.runtime.net.certificate import Certificate
 
@@ -45,6 +46,7 @@ async def running_mllp_listener(
         standing,
         lambda: institution.clock_ms,
         lambda claim: _log_merge_assertion(config, IntakeJournal(database), claim),
+        SenderProfiles.of(config),
     )
 
     def tls() -> ssl.SSLContext | None:

@@ -24,6 +24,7 @@ from consilium.ingest.readers.hl7v2.framing import Message
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage, ResourceBuilder, read
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.hl7v2.reader import MEDIA_TYPE
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import MergeAssertion, Resource
@@ -70,18 +71,21 @@ class MessageEffects:
 class MessageConverter:
     """Converts one institution's messages to record changes. Methods block on disk I/O."""
 
-    def __init__(self, names: RecordIds, standing: ActiveRecordStore) -> None:
+    def __init__(
+        self, names: RecordIds, standing: ActiveRecordStore, senders: SenderProfiles = NO_PROFILES
+    ) -> None:
+        self._senders = senders
         self._names = names
         self._standing = standing
 
     def of(self, message: Message, now_ms: int) -> MessageEffects:
         """Return the effects of a message. Raises Refused `bundle.*`, `mllp.nobodys`, `database.*`."""
-        found = read(message, "utf-8")
+        found = read(message, "utf-8", senders=self._senders)
         persons = found.all("PID")
         if not persons or (len(persons) > 1 and found.event not in EVENTS):
             code = "bundle.several_patients" if persons else "bundle.no_patient"
             raise refuse([Problem(code, "PID", f"the message has {len(persons)} patients")])
-        numbers = patients.numbers(persons[0], found.sender)
+        numbers = patients.numbers(persons[0], found.authority)
         key = patients.key(numbers)
         if key is None:
             raise Refused("mllp.nobodys")

@@ -23,6 +23,7 @@ from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.ingest.queue.api import IngestionBatch, IngestionQueue
 from consilium.ingest.readers.hl7v2.framing import Message, messages
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.hl7v2.survey import Trailers
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.problems import refuse
@@ -53,10 +54,11 @@ class MessageHandler:
         standing: ActiveRecordStore,
         clock_ms: Callable[[], int],
         tell: Callable[[MergeAssertion], None],
+        senders: SenderProfiles = NO_PROFILES,
     ) -> None:
         self._road = road
         self._standing = standing
-        self._changes = MessageConverter(names, standing)
+        self._changes = MessageConverter(names, standing, senders)
         self._clock_ms = clock_ms
         self._tell = tell
         self._throttle = LogThrottle(at_once=REFUSALS_SAID)

@@ -16,10 +16,11 @@ from typing import Final
 
 from consilium.ingest.readers.charts import Assembly, Chart, GroupingResult
 from consilium.ingest.readers.content import CHUNK_BYTES, Content, contents_of, in_memory
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.orphan_results import name_patients
 from consilium.ingest.readers.parts import bundle_of, digest_of, parts_of
 from consilium.ingest.readers.reader import MergeAssertion
-from consilium.ingest.readers.registry import FORMS
+from consilium.ingest.readers.registry import format_readers
 from consilium.ingest.readers.spool import Spool
 from consilium.ingest.readers.unsupported import unsupported_format_error
 from consilium.ingest.validation.bundle import Bundle
@@ -87,10 +88,12 @@ class InputFiles:
 class Reader:
     """Reads the files of one import run.
 
-    `same` maps old patient references to new ones: `Patient/2` to `Patient/12`.
+    `same` maps old patient references to new ones: `Patient/2` to `Patient/12`. `senders` are the profiles of HL7 v2
+    senders.
     """
 
-    def __init__(self, same: Mapping[str, str] | None = None) -> None:
+    def __init__(self, same: Mapping[str, str] | None = None, senders: SenderProfiles = NO_PROFILES) -> None:
+        self._formats = format_readers(senders)
         self._same = dict(same or {})
         self._spool = Spool()
         self._exports: dict[Path, Assembly] = {}
@@ -147,7 +150,7 @@ class Reader:
             outcome.refusal, outcome.records, outcome.charts = refusal, 0, 0
 
     def _content(self, content: Content, path: Path, outcome: Outcome) -> None:
-        form = next((one for one in FORMS if one.is_form_of(content)), None)
+        form = next((one for one in self._formats if one.is_form_of(content)), None)
         if form is None:
             raise unsupported_format_error(content)
         outcome.form = form.name

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from consilium.ingest.readers.cda.reader import ClinicalDocuments
 from consilium.ingest.readers.fhir_json import FhirJson
 from consilium.ingest.readers.fhir_xml import FhirXml
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.hl7v2.reader import Hl7v2
 from consilium.ingest.readers.ndjson import Ndjson
 from consilium.ingest.readers.reader import FormatReader
 
-FORMS: Final[tuple[FormatReader, ...]] = (Ndjson(), FhirJson(), FhirXml(), ClinicalDocuments(), Hl7v2())
+
+def format_readers(senders: SenderProfiles = NO_PROFILES) -> tuple[FormatReader, ...]:
+    """Return a reader for each format. `senders` are the profiles of the institution's HL7 v2 senders."""
+    return (Ndjson(), FhirJson(), FhirXml(), ClinicalDocuments(), Hl7v2(senders))

@@ -178,14 +178,16 @@ def system_of(name: str) -> str | None:
 def authority(segment: Segment, field: int, component: int, repetition: int = 1) -> str | None:
     """Convert an assigning authority (HD) to a URI, preferring its universal id to its local name."""
     name, universal = (segment.text(field, component, repetition, part) for part in (1, 2))
-    for one in (universal, name):
-        if _OID.fullmatch(one):
-            return f"urn:oid:{one}"
-        if _UUID.fullmatch(one):
-            return f"urn:uuid:{one.lower()}"
-        if _URI.fullmatch(one):
-            return one
-    return named_authority(name or universal)
+    return universal_authority(universal) or universal_authority(name) or named_authority(name or universal)
+
+
+def universal_authority(name: str) -> str | None:
+    """Return the URI of an assigning authority that is an OID, a UUID or a URI, or else None."""
+    if _OID.fullmatch(name):
+        return f"urn:oid:{name}"
+    if _UUID.fullmatch(name):
+        return f"urn:uuid:{name.lower()}"
+    return name if _URI.fullmatch(name) else None
 
 
 def named_authority(name: str) -> str | None:

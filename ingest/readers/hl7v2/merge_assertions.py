@@ -32,7 +32,7 @@ def claims(message: ParsedMessage, place: str) -> Iterator[MergeAssertion]:
     for segment in message.segments:
         if segment.name not in ("PID", "MRG"):
             continue
-        found = tuple(numbers(segment, message.sender))
+        found = tuple(numbers(segment, message.authority))
         is_claim = segment.name == "MRG" or message.event in ("A24", "A37")
         if is_claim and last and found and found != last:
             yield MergeAssertion(says, last, found, place)

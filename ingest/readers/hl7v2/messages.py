@@ -10,9 +10,16 @@ from typing import Final
 
 from consilium.ingest.readers.converted import Json, labelled, resource, resource_urn
 from consilium.ingest.readers.hl7v2 import charsets, clinical, identity
-from consilium.ingest.readers.hl7v2.fields import Segment, parsed, zone_of
+from consilium.ingest.readers.hl7v2.fields import (
+    Segment,
+    named_authority,
+    parsed,
+    universal_authority,
+    zone_of,
+)
 from consilium.ingest.readers.hl7v2.framing import Message
 from consilium.ingest.readers.hl7v2.identity import ResourceKey
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfile, SenderProfiles
 from consilium.ingest.readers.reader import Resource
 from consilium.ledger.errors import Refused
 
@@ -33,6 +40,7 @@ class ParsedMessage:
 
     segments: Sequence[Segment]
     is_guessed: bool
+    profile: SenderProfile
 
     @property
     def kind(self) -> str:
@@ -48,6 +56,17 @@ class ParsedMessage:
     def sender(self) -> str:
         """The sending facility, or else the sending application."""
         return self.segments[0].text(4) or self.segments[0].text(3)
+
+    @property
+    def application(self) -> str:
+        """The sending application."""
+        return self.segments[0].text(3) or self.segments[0].text(3, 2)
+
+    @property
+    def authority(self) -> str:
+        """The URI of the issuer of the record numbers that name none, or an empty string."""
+        named = self.profile.assigning_authority
+        return universal_authority(named) or named_authority(named or self.sender) or ""
 
     @property
     def zone(self) -> str:
@@ -72,7 +91,12 @@ class ParsedMessage:
         return max(said, default="")
 
 
-def read(message: Message, encoding: str, wanted: frozenset[str] | None = None) -> ParsedMessage:
+def read(
+    message: Message,
+    encoding: str,
+    wanted: frozenset[str] | None = None,
+    senders: SenderProfiles = NO_PROFILES,
+) -> ParsedMessage:
     """Parse a message, or only its `wanted` segments. A file `encoding` other than UTF-8 overrides MSH-18.
 
     Raises:
@@ -88,8 +112,11 @@ def read(message: Message, encoding: str, wanted: frozenset[str] | None = None) 
     charset = next((one for one in reversed(sets.split(chr(header[5]))) if one.strip()), "")
     charset = charset if encoding == "utf-8" else ""
     kept = [one for one in message.segments if wanted is None or one[:3].decode("ascii", "replace") in wanted]
+    profile = senders.select(
+        *(one.decode("utf-8", "replace").split(chr(header[4]))[:2] for one in fields[2:4])
+    )
     text, is_guessed = charsets.decoded(b"\r".join(kept), charset)
-    return ParsedMessage(parsed(text), is_guessed)
+    return ParsedMessage(parsed(text), is_guessed, profile)
 
 
 Naming = Callable[[Json, ResourceKey], tuple[Json, str]]

@@ -17,7 +17,6 @@ from consilium.ingest.readers.hl7v2.fields import (
     identifier,
     joined,
     moment,
-    named_authority,
     without_empty,
 )
 
@@ -65,11 +64,11 @@ def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
     )
 
 
-def numbers(segment: Segment, sender: str) -> list[Json]:
+def numbers(segment: Segment, authority: str) -> list[Json]:
     """Return the identifiers in a PID or MRG segment.
 
-    An untyped first identifier is taken as the medical record number, and the sender as the default assigning
-    authority.
+    An untyped first identifier is taken as the medical record number, and `authority` as the URI of the default
+    assigning authority.
     """
     fields = (
         _FORMER_NUMBERS
@@ -87,8 +86,7 @@ def numbers(segment: Segment, sender: str) -> list[Json]:
     found = [one for position, one in enumerate(found) if one not in found[:position]]
     if found and not any(_type(one) in (_MEDICAL_RECORD, _INTERNAL) for one in found) and not _type(found[0]):
         found[0] = {"type": {"coding": [{"system": IDENTIFIER_TYPES, "code": _MEDICAL_RECORD}]}, **found[0]}
-    given = named_authority(sender)
-    return [one if "system" in one or given is None else {**one, "system": given} for one in found]
+    return [one if "system" in one or not authority else {**one, "system": authority} for one in found]
 
 
 def _type(one: Json) -> str:

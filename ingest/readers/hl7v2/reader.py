@@ -14,6 +14,7 @@ from consilium.ingest.readers.hl7v2 import patients
 from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage, ResourceBuilder, read
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.hl7v2.survey import Key, Survey, surveyed
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Document, Resource
@@ -31,6 +32,9 @@ class Hl7v2:
 
     name: Final = "HL7 v2"
 
+    def __init__(self, senders: SenderProfiles = NO_PROFILES) -> None:
+        self._senders = senders
+
     def is_form_of(self, content: Content) -> bool:
         """Return whether the content starts with an MSH, BHS or FHS segment."""
         begins = content.beginning.lstrip("\x0b\ufeff \r\n")
@@ -43,9 +47,11 @@ class Hl7v2:
     def read(self, content: Content) -> Iterator[Document]:
         """Yield one document with all of the file's patients."""
         remarks: list[Problem] = []
-        survey = surveyed(_text(content), content.encoding)
+        survey = surveyed(_text(content), content.encoding, self._senders)
         yield Document(
-            _items(_text(content), content, survey, remarks), remarks=remarks, claims=survey.claims
+            _items(_text(content), content, survey, remarks, self._senders),
+            remarks=remarks,
+            claims=survey.claims,
         )
 
 
@@ -57,7 +63,7 @@ def _text(content: Content) -> IO[bytes]:
 
 
 def _items(
-    text: IO[bytes], content: Content, survey: Survey, remarks: list[Problem]
+    text: IO[bytes], content: Content, survey: Survey, remarks: list[Problem], senders: SenderProfiles
 ) -> Iterator[Resource | Problem]:
     yield from survey.faults
     met: dict[Key, str] = {}
@@ -71,7 +77,7 @@ def _items(
                     "bundle.bad_message",
                     "the message has no end: it is cut off. If nothing is missing, end its last line",
                 )
-            found = read(message, content.encoding)
+            found = read(message, content.encoding, senders=senders)
             _remark(message, found, place, remarks)
             if _is_somebodys(found, place, remarks):
                 raw = _original(message, content, is_first=not number)
@@ -118,7 +124,7 @@ def _made(
 ) -> Iterator[Resource | Problem]:
     """Yield a message's Patient (on first occurrence), its converted resources, and the original."""
     (pid,) = found.all("PID")
-    numbers = patients.numbers(pid, found.sender)
+    numbers = patients.numbers(pid, found.authority)
     key = patients.key(numbers)
     if key in survey.doubtful:
         told = (

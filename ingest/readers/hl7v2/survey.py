@@ -16,6 +16,7 @@ from consilium.ingest.readers.hl7v2 import patients as people
 from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
 from consilium.ingest.readers.hl7v2.messages import SNAPSHOTS, ParsedMessage, read
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.demographics import SALT_BYTES, Traits, differences, joined, read_traits
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
@@ -60,7 +61,7 @@ class Survey:
         return self.last.get(_snapshot(key, message, name)) == number
 
 
-def surveyed(text: IO[bytes], encoding: str) -> Survey:
+def surveyed(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
     """Run the first pass over a file. Raises Refused `bundle.oversized`."""
     digest = hashlib.sha256()
     survey = Survey(uuid.UUID(int=0))
@@ -75,7 +76,7 @@ def surveyed(text: IO[bytes], encoding: str) -> Survey:
         if _is_known(survey, message):
             continue
         try:
-            found = read(message, encoding, _SURVEYED) if message.segments else None
+            found = read(message, encoding, _SURVEYED, senders) if message.segments else None
         except Refused:
             continue  # The second pass reports the error.
         if found is not None:
@@ -103,7 +104,7 @@ def _is_known(survey: Survey, message: Message) -> bool:
 
 def _learn(survey: Survey, message: ParsedMessage, number: int, present: set[str]) -> None:
     pids = message.all("PID")
-    numbers = people.numbers(pids[0], message.sender) if len(pids) == 1 else []
+    numbers = people.numbers(pids[0], message.authority) if len(pids) == 1 else []
     key = people.key(numbers)
     if key is None:
         return

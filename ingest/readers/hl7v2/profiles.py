@@ -1,0 +1,75 @@
+"""Sender profiles, which supply what a system leaves out of its HL7 v2 messages."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from consilium.config.sections import Config, Hl7Sender, time_zone_of
+
+
+@dataclass(frozen=True, slots=True)
+class SenderProfile:
+    """The settings for one sender.
+
+    Attributes:
+        time_zone: The sender's zone, which takes priority over the offset in MSH-7.
+        institution_zone: The zone that applies if neither the profile nor the message gives one.
+        assigning_authority: The issuer of record numbers that name none. If it is empty, the sender is the issuer.
+        processing_id: The value that MSH-11 must have, or an empty string if no profile sets it.
+        charset: The Python codec that overrides MSH-18, or an empty string.
+    """
+
+    time_zone: ZoneInfo | None = None
+    institution_zone: ZoneInfo | None = None
+    assigning_authority: str = ""
+    processing_id: str = ""
+    charset: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class SenderProfiles:
+    """An institution's sender profiles and the name of its own time zone."""
+
+    senders: Sequence[Hl7Sender] = ()
+    time_zone: str = ""
+
+    @classmethod
+    def of(cls, config: Config | None) -> SenderProfiles:
+        """Return the profiles of a node's configuration, or none if there is no configuration."""
+        return cls() if config is None else cls(config.intake.hl7_senders, config.node.time_zone)
+
+    def select(self, application: Collection[str], facility: Collection[str]) -> SenderProfile:
+        """Return the profile for a message, given the components of its MSH-3 and MSH-4.
+
+        Each setting comes from the most specific matching profile that has it. A profile that names the application
+        is more specific than one that names only the facility.
+        """
+        matching = sorted(
+            (
+                one
+                for one in self.senders
+                if _matches(one.application, application) and _matches(one.facility, facility)
+            ),
+            key=lambda one: (not one.application, not one.facility),
+        )
+        return SenderProfile(
+            time_zone_of(_first([one.time_zone for one in matching])),
+            time_zone_of(self.time_zone),
+            _first([one.assigning_authority for one in matching]),
+            _first([one.processing_id for one in matching]),
+            _first([one.charset for one in matching]),
+        )
+
+
+NO_PROFILES: Final = SenderProfiles()
+
+
+def _matches(wanted: str, components: Collection[str]) -> bool:
+    return not wanted or wanted.casefold() in {one.strip().casefold() for one in components}
+
+
+def _first(settings: Sequence[str]) -> str:
+    return next(filter(None, settings), "")
