@@ -573,6 +573,15 @@ class IntakeSection(Section, frozen=True):
             "recorded.",
         ),
     ] = 4 * 1024 * 1024 * 1024
+    review_bytes: Annotated[
+        int,
+        Meta(
+            ge=1024 * 1024,
+            le=2**40,
+            description="The most disk space for the open items of the review queue. If it is used up, senders "
+            "are told to retry.",
+        ),
+    ] = 4 * 1024 * 1024 * 1024
 
 
 class GatewaySection(Section, frozen=True):

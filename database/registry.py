@@ -16,6 +16,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.ingest.matching.tables",
     "consilium.database.managed_wallets",
     "consilium.ingest.queue.erasure",  # This module adds the erasure hook to `queue.tables`.
+    "consilium.ingest.review.erasure",  # This module adds the erasure hook to `review.tables`.
     "consilium.gateway.mllp.tables",
     "consilium.gateway.connector.tables",
     # The endpoint

@@ -114,5 +114,20 @@ AREAS: Final = {
             "Import at a node of the custodian that the message names, or of an institution with a validator.",
         ),
     },
+    "The review queue": {
+        "review.bad_original": CatalogueEntry(
+            "The original of a review item does not have the item's format.",
+            "Save it with `consilium review show --original`, edit that file, and keep its structure.",
+        ),
+        "review.full": CatalogueEntry(
+            "The review queue has reached its limit, so content that needs review cannot be accepted.",
+            "The sender should retry later. Decide the open items (`consilium review list`), or raise "
+            "`[intake] review_bytes`.",
+        ),
+        "review.unknown_item": CatalogueEntry(
+            "The review queue has no item with this number, or the item was erased with its patient.",
+            "Run `consilium review list`.",
+        ),
+    },
 }
 declare_areas(AREAS)

@@ -1,0 +1,66 @@
+"""Erase a patient's items from the review queue, including those that only a record number links to the patient."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.review.items import MERGE, NO_ORIGINAL, NOT_RECORDED, Description, State
+from consilium.ingest.review.tables import (
+    ERASED,
+    ITEMS,
+    LINKS,
+    ORIGINALS,
+    RETIRED_KEYS,
+    SCHEMA,
+    account_mark,
+    number_mark,
+    own_key,
+)
+from consilium.ledger.errors import Refused
+
+NOTICE: Final = (
+    "One of this item's patients was erased, and its content was deleted. It also concerned another patient. Ask "
+    "the sender to send that patient's data again."
+)
+
+
+@SCHEMA.before_erasure
+def erase_items(transaction: DatabaseTransaction, identity: bytes) -> None:
+    """Delete every item that concerns a patient, and prevent new ones. It is idempotent.
+
+    An erasure calls this in two transactions. The second destroys the keys of the rows that the first deleted, so a
+    crash leaves no unreadable row.
+    """
+    database = transaction.database
+    for owner in transaction.execute(RETIRED_KEYS.select()).scalars().all():
+        database.keys.destroy(owner)
+    transaction.execute(RETIRED_KEYS.delete())
+    marks = {account_mark(database, identity)}
+    if database.keys.of_patient(database.patient_ref(identity)) is not None:
+        known = IntakeJournal(database, is_prepared=True).known(identity)
+        marks.update(number_mark(database, key) for key in (known.keys if known else ()))
+    transaction.insert_new(ERASED, [{"mark": one} for one in sorted(marks)])
+    linked = sa.select(LINKS.c.number).where(LINKS.c.mark.in_(marks))
+    for page in transaction.pages(ITEMS, ITEMS.c.number.in_(linked)):
+        for row in page:
+            _erase(transaction, row)
+
+
+def _erase(transaction: DatabaseTransaction, row: sa.Row[Any]) -> None:
+    for table in (ORIGINALS, LINKS, ITEMS):
+        transaction.execute(table.delete().where(table.c.number == row.number))
+    if row.patient != own_key(transaction.database, row.number, row.key):
+        return
+    transaction.insert_new(RETIRED_KEYS, {"owner": row.patient})
+    try:
+        was = transaction.unpack(row.description, Description)
+    except Refused:  # An unreadable item must not prevent the erasure.
+        return
+    if row.state == State.OPEN and row.kind != MERGE and max(len(was.accounts), len(was.identifiers)) > 1:
+        notice = Description(was.source, "", NO_ORIGINAL, "erasure.erased", NOTICE)
+        values = {"patient": None, "kind": NOT_RECORDED, "size": 0, "decisions": transaction.pack(None, ())}
+        transaction.insert(ITEMS, row._asdict() | values | {"description": transaction.pack(None, notice)})

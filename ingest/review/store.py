@@ -1,0 +1,310 @@
+"""The review queue in the institution's database. Nothing in it expires."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.config.sections import IntakeSection
+from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.review.items import (
+    IDENTITY_CONFLICT,
+    Decision,
+    Description,
+    Detail,
+    Finding,
+    Item,
+    State,
+)
+from consilium.ingest.review.tables import (
+    ERASED,
+    ITEMS,
+    LINKS,
+    ORIGINALS,
+    SCHEMA,
+    account_mark,
+    number_mark,
+    own_key,
+)
+from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+
+OPEN_ITEMS_MAX: Final = 100_000
+PAGE_ITEMS_MAX: Final = 500
+DETAILS_MAX: Final = 200
+TEXT_CHARS_MAX: Final = 2_000
+"""Longer texts are shortened in an item's description. Its original is always complete."""
+MARKS_PER_STATEMENT: Final = 500
+
+_TOTALS: Final = (
+    sa.select(
+        ITEMS.c.kind,
+        sa.func.count().label("total"),
+        sa.func.sum(ITEMS.c.size).label("size"),
+        sa.func.min(ITEMS.c.held_ms).label("oldest_ms"),
+    )
+    .where(ITEMS.c.state == State.OPEN.value)
+    .group_by(ITEMS.c.kind)
+)
+
+
+class Totals(NamedTuple):
+    """The open items: their number by kind, their size in bytes, and the time at which the oldest was held."""
+
+    kinds: dict[str, int]
+    size: int
+    oldest_ms: int | None
+
+    @property
+    def open(self) -> int:
+        """The number of open items."""
+        return sum(self.kinds.values())
+
+
+class ReviewQueue:
+    """The review queue. Methods are thread-safe, block, and raise Refused `database.*`.
+
+    Construct it outside a transaction. Its methods then join the calling thread's write transaction, if there is one.
+    """
+
+    def __init__(self, database: Database) -> None:
+        database.prepare(SCHEMA)
+        section = IntakeSection() if database.config is None else database.config.intake
+        self.database = database
+        self.bytes_max = section.review_bytes
+        self.systems = tuple(section.record_number_systems)
+        self._journal = IntakeJournal(database)
+
+    def hold(self, finding: Finding, *, is_acknowledged: bool = False) -> int:
+        """Durably store a finding, unless its key is already held, and return the item's number.
+
+        Set `is_acknowledged` if the sender can no longer be told to retry. The queue's limits then do not apply.
+
+        Raises:
+            Refused: `review.full`, after which the sender must retry, or `erasure.erased`.
+        """
+        database, key = self.database, self._key(finding.key)
+        with database.write() as transaction:
+            if (number := _number_of(transaction, key)) is not None:
+                return number
+            accounts, marks, is_certain = self._patients(finding)
+            _require_not_erased(transaction, marks)
+            if not is_acknowledged:
+                self._require_room(len(finding.original))
+            number = transaction.next_number("review")
+            owner = database.patient_ref(accounts[0]) if is_certain else own_key(database, number, key)
+            row = {"number": number, "key": key, "kind": finding.kind, "size": len(finding.original)}
+            row |= {"state": State.OPEN.value, "held_ms": wall_ms()}
+            _write(transaction, row, PatientRef(owner), _description(finding, accounts), ())
+            _write_original(transaction, number, 0, PatientRef(owner), finding.original)
+            transaction.insert(LINKS, [{"mark": one, "number": number, "patient": owner} for one in marks])
+        return number
+
+    def find(self, key: bytes) -> Item | None:
+        """Return the item that was held under a finding's key, or None."""
+        with self.database.read() as transaction:
+            row = transaction.execute(ITEMS.select().where(ITEMS.c.key == self._key(key))).first()
+            return None if row is None else _item(transaction, row)
+
+    def get(self, number: int) -> Item:
+        """Return an item. Raises Refused `review.unknown_item`."""
+        with self.database.read() as transaction:
+            return _item(transaction, _row(transaction, number))
+
+    def page(
+        self,
+        state: State | None = State.OPEN,
+        kind: str | None = None,
+        after: int = 0,
+        limit: int = PAGE_ITEMS_MAX,
+    ) -> list[Item]:
+        """Return up to `limit` items with numbers above `after`, oldest first. None selects every state or kind."""
+        query = ITEMS.select().where(ITEMS.c.number > after).order_by(ITEMS.c.number)
+        if state is not None:
+            query = query.where(ITEMS.c.state == state.value)
+        if kind is not None:
+            query = query.where(ITEMS.c.kind == kind)
+        with self.database.read() as transaction:
+            rows = transaction.execute(query.limit(min(limit, PAGE_ITEMS_MAX))).all()
+            return [_item(transaction, row) for row in rows]
+
+    def original(self, number: int, revision: int = 0) -> bytes:
+        """Return what the sender delivered, or an edited revision. It is empty if the item has no original."""
+        which = (ORIGINALS.c.number == number) & (ORIGINALS.c.revision == revision)
+        with self.database.read() as transaction:
+            found = transaction.execute(sa.select(ORIGINALS.c.content).where(which)).scalar()
+            return b"" if found is None else transaction.decrypt(found)
+
+    def totals(self) -> Totals:
+        """Count the open items."""
+        with self.database.read() as transaction:
+            rows = transaction.execute(_TOTALS).all()
+        oldest_ms = min((row.oldest_ms for row in rows), default=None)
+        return Totals({row.kind: row.total for row in rows}, sum(int(row.size) for row in rows), oldest_ms)
+
+    def decide(
+        self,
+        number: int,
+        decision: Decision,
+        *,
+        state: State | None = None,
+        assigned: bytes | None = None,
+        edited: bytes | None = None,
+        finding: Finding | None = None,
+    ) -> Item:
+        """Durably add a decision to an item's history, together with its effects, and return the item.
+
+        Args:
+            number: The item.
+            decision: The entry for its history.
+            state: Its new state.
+            assigned: The account to which a replay sends its records.
+            edited: A new revision of its original. The earlier ones are kept.
+            finding: What is still wrong after a replay. It replaces the item's kind and its list of problems.
+
+        Raises:
+            Refused: `review.unknown_item` or `erasure.erased`.
+        """
+        with self.database.write() as transaction:
+            stored = _row(transaction, number)
+            item, row, owner = _item(transaction, stored), stored._asdict(), stored.patient
+            description, marks = item.description, set[bytes]()
+            if finding is not None:
+                accounts, marks, _ = self._patients(finding)
+                description = _with_problems(description, _description(finding, accounts))
+                row["kind"] = finding.kind
+            if assigned is not None:
+                marks.add(account_mark(self.database, assigned))
+                description = msgspec.structs.replace(description, assigned=assigned)
+            _require_not_erased(transaction, marks)
+            if assigned is not None and owner != self.database.patient_ref(assigned):
+                owner = _give_own_key(transaction, stored)
+            if edited is not None:
+                description = msgspec.structs.replace(description, revision=description.revision + 1)
+                _write_original(transaction, number, description.revision, owner, edited)
+            row["state"] = (state or item.state).value
+            _write(transaction, row, owner, description, (*item.decisions, decision))
+            transaction.insert_new(
+                LINKS, [{"mark": one, "number": number, "patient": owner} for one in marks]
+            )
+            return self.get(number)
+
+    def _key(self, key: bytes) -> bytes:
+        return self.database.lookup("review.key", key)
+
+    def _patients(self, finding: Finding) -> tuple[list[bytes], set[bytes], bool]:
+        """Return a finding's accounts, the marks that link it to patients, and whether it has one certain patient."""
+        accounts, marks, unmatched = dict.fromkeys(finding.accounts), set[bytes](), 0
+        for identifiers in finding.identifiers:
+            keys = says_who({"identifier": list(identifiers)}, None, self.systems).keys
+            matched = [one.identity for key in keys for one in self._journal.known_by(key) if one.identity]
+            accounts.update(dict.fromkeys(matched))
+            marks.update(number_mark(self.database, key) for key in keys)
+            unmatched += not matched
+        marks.update(account_mark(self.database, one) for one in accounts)
+        has_strangers = unmatched > 0 and len(finding.identifiers) > 1
+        is_certain = len(accounts) == 1 and not has_strangers and finding.kind != IDENTITY_CONFLICT
+        return list(accounts), marks, is_certain
+
+    def _require_room(self, size: int) -> None:
+        totals = self.totals()
+        if totals.open >= OPEN_ITEMS_MAX or totals.size + size > self.bytes_max:
+            raise Refused("review.full", f"{totals.open} items with {totals.size} bytes are open")
+
+
+def _description(finding: Finding, accounts: Sequence[bytes]) -> Description:
+    details = [
+        Detail(_short(one.location), _short(one.reason), _short(one.value))
+        for one in finding.details[:DETAILS_MAX]
+    ]
+    if (more := len(finding.details) - DETAILS_MAX) > 0:
+        details.append(Detail("", f"{more} more problems are not listed."))
+    return Description(
+        _short(finding.source),
+        _short(finding.label),
+        finding.format,
+        finding.code,
+        _short(finding.message),
+        tuple(details),
+        tuple(accounts),
+        tuple(tuple(map(dict, one)) for one in finding.identifiers),
+        dict(finding.context),
+    )
+
+
+def _with_problems(stored: Description, new: Description) -> Description:
+    return msgspec.structs.replace(
+        stored,
+        code=new.code,
+        message=new.message,
+        details=new.details,
+        accounts=new.accounts or stored.accounts,
+        identifiers=new.identifiers or stored.identifiers,
+        context=stored.context | new.context,
+    )
+
+
+def _short(text: str) -> str:
+    """Shorten a text, and replace what UTF-8 cannot encode, such as the undecodable bytes of a file name."""
+    text = text if len(text) <= TEXT_CHARS_MAX else f"{text[: TEXT_CHARS_MAX - 1]}…"
+    return text.encode(errors="replace").decode()
+
+
+def _require_not_erased(transaction: DatabaseTransaction, marks: Iterable[bytes]) -> None:
+    wanted = list(marks)
+    for start in range(0, len(wanted), MARKS_PER_STATEMENT):
+        query = ERASED.select().where(ERASED.c.mark.in_(wanted[start : start + MARKS_PER_STATEMENT]))
+        if transaction.execute(query).first() is not None:
+            raise Refused("erasure.erased", "the patient")
+
+
+def _number_of(transaction: DatabaseTransaction, key: bytes) -> int | None:
+    return transaction.execute(sa.select(ITEMS.c.number).where(ITEMS.c.key == key)).scalar()
+
+
+def _row(transaction: DatabaseTransaction, number: int) -> sa.Row[Any]:
+    query = ITEMS.select().where(ITEMS.c.number == number)
+    if not 0 < number < 2**63 or (row := transaction.execute(query).first()) is None:
+        raise Refused("review.unknown_item", str(number))
+    return row
+
+
+def _item(transaction: DatabaseTransaction, row: sa.Row[Any]) -> Item:
+    description = transaction.unpack(row.description, Description)
+    decisions = transaction.unpack(row.decisions, tuple[Decision, ...])
+    return Item(row.number, row.kind, State(row.state), row.held_ms, row.size, description, decisions)
+
+
+def _write(
+    transaction: DatabaseTransaction,
+    row: dict[str, Any],
+    owner: PatientRef | None,
+    description: Description,
+    decisions: Sequence[Decision],
+) -> None:
+    packed = {"description": transaction.pack(owner, description)}
+    transaction.upsert(
+        ITEMS, row | packed | {"patient": owner, "decisions": transaction.pack(owner, decisions)}
+    )
+
+
+def _write_original(
+    transaction: DatabaseTransaction, number: int, revision: int, owner: PatientRef | None, content: bytes
+) -> None:
+    row = {"number": number, "revision": revision, "patient": owner}
+    transaction.upsert(ORIGINALS, row | {"content": transaction.encrypt(owner, content)})
+
+
+def _give_own_key(transaction: DatabaseTransaction, row: sa.Row[Any]) -> PatientRef:
+    """Move an item's originals and links to a key of its own, because it concerns another patient than assumed."""
+    owner = PatientRef(own_key(transaction.database, row.number, row.key))
+    if owner != row.patient:
+        for one in transaction.execute(ORIGINALS.select().where(ORIGINALS.c.number == row.number)).all():
+            _write_original(transaction, row.number, one.revision, owner, transaction.decrypt(one.content))
+        transaction.execute(LINKS.update().where(LINKS.c.number == row.number).values(patient=owner))
+    return owner

@@ -1,0 +1,66 @@
+"""The review queue's tables.
+
+The patient column names the key that encrypts an item. That is the patient's key if the item certainly concerns one
+known patient. Otherwise the item has a key of its own, which the erasure of any of its patients destroys.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import Database, StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema("review", after=("consilium.ingest.matching.tables",))
+ITEMS: Final = SCHEMA.table(
+    "items",
+    sa.Column("number", sa.BigInteger, primary_key=True),
+    patient_column(nullable=True),
+    sa.Column("key", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("kind", sa.Text, nullable=False),
+    sa.Column("state", sa.Text, nullable=False),
+    sa.Column("held_ms", sa.BigInteger, nullable=False),
+    sa.Column("size", sa.BigInteger, nullable=False),
+    sa.Column("description", sa.LargeBinary, nullable=False),
+    sa.Column("decisions", sa.LargeBinary, nullable=False),
+    sa.Index("ix_review_items_state", "state", "number"),
+    sa.Index("ix_review_items_totals", "state", "kind", "held_ms", "size"),
+)
+ORIGINALS: Final = SCHEMA.table(
+    "originals",
+    sa.Column("number", sa.BigInteger, primary_key=True),
+    sa.Column("revision", sa.Integer, primary_key=True),
+    patient_column(nullable=True),
+    sa.Column("content", sa.LargeBinary, nullable=False),
+)
+"""Revision 0 is what the sender delivered. Later revisions are edited copies."""
+LINKS: Final = SCHEMA.table(
+    "links",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    sa.Column("number", sa.BigInteger, primary_key=True, index=True),
+    patient_column(nullable=True),
+)
+"""The keyed hashes of the accounts and record numbers that each item concerns."""
+ERASED: Final = SCHEMA.table("erased", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)
+"""The keyed hashes of erased patients' accounts and record numbers, about which nothing is held again."""
+RETIRED_KEYS: Final = SCHEMA.table("retired_keys", sa.Column("owner", sa.LargeBinary, primary_key=True))
+"""The keys of erased items, until they are destroyed."""
+
+# Without row ids, SQLite does not reveal which hashes were inserted together.
+ERASED.dialect_options["sqlite"]["with_rowid"] = False
+
+
+def account_mark(database: Database, identity: bytes) -> bytes:
+    """Return the keyed hash that links an item to an account."""
+    return database.lookup("review.account", identity)
+
+
+def number_mark(database: Database, key: str) -> bytes:
+    """Return the keyed hash that links an item to a record number's patient key."""
+    return database.lookup("review.number", key)
+
+
+def own_key(database: Database, number: int, key: bytes) -> bytes:
+    """Return the value of the patient column for an item that has a key of its own."""
+    return database.lookup("review.owner", number, key)

@@ -1,0 +1,110 @@
+"""The review queue's store, on both engines."""
+
+from dataclasses import replace
+
+import pytest
+
+from consilium.database.registry import built_in_schemas
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.review import items, tables
+from consilium.ingest.review.bundles import decode_changes, encode_changes
+from consilium.ingest.review.items import Decision, Detail, Finding, State
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ledger.errors import Refused
+from tests.databases import leaked
+
+NORA, INES = b"n" * 16, b"i" * 16
+
+
+def number(value):
+    return [{"system": "urn:mrn", "value": value, "type": {"coding": [{"code": "MR"}]}}]
+
+
+def enrol(database, identity, value):
+    numbers = says_who({"identifier": number(value)}).numbers
+    IntakeJournal(database).note_known(KnownPerson(identity, numbers[0].key, numbers))
+
+
+def finding(key=b"1", **changes):
+    detail = Detail("OBX[1]-5", "unknown type", "canary-value")
+    found = Finding(key, items.UNKNOWN_CONTENT, "lab", "canary-label", items.HL7V2, b"canary-original")
+    return replace(found, details=[detail], **changes)
+
+
+def stored_originals(database):
+    with database.read() as transaction:
+        return [row.content for row in transaction.execute(tables.ORIGINALS.select())]
+
+
+def test_an_item_is_held_once_and_encrypted(database):
+    queue = ReviewQueue(database)
+    first = queue.hold(finding())
+    assert queue.hold(finding()) == first
+    assert queue.original(first) == b"canary-original"
+    assert queue.find(b"1").description.details[0].value == "canary-value"
+    assert queue.totals().kinds == {items.UNKNOWN_CONTENT: 1}
+    assert not leaked(database, tables.SCHEMA, b"canary")
+
+
+def test_decisions_and_edits_are_kept_and_a_resend_does_not_reopen(database):
+    queue = ReviewQueue(database)
+    held = queue.hold(finding())
+    queue.decide(held, Decision("edit", "ann", "typo", 1), edited=b"edited")
+    queue.decide(held, Decision("discard", "bob", "test data", 2), state=State.DISCARDED)
+    assert queue.hold(finding()) == held
+    assert (queue.page(), queue.totals().open) == ([], 0)
+    (item,) = queue.page(None)
+    assert [(one.by, one.reason) for one in item.decisions] == [("ann", "typo"), ("bob", "test data")]
+    assert (queue.original(held), queue.original(held, 1)) == (b"canary-original", b"edited")
+
+
+def test_a_full_queue_refuses_only_what_the_sender_can_resend(database):
+    queue = ReviewQueue(database)
+    queue.bytes_max = 20
+    first = queue.hold(finding())
+    with pytest.raises(Refused, match=r"review\.full"):
+        queue.hold(finding(b"2"))
+    assert queue.hold(finding()) == first
+    queue.hold(finding(b"2"), is_acknowledged=True)
+    assert queue.totals().open == 2
+
+
+@pytest.mark.parametrize("link", ["account", "number", "number before enrolment", "assignment"])
+def test_an_erasure_deletes_the_item_and_destroys_its_key(database, link):
+    queue = ReviewQueue(database)
+    enrol(database, INES, "5120")
+    if link != "number before enrolment":
+        enrol(database, NORA, "4711")
+    about = {"account": {"accounts": [NORA]}, "assignment": {"accounts": [INES]}}
+    held = queue.hold(finding(**about.get(link, {"identifiers": [number("4711")]})))
+    enrol(database, NORA, "4711")
+    if link == "assignment":
+        queue.decide(held, Decision("assign", "ann", "", 1), assigned=NORA)
+    (copy,) = stored_originals(database)
+    other = queue.hold(finding(b"2", accounts=[INES]))
+
+    database.erase(NORA, built_in_schemas())
+
+    assert [one.number for one in queue.page(None)] == [other]
+    with database.read() as transaction, pytest.raises(Refused, match=r"database\.erased"):
+        transaction.decrypt(copy)
+    with pytest.raises(Refused, match=r"erasure\.erased"):
+        queue.hold(finding(b"3", identifiers=[number("4711")]))
+
+
+def test_an_erased_item_about_several_patients_leaves_a_notice(database):
+    queue = ReviewQueue(database)
+    enrol(database, NORA, "4711")
+    held = queue.hold(finding(identifiers=[number("4711"), number("5120")]))
+    database.erase(NORA, built_in_schemas())
+    (item,) = queue.page()
+    assert (item.description.code, item.description.label) == ("erasure.erased", "")
+    assert (item.description.details, queue.original(held)) == ((), b"")
+
+
+def test_changes_keep_their_bytes():
+    changes = [("Observation/1", b'{"value": 1.50}'), ("Observation/2", None), ("", b"{}")]
+    assert decode_changes(encode_changes(changes)) == changes
+    with pytest.raises(Refused, match=r"review\.bad_original"):
+        decode_changes(b'{"resourceType": "Patient"}')
