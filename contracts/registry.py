@@ -43,6 +43,7 @@ from consilium.contracts.network import (
     documents,
     governance,
     quotas,
+    replication,
     rules,
 )
 from consilium.contracts.people import (
@@ -117,7 +118,9 @@ _LATEST: Final = {
 _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.CONTRACT, guests.CONTRACT)
 _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = ()
 """The contracts that replace version 4's contracts of the same name."""
-_NEW_IN_FIFTH: Final[tuple[Contract, ...]] = ()
+_NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
+    replication.CONTRACT,  # the vote on the replication factor
+)
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
 
 SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {

@@ -1742,6 +1742,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The mandate has already been withdrawn.",
             "Nothing to do.",
         ),
+        "replication.bad_factor": _entry(
+            "With two custodians, either one could read alone, or the loss of one would lose the record.",
+            "Propose a replication factor of 3 to 16, or 1 to turn replication off.",
+        ),
         "representation.bad_period": _entry(
             "The representative's appointment would end in the past, or last too long.",
             "Choose an end between now and five years ahead.",

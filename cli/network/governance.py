@@ -248,6 +248,23 @@ async def propose(session: Session, wanted: Annotated[ballot.Change | Amendment,
     return _counted(*await governance.propose(session, change))
 
 
+@app.command("replication", epilog=example("consilium governance replication 4 --node demo/node-0"))
+@signed(by=institution)
+async def replication(
+    session: Session,
+    factor: Annotated[
+        int, argument("FACTOR", "How many institutions hold each record: 3 to 16, or 1 for no replication.")
+    ],
+) -> Answer:
+    """Propose a replication factor as the node's institution, which counts as its approval.
+
+    The default of 3 tolerates the loss of one institution. Each further custodian tolerates one more.
+    """
+    if not 1 <= factor <= ballot.FACTOR_MAX:
+        raise Refused("replication.bad_factor", str(factor))
+    return _counted(*await governance.propose_replication(session, factor))
+
+
 @app.command("vote", epilog=example("consilium governance vote 77a1… --node demo/node-1"))
 @signed(by=institution)
 async def vote(
@@ -326,6 +343,8 @@ def _words(change: ballot.Votable, current: settings.Settings | None = None) -> 
             return what if validator is None else f"{what}, and its validator {validator.hex()}"
         case ballot.ChangeRoles(institution, roles):
             return f"set the roles of {institution.hex()} to {', '.join(roles) or 'nothing'}"
+        case ballot.ChangeReplication(factor):
+            return f"set the replication factor to {factor}"
         case ballot.ChangeQuotas(allowed):
             return (
                 f"quotas: {allowed.member_bytes} bytes a day for members, {allowed.patient_bytes} in 30 days "

@@ -39,6 +39,8 @@ EVIDENCE_HEIGHTS_MAX: Final = 1_000_000
 FAULTS_MAX: Final = 16
 """The maximum number of faults stored per validator. More would add no information."""
 MEMBER_NAME_CHARS_MAX: Final = 64
+FACTOR_MAX: Final = 16
+"""The highest replication factor, which is the most custodians that a compartment can have."""
 RETURN_HEIGHTS: Final = 2
 TAKES_EFFECT_HEIGHTS: Final = 2
 
@@ -113,6 +115,12 @@ class ChangeQuotas(codec.Wire, frozen=True, tag=8):
     quotas: Annotated[Quotas, fields.RULE]
 
 
+class ChangeReplication(codec.Wire, frozen=True, tag=30):
+    """A change that sets the replication factor: the number of institutions that hold each record."""
+
+    factor: Annotated[int, msgspec.Meta(ge=1, le=FACTOR_MAX), fields.RULE]
+
+
 class AdmitMember(codec.Wire, frozen=True, tag=9):
     """A change that admits an institution and, if `validator` is set, makes its node a candidate.
 
@@ -138,8 +146,8 @@ Change: TypeAlias = (
     | ChangeSettings
     | ChangeQuotas
 )
-Votable: TypeAlias = Change | AdmitMember
-"""Any change that can be voted on. `governance.admit` proposes an AdmitMember, and `governance.propose` all others."""
+Votable: TypeAlias = Change | AdmitMember | ChangeReplication
+"""Any change that can be voted on. `governance.propose` proposes a `Change`; the others have their own operations."""
 
 
 class Propose(codec.Wire, frozen=True):
@@ -336,12 +344,14 @@ PROVED_FAULTS: Final = Slot(keys.PROVED_FAULT, (KEY_BYTES, 8, 1), ProvedFault, 5
 FAULTS: Final = Slot(keys.FAULTS, (KEY_BYTES,), Faults, 32)
 RETIRED: Final = Slot(keys.RETIRED, (KEY_BYTES,), Retired, 64)
 REPLACED: Final = Slot(keys.REPLACED, (KEY_BYTES,), Replaced, 96)
+REPLICATION: Final = Slot(keys.REPLICATION, (), ChangeReplication, 16)
 RETURNS: Final = Slot(keys.RETURN, (KEY_BYTES,), LastReturn, 16)
 
 PROPOSED: Final = EventKind("governance.proposed", VoteCounted)
 VOTED: Final = EventKind("governance.voted", VoteCounted)
 CANDIDATE_ACCEPTED: Final = EventKind("governance.candidate", CandidateAccepted)
 VALIDATOR_CHANGED: Final = EventKind("governance.validator", ValidatorChanged)
+REPLICATION_CHANGED: Final = EventKind("replication.changed", ChangeReplication)
 EVIDENCE: Final = EventKind("governance.evidence", FaultProved)
 RETURNED: Final = EventKind("governance.returned", ValidatorReturned)
 

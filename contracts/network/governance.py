@@ -51,6 +51,8 @@ from consilium.contracts.network.ballot import (
     PROPOSED,
     PROVED_FAULTS,
     READY_HEIGHTS,
+    REPLICATION,
+    REPLICATION_CHANGED,
     RETIRED,
     RETURN_HEIGHTS,
     RETURNED,
@@ -66,6 +68,7 @@ from consilium.contracts.network.ballot import (
     CandidateAccepted,
     Candidates,
     ChangeQuotas,
+    ChangeReplication,
     ChangeRoles,
     ChangeSettings,
     DecidedSet,
@@ -292,6 +295,9 @@ def _enact(change: Votable, current: ValidatorSet, context: OperationContext) ->
             change_roles(institution, roles, context)
         case ChangeSettings(settled):
             settings.change(settled, context)
+        case ChangeReplication():
+            REPLICATION.put(context.state, change)
+            REPLICATION_CHANGED.emit(context, [context.sender], change)
         case ChangeQuotas(allowed):
             quotas.change(allowed, context)
 

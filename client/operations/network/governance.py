@@ -26,6 +26,7 @@ from consilium.contracts.network.ballot import (
     Vote,
     VoteCounted,
 )
+from consilium.contracts.network.replication import ProposeReplication
 from consilium.contracts.network.withdrawal import WithdrawProposal
 from consilium.contracts.people import identity
 from consilium.contracts.registry import operation
@@ -92,6 +93,24 @@ async def admit(
     """
     proposal = new_id()
     done = await session.act("governance.admit", Admit(proposal, AdmitMember(name, institution, validator)))
+    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+
+
+async def propose_replication(session: Session, factor: int) -> tuple[bytes, VoteCounted]:
+    """Propose a replication factor, which also counts as the proposer's approval. Requires protocol version 5.
+
+    Args:
+        factor: The number of institutions that hold each record: 3 to 16, or 1 to turn replication off.
+
+    Returns:
+        The proposal's id and its vote count.
+
+    Raises:
+        Refused: `replication.bad_factor`, and as `Session.submit`.
+    """
+    proposal = new_id()
+    body = ProposeReplication(proposal, ballot.ChangeReplication(factor))
+    done = await session.act("replication.propose", body)
     return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 

@@ -22,6 +22,7 @@ from consilium.contracts.kernel.settings import DEFAULTS
 from consilium.contracts.network.adoption import Adopt
 from consilium.contracts.network.ballot import (
     AddValidator,
+    ChangeReplication,
     ChangeRoles,
     ChangeSettings,
     RemoveValidator,
@@ -29,6 +30,7 @@ from consilium.contracts.network.ballot import (
     Returned,
 )
 from consilium.contracts.network.documents import Supply, Withdraw
+from consilium.contracts.network.replication import ProposeReplication
 from consilium.contracts.network.rules import Equipped, FoundRules, Rules, SwitchRules
 from consilium.contracts.people import identity
 from consilium.contracts.registry import SHARED, Registry
@@ -159,7 +161,7 @@ def _case(
         "body": codec.encode(body).hex(),
         **more,
     }
-    if operation.startswith(("documents.adopt", "governance.", "rules.", "writing.stop")):
+    if operation.startswith(("documents.adopt", "governance.", "replication.", "rules.", "writing.stop")):
         inputs["validators"] = [[v.key.hex(), v.institution.hex()] for v in world.validators.validators]
         inputs["ancestors"] = {"8": w.some("block/8", 32).hex()}
     recording = Recording(world.state)
@@ -262,6 +264,10 @@ def _replacing_alone(world: ContractHarness) -> codec.Wire:
 def _forged(world: ContractHarness) -> codec.Wire:
     true = w.evidence(world, NORTH, 5)
     return ReportEvidence(msgspec.structs.replace(true, second_signature=true.first_signature))
+
+
+def _replicating(factor: int) -> ProposeReplication:
+    return ProposeReplication(w.some("proposal/replication"), ChangeReplication(factor))
 
 
 def _admitting(world: ContractHarness) -> codec.Wire:
@@ -478,6 +484,11 @@ CASES: dict[str, list[Case]] = {
         ("without one", _as(NORTH, lambda world: w.admitting(world, NEW, None))),
         ("whose validator is another's", _as(NORTH, lambda world: w.admitting(world, NEW, NORTH))),
         ("by who runs no validator", _as(SOUTH, lambda world: w.admitting(world, NEW, SECOND))),
+    ],
+    "replication.propose": [
+        ("accepted by its proposer alone", _as(NORTH, lambda world: _replicating(4))),
+        ("two custodians", _as(NORTH, lambda world: _replicating(2))),
+        ("by an institution without a validator", _as(SOUTH, lambda world: _replicating(4))),
     ],
     "governance.propose": [
         ("accepted by its proposer alone", _as(NORTH, lambda world: ADDITION)),

@@ -83,6 +83,7 @@ def test_ranks() -> None:
         "mandate.withdraw",
         "preferences.change",
         "preferences.set",
+        "replication.propose",
         "representation.dismiss",
         "rules.switch",
         "session.end",

@@ -1,0 +1,129 @@
+"""The replication factor, and the choice of a new compartment's custodians.
+
+The factor is the number of institutions that hold each record. A replicated compartment needs at least two of them
+to decrypt, so the smallest useful factor is 3: one custodian may be lost, and none can read alone. A factor of 1
+turns replication off. Available from protocol version 5.
+
+The ledger does not enforce the factor on new compartments, because released clients choose their own custodians.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Annotated, Final, NamedTuple
+
+from consilium.contracts.kernel import fields
+from consilium.contracts.kernel.operation import Contract, OperationSpec, Quota, Rank
+from consilium.contracts.network import ballot, governance, rules
+from consilium.contracts.people import identity
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import StateReader
+from consilium.ledger.weight import Weight
+
+SHARED_VERSION_MIN: Final = 5
+UNREPLICATED: Final = 1
+THRESHOLD_MIN: Final = 2
+"""The smallest threshold of a replicated compartment, so that no custodian can read alone."""
+FACTOR_MIN: Final = THRESHOLD_MIN + 1
+FACTOR_DEFAULT: Final = FACTOR_MIN
+
+
+class ProposeReplication(codec.Wire, frozen=True):
+    """`replication.propose`: an institution that runs a validator proposes, and thereby approves, a replication factor.
+
+    The others vote as on any proposal.
+    """
+
+    proposal: fields.Id
+    change: Annotated[ballot.ChangeReplication, fields.BALLOT]
+
+
+class Placement(NamedTuple):
+    """A compartment's custodians in the order of their shares, and how many of them must cooperate to decrypt."""
+
+    custodians: tuple[bytes, ...]
+    threshold: int
+
+
+def factor(state: StateReader, time_ms: int) -> int:
+    """Return the replication factor in force. It is 1 on a network that has not adopted protocol version 5."""
+    if rules.shared_version(state, time_ms) < SHARED_VERSION_MIN:
+        return UNREPLICATED
+    voted = ballot.REPLICATION.get(state)
+    return FACTOR_DEFAULT if voted is None else voted.factor
+
+
+def members(state: StateReader, institutions: Iterable[bytes]) -> list[bytes]:
+    """Return, in ascending order, those of the validators' `institutions` that are active and may be custodians."""
+    return [one for one in sorted({*institutions}) if identity.has_role(state, one, identity.CUSTODIAN)]
+
+
+def holders_needed(threshold: int, factor: int) -> int:
+    """Return how many custodians must hold a record of this threshold for it to be durable.
+
+    Every compartment tolerates the same number of losses, which is at least one, so a higher threshold needs more
+    custodians than the factor.
+    """
+    spare = max(factor, FACTOR_MIN) - THRESHOLD_MIN
+    return min(max(threshold, THRESHOLD_MIN) + spare, ballot.FACTOR_MAX)
+
+
+def choose(
+    members: Sequence[bytes],
+    first: Sequence[bytes],
+    *,
+    general: bool,
+    factor: int,
+    sensitive_threshold_min: int,
+) -> Placement:
+    """Choose a compartment's custodians and threshold.
+
+    Args:
+        members: The institutions that may be chosen, in ascending order.
+        first: The preferred custodians, such as the enrolling institution or the current holders. The members that
+            follow the first of them in a ring fill the remaining places, which spreads patients over the network.
+        general: Whether it is the general compartment.
+        factor: The replication factor.
+        sensitive_threshold_min: The network's setting of that name.
+
+    Returns:
+        The placement. With a factor of 1 or fewer than three candidates, one custodian holds a general compartment.
+    """
+    start = sum(one <= first[0] for one in members) if first else 0
+    candidates = tuple(dict.fromkeys([*first, *members[start:], *members[:start]]))
+    is_replicated = factor >= FACTOR_MIN and len(candidates) >= FACTOR_MIN
+    if is_replicated:
+        threshold = THRESHOLD_MIN if general else max(THRESHOLD_MIN, sensitive_threshold_min)
+        custodians = candidates[: holders_needed(threshold, factor)]
+    elif general:
+        threshold, custodians = 1, candidates[:1]
+    else:
+        threshold = sensitive_threshold_min
+        custodians = candidates[: min(threshold + 1, ballot.FACTOR_MAX)]
+    return Placement(custodians, min(threshold, len(custodians)))
+
+
+def _propose(body: ProposeReplication, context: OperationContext) -> ballot.VoteCounted:
+    if UNREPLICATED < body.change.factor < FACTOR_MIN:
+        raise Refused("replication.bad_factor", str(body.change.factor))
+    return governance.propose(body.proposal, body.change, context)
+
+
+CONTRACT: Final = Contract(
+    name="replication",
+    operations=(
+        OperationSpec(
+            "replication.propose",
+            ProposeReplication,
+            _propose,
+            ballot.VoteCounted,
+            rank=Rank.TAKES_RIGHTS,
+            weight=Weight(fixed=1_000, each=10),
+            quota=Quota.NEVER_REFUSED,
+        ),
+    ),
+    slots=(ballot.REPLICATION,),
+    events=(ballot.REPLICATION_CHANGED,),
+)
