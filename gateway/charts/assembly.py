@@ -23,6 +23,7 @@ from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity
 from consilium.gateway.charts.chart import Entry
 from consilium.ingest.validation.references import ABOUT
+from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION, base_in
 
 ORIGIN: Final = "urn:consilium:origin"
 """The `meta` extension that identifies a resource's author and the access decision that allowed it."""
@@ -87,6 +88,7 @@ class _Part:
     members: dict[str, msgspec.Raw]
     type: str
     id: str = ""
+    number: int = 1
 
 
 def assemble_chart(
@@ -98,12 +100,13 @@ def assemble_chart(
     """
     parts = [_part(one) for one in found]
     _give_ids(parts, patient, own)
+    _give_numbers(parts)
     names = _ReferenceMap(parts, patient)
     arranged = AssembledChart()
     standing: set[tuple[str, str]] = set()
     for part in parts:
         entry = _entry(part, chain_id, names)
-        if part.written.standing:
+        if part.written.standing and not entry.deleted:
             standing.add((entry.type, entry.id))
             arranged.entries.append(entry)
         else:
@@ -169,6 +172,19 @@ def _give_ids(parts: Sequence[_Part], patient: bytes, own: bytes) -> None:
                 part.id = patient.hex()
 
 
+def _give_numbers(parts: Sequence[_Part]) -> None:
+    """Number the versions. A resource that was moved from another chart continues the numbers that it had there."""
+    offsets: dict[str, int] = {}
+    for part in parts:
+        meta = part.members.get("meta")
+        if part.written.number == 1 and meta is not None and FIRST_VERSION.encode() in bytes(meta):
+            first = _marks(_values.decode(meta), "extension", "url", FIRST_VERSION)
+            number = first[0].get("valuePositiveInt") if first else None
+            offsets[part.id] = max(number - 1, 0) if isinstance(number, int) else 0
+    for part in parts:
+        part.number = part.written.number + offsets.get(part.id, 0)
+
+
 class _ReferenceMap:
     """Maps each author's references to ids in the chart."""
 
@@ -181,10 +197,15 @@ class _ReferenceMap:
             for name in _names_of(part):
                 self._known[part.written.author, name] = place
 
-    def place(self, author: bytes, reference: str) -> str | None:
-        """Resolve an author's reference, or return None if its target is not in the chart."""
-        found = self._known.get((author, reference))
-        if found is None and (match := _RELATIVE.fullmatch(reference)) is not None:
+    def place(self, author: bytes, reference: str, base: str | None = None) -> str | None:
+        """Resolve an author's reference, or return None if its target is not in the chart.
+
+        `base` is the base URL of the sender that wrote the reference, whose own ids take precedence.
+        """
+        match = _RELATIVE.fullmatch(reference)
+        found = self._known.get((author, f"{base}/{match[1]}")) if base and match else None
+        found = found or self._known.get((author, reference))
+        if found is None and match is not None and base_in(reference) is None:
             found = self._known.get((author, match[1]))
         if found is None and "?" in reference:
             found = self._identified(author, reference)
@@ -207,7 +228,7 @@ def _names_of(part: _Part) -> Iterable[str]:
     if part.written.full_url:
         yield part.written.full_url
     identifier = _text(part.members.get("id"))
-    if identifier:
+    if identifier and base_in(part.written.full_url) is None:  # Two senders may use the same id.
         yield f"{part.type}/{identifier}"
     if part.type in IDENTIFIED and "identifier" in part.members:
         for one in msgspec.json.decode(part.members["identifier"]) or []:
@@ -223,18 +244,19 @@ def _text(raw: msgspec.Raw | None) -> str:
 def _entry(part: _Part, chain_id: bytes, names: _ReferenceMap) -> Entry:
     one = part.written
     given = part.members.get("meta")
-    meta = _meta(one, None if given is None else _values.decode(given), chain_id)
+    written = None if given is None else _values.decode(given)
+    meta = _meta(one, part.number, written, chain_id)
     head = {"resourceType": part.type, "id": part.id, "meta": meta}
     pieces = [_encoder.encode(head)[:-1]]
     for name, raw in part.members.items():
         if name not in head:
-            mapped = _mapped(bytes(raw), one.author, names, about=name in ABOUT)
+            mapped = _mapped(bytes(raw), one, names, about=name in ABOUT)
             pieces.append(b"," + _encoder.encode(name) + b":" + mapped)
     body = b"".join(pieces) + b"}"
     return Entry(
         type=part.type,
         id=part.id,
-        version=str(one.number),
+        version=str(part.number),
         resource=_values.decode(body),
         original=one.payload,
         record=one.record,
@@ -243,15 +265,16 @@ def _entry(part: _Part, chain_id: bytes, names: _ReferenceMap) -> Entry:
         decision=one.decision,
         body=body,
         confirmed=one.confirmed,
+        deleted=DELETED in _marks(written, "tag", "system", DELETED["system"]),
     )
 
 
-def _mapped(raw: bytes, author: bytes, names: _ReferenceMap, *, about: bool) -> bytes:
+def _mapped(raw: bytes, record: ChartRecord, names: _ReferenceMap, *, about: bool) -> bytes:
     """Rewrite the references in a raw JSON member to the chart's ids."""
 
     def lead(match: re.Match[bytes]) -> bytes:
         name = msgspec.json.decode(match[2])
-        place = names.place(author, name)
+        place = names.place(record.author, name, base_in(record.full_url))
         if match[1].startswith(b'"url"'):
             # Only an attachment's URL to a Binary is a reference.
             place = place if place is not None and place.startswith("Binary/") else None
@@ -262,7 +285,7 @@ def _mapped(raw: bytes, author: bytes, names: _ReferenceMap, *, about: bool) -> 
     return _NAMED.sub(lead, raw)
 
 
-def _meta(one: ChartRecord, given: Any, chain_id: bytes) -> dict[str, Any]:
+def _meta(one: ChartRecord, number: int, given: Any, chain_id: bytes) -> dict[str, Any]:
     """Return the author's `meta` with the endpoint's version, timestamp and origin."""
     meta: dict[str, Any] = dict(given) if isinstance(given, dict) else {}
     origin: list[dict[str, Any]] = [
@@ -276,13 +299,21 @@ def _meta(one: ChartRecord, given: Any, chain_id: bytes) -> dict[str, Any]:
     if one.notice is not None:
         origin.append({"url": "notice", "valueString": one.notice})
     # A client that reads and then updates a resource sends back the old origin extension, so replace it.
+    meta["extension"] = _others(meta, "extension", "url", FIRST_VERSION)
     meta["extension"] = [*_others(meta, "extension", "url", ORIGIN), {"url": ORIGIN, "extension": origin}]
-    meta["versionId"] = str(one.number)
+    meta["versionId"] = str(number)
     meta["lastUpdated"] = instant(one.recorded_ms)
     meta["source"] = did_of_identity(chain_id, one.author)
     tags = _others(meta, "tag", "system", UNCONFIRMED["system"]) + ([] if one.confirmed else [UNCONFIRMED])
     meta.pop("tag", None)
     return {**meta, "tag": tags} if tags else meta
+
+
+def _marks(meta: Any, name: str, key: str, own: str) -> list[dict[str, Any]]:
+    """Return the items in a `meta` list that are reserved for the endpoint."""
+    given = meta.get(name) if isinstance(meta, dict) else None
+    items = given if isinstance(given, list) else []
+    return [one for one in items if isinstance(one, dict) and one.get(key) == own]
 
 
 def _others(meta: Mapping[str, Any], name: str, key: str, own: str) -> list[Any]:

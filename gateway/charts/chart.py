@@ -27,6 +27,7 @@ class Entry:
         body: `resource` as JSON with the author's decimal digits, or empty if it was not encoded.
         confirmed: False if the author had no known basis for writing. Do not build allergy or medication lists
             from unconfirmed entries.
+        deleted: Whether this version records the resource's deletion. It is only found among the older versions.
     """
 
     type: str
@@ -40,6 +41,7 @@ class Entry:
     decision: tuple[bytes, int] | None = None
     body: bytes = b""
     confirmed: bool = True
+    deleted: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -66,6 +68,11 @@ class OpenChart:
     def find(self, resource_type: str, identifier: str) -> Entry | None:
         """Return the current version of a resource, or None."""
         return self._places.get((resource_type, identifier))
+
+    def versions(self, resource_type: str, identifier: str) -> list[Entry]:
+        """Return the readable versions of a resource, newest first. The first is `deleted` if the resource is."""
+        current = self.find(resource_type, identifier)
+        return [*([] if current is None else [current]), *self.older.get((resource_type, identifier), ())]
 
     def of_types(self, types: Iterable[str]) -> list[Entry]:
         """Return the resources of the given types, in recording order."""

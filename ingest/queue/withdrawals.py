@@ -25,6 +25,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.contents import Item, QueueHasher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.sender_addresses import DELETED, base_in
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
@@ -67,7 +68,7 @@ class RecordWithdrawer:
         found = []
         for item in gone:
             labels = await self._labels(identity, item)
-            raw = withdrawn(item.kind, identity, labels)
+            raw = withdrawn(item.kind, identity, labels, is_deleted=base_in(item.full_url) is not None)
             if raw is not None and await self._stands(item.record):
                 asked = Condition(is_update=True, record=item.record)
                 found.append(Item(new_id(), item.kind, raw, item.full_url, item.id, asked))
@@ -120,8 +121,11 @@ class RecordWithdrawer:
         return [] if place is None or place.general else [_RESTRICTED]
 
 
-def withdrawn(kind: str, patient: bytes, labels: Sequence[str]) -> bytes | None:
-    """Return a minimal entered-in-error resource of this type, or None if the type has no such status."""
+def withdrawn(kind: str, patient: bytes, labels: Sequence[str], *, is_deleted: bool = False) -> bytes | None:
+    """Return a minimal entered-in-error resource of this type, or None if the type has no such status.
+
+    `is_deleted` adds the tag that makes the FHIR endpoint serve the resource as deleted. It needs no such status.
+    """
     definition = types().get(kind)
     if definition is None:
         return None
@@ -133,7 +137,7 @@ def withdrawn(kind: str, patient: bytes, labels: Sequence[str]) -> bytes | None:
         ),
         None,
     )
-    if status is None:
+    if status is None and not is_deleted:
         return None
     made: dict[str, Any] = {"resourceType": kind}
     if labels:
@@ -141,14 +145,19 @@ def withdrawn(kind: str, patient: bytes, labels: Sequence[str]) -> bytes | None:
         made["meta"] = {
             "security": [{"system": systems.get(one, _SENSITIVITY), "code": one} for one in labels]
         }
-    made[status] = _status(definition, status)
+    if is_deleted:
+        made["meta"] = {**made.get("meta", {}), "tag": [DELETED]}
+    if status is not None:
+        made[status] = _status(definition, status)
     for names in definition.required:
         if not any(name in made for name in names):
             name, value = _unknown(definition, names, patient)
             made[name] = value
     for name in ("patient", "subject"):
         if name in definition.members and name not in made and definition.members[name].type == "Reference":
-            made[name] = {"reference": f"Patient/{patient.hex()}"}
+            element, reference = definition.members[name], {"reference": f"Patient/{patient.hex()}"}
+            if "Patient" in (element.targets or {"Patient"}):
+                made[name] = [reference] if element.many else reference
     return None if check_resource(made).faults else json.dumps(made).encode()
 
 

@@ -6,6 +6,7 @@ import json
 from decimal import Decimal
 
 from consilium.gateway.charts.assembly import ORIGIN, ChartRecord, assemble_chart
+from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION, sender_base
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.unit.gateway.endpoints import CHAIN, CLINIC, DECISION, HOSPITAL, PATIENT, chart_of, record_id
 
@@ -140,3 +141,38 @@ def _references(value: object) -> list[str]:
         own = [value["reference"]] if isinstance(value.get("reference"), str) else []
         return [*own, *(one for item in value.values() for one in _references(item))]
     return [one for item in value for one in _references(item)] if isinstance(value, list) else []
+
+
+def of_sender(number: int, sender: bytes, resource: dict, **more) -> ChartRecord:
+    address = f"{sender_base(sender)}/{resource['resourceType']}/{resource['id']}"
+    raw = json.dumps(resource).encode()
+    return ChartRecord(
+        bytes([number]) * 16, HOSPITAL, 1, raw, resource["resourceType"], full_url=address, **more
+    )
+
+
+def test_two_senders_with_the_same_ids_refer_to_their_own_resources() -> None:
+    visit = {"resourceType": "Encounter", "id": "1"}
+    result = {"resourceType": "Observation", "id": "1", "encounter": {"reference": "Encounter/1"}}
+    written = [(b"A", visit), (b"B", visit), (b"A", result), (b"B", result), (b"C", result)]
+    chart = chart_of([of_sender(number, *one) for number, one in enumerate(written)])
+    assert [one.resource["encounter"]["reference"] for one in chart.of_types(["Observation"])] == [
+        f"Encounter/{'00' * 16}",
+        f"Encounter/{'01' * 16}",
+        "Encounter/1",
+    ]
+
+
+def test_a_deleted_resource_is_only_in_the_history_and_a_moved_one_continues_its_versions() -> None:
+    result = {"resourceType": "Observation", "id": "1"}
+    moved = {**result, "meta": {"extension": [{"url": FIRST_VERSION, "valuePositiveInt": 3}]}}
+    chart = chart_of(
+        [
+            of_sender(0, b"A", moved, standing=False),
+            of_sender(1, b"A", {**result, "meta": {"tag": [DELETED]}}, first=bytes(16), number=2),
+        ]
+    )
+    assert chart.of_types(["Observation"]) == []
+    versions = chart.versions("Observation", "00" * 16)
+    assert [(one.version, one.deleted) for one in versions] == [("4", True), ("3", False)]
+    assert FIRST_VERSION.encode() not in versions[1].body
