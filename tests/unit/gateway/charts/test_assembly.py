@@ -143,11 +143,11 @@ def _references(value: object) -> list[str]:
     return [one for item in value for one in _references(item)] if isinstance(value, list) else []
 
 
-def of_sender(number: int, sender: bytes, resource: dict, **more) -> ChartRecord:
+def of_sender(record: int, sender: bytes, resource: dict, **more) -> ChartRecord:
     address = f"{sender_base(sender)}/{resource['resourceType']}/{resource['id']}"
     raw = json.dumps(resource).encode()
     return ChartRecord(
-        bytes([number]) * 16, HOSPITAL, 1, raw, resource["resourceType"], full_url=address, **more
+        bytes([record]) * 16, HOSPITAL, 1, raw, resource["resourceType"], full_url=address, **more
     )
 
 
