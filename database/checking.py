@@ -124,7 +124,7 @@ def _check_table(transaction: DatabaseTransaction, table: sa.Table) -> tuple[int
 
 
 def _state_of(transaction: DatabaseTransaction, table: sa.Table, row: sa.Row[Any], value: bytes) -> _State:
-    if len(value) < CIPHERTEXT_BYTES_MIN or value[0] != keys.CIPHERTEXT_VERSION:
+    if len(value) < CIPHERTEXT_BYTES_MIN or value[0] not in keys.CIPHERTEXT_VERSIONS:
         return "is plain"
     try:
         transaction.decrypt(value)

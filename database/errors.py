@@ -36,6 +36,10 @@ AREAS: Final = {
             "A newer version of Consilium has upgraded the database.",
             "Install the version that the message names, or a later one.",
         ),
+        "database.wallet_outdated": CatalogueEntry(
+            "The data was encrypted after the institution replaced its keys, and this process has the earlier wallet.",
+            "Copy the node's current `institution.wallet` into this process's folder.",
+        ),
         "database.erased": CatalogueEntry(
             "The data belongs to a patient whose key has been destroyed by an erasure.",
             "Do not retry, because the data cannot be recovered.",
@@ -62,5 +66,7 @@ AREAS: Final = {
 declare_areas(AREAS)
 
 CODES: Final = frozenset(code for area in AREAS.values() for code in area)
-TRANSIENT: Final = frozenset(("database.unreachable", "database.locked", "database.full"))
+TRANSIENT: Final = frozenset(
+    ("database.unreachable", "database.locked", "database.full", "database.wallet_outdated")
+)
 """The codes after which the same request may succeed later. HTTP servers answer them with 503."""

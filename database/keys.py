@@ -2,18 +2,24 @@
 
 It is a separate SQLite file or PostgreSQL schema, so that a copy of the data does not contain the keys. A new key is
 committed before any value that it encrypts. The institution's wallet wraps the database key.
+
+After the institution has replaced its keys, new values are encrypted under a key that is derived from the stored key
+and the wallet's newest generation. A copy of the earlier wallet and key store cannot derive it, and destroying the
+stored key still erases the values of all generations.
 """
 
 from __future__ import annotations
 
 import hmac
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple, NewType
 
 import sqlalchemy as sa
 
 from consilium.client.crypto import boxes
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.generations import Generations, database_secret
 from consilium.database.backends import LOCK_TIMEOUT_S, Backend
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -23,6 +29,9 @@ PatientRef = NewType("PatientRef", bytes)
 
 KEY_STORE_VERSION: Final = 1
 CIPHERTEXT_VERSION: Final = 1
+GENERATION_VERSION: Final = 2
+"""The format of a value under a later generation, whose number follows the key's id in one byte."""
+CIPHERTEXT_VERSIONS: Final = (CIPHERTEXT_VERSION, GENERATION_VERSION)
 KEY_ID_BYTES: Final = 16
 HASH_BYTES: Final = 16
 HEADER_BYTES: Final = 1 + KEY_ID_BYTES
@@ -59,27 +68,48 @@ class Key(NamedTuple):
 
     id: bytes
     secret: bytes
+    generations: Callable[[], Generations] = Generations
 
     def __repr__(self) -> str:
         return f"Key({self.id.hex()})"
 
     def encrypt(self, plaintext: bytes) -> bytes:
         """Return the format version, the key's id, a random nonce and the ciphertext."""
-        return bytes((CIPHERTEXT_VERSION,)) + self.id + boxes.lock(self.secret, plaintext)
+        seeds = self.generations().seeds
+        if not seeds:
+            return bytes((CIPHERTEXT_VERSION,)) + self.id + boxes.lock(self.secret, plaintext)
+        header = bytes((GENERATION_VERSION, *self.id, len(seeds)))
+        return header + boxes.lock(self._secret_in(seeds[-1]), plaintext)
 
     def decrypt(self, ciphertext: bytes) -> bytes:
-        """Decrypt the result of `encrypt`. Raises Refused `database.damaged`."""
+        """Decrypt the result of `encrypt`. Raises Refused `database.damaged` or `database.wallet_outdated`."""
+        secret, body = self.secret, ciphertext[HEADER_BYTES:]
+        if ciphertext[0] == GENERATION_VERSION and body and body[0]:
+            seeds = self.generations().known
+            if body[0] > len(seeds):
+                raise Refused(
+                    "database.wallet_outdated", f"a value needs generation {body[0]} of the wallet's keys"
+                )
+            secret, body = self._secret_in(seeds[body[0] - 1]), body[1:]
         try:
-            return boxes.unlock(self.secret, ciphertext[HEADER_BYTES:])
+            return boxes.unlock(secret, body)
         except Refused:
             raise Refused("database.damaged", "an encrypted value fails its authentication") from None
+
+    def _secret_in(self, seed: bytes) -> bytes:
+        return hmac.digest(database_secret(seed), self.secret, "sha256")
 
 
 def key_id_of(ciphertext: bytes) -> bytes:
     """Return the id of a ciphertext's key. Raises Refused `database.damaged`."""
-    if len(ciphertext) < HEADER_BYTES or ciphertext[0] != CIPHERTEXT_VERSION:
+    if len(ciphertext) < HEADER_BYTES or ciphertext[0] not in CIPHERTEXT_VERSIONS:
         raise Refused("database.damaged", "an encrypted value has an unknown format")
     return ciphertext[1:HEADER_BYTES]
+
+
+def owner_secret_of(wallet: Wallet) -> bytes:
+    """Return the secret that wraps the key of a wallet's database. It is the same in all generations."""
+    return wallet.first_generation.encryption_secret
 
 
 def create_key_store(backend: Backend, owner_secret: bytes) -> None:
@@ -98,9 +128,15 @@ def create_key_store(backend: Backend, owner_secret: bytes) -> None:
 class KeyStore:
     """An open key store. It caches no patient's key, so an erasure by one process takes effect in all of them."""
 
-    def __init__(self, backend: Backend, owner_secret: bytes) -> None:
-        """Raises Refused `database.*`, with `database.foreign` if the secret is not the owner's."""
+    def __init__(self, backend: Backend, owner_secret: bytes, wallet: Wallet | None = None) -> None:
+        """Open the store with `owner_secret_of(wallet)` and that wallet, or with a key file's secret alone.
+
+        Raises Refused `database.*`, with `database.foreign` if the secret is not the owner's.
+        """
         self.backend = backend
+        self._generations: Callable[[], Generations] = (
+            Generations if wallet is None else lambda: wallet.generations
+        )
         with backend.connection() as connection:
             row = connection.execute(DATABASE_KEY.select()).first()
         if row is None:
@@ -116,7 +152,7 @@ class KeyStore:
                 "database.foreign", f"{backend.name}: this wallet does not open the database"
             ) from None
         self.database_id: str = row.database_id
-        self.institution_key = Key(INSTITUTION_KEY_ID, _derive(master, "values"))
+        self.institution_key = Key(INSTITUTION_KEY_ID, _derive(master, "values"), self._generations)
         """The key for values that belong to no patient."""
         self._lookup_key = _derive(master, "lookup")
         self._wrapping_key = _derive(master, "patient keys")
@@ -188,7 +224,7 @@ class KeyStore:
 
     def _unwrap(self, row: sa.Row[Any]) -> Key:
         try:
-            return Key(row.id, boxes.unlock(self._wrapping_key, row.wrapped))
+            return Key(row.id, boxes.unlock(self._wrapping_key, row.wrapped), self._generations)
         except Refused:
             raise Refused("database.damaged", f"{self.backend.name}: a patient's key is corrupt") from None
 

@@ -11,7 +11,7 @@ from consilium.config.layout import CONFIG_FILE, node_config
 from consilium.config.loader import Config
 from consilium.database.backends import KEYS_SCHEMA, Backend, PostgresqlBackend, SqliteBackend
 from consilium.database.connection import Database
-from consilium.database.keys import DATABASE_KEY, KeyStore, create_key_store
+from consilium.database.keys import DATABASE_KEY, KeyStore, create_key_store, owner_secret_of
 from consilium.database.layout import DATA_FILE, FOLDER, ID_FILE, KEYS_FILE
 from consilium.database.schema import CORE, IDENTITY, StoreSchema
 from consilium.ledger.errors import Refused
@@ -25,7 +25,7 @@ def open_database(config: Config, wallet: Wallet) -> Database:
         Refused: `database.*` or `config.*`.
     """
     data, keys = backends_of(config, config.database.url)
-    return _open(data, keys, config.folder, wallet.encryption_secret, config, wallet)
+    return _open(data, keys, config.folder, owner_secret_of(wallet), config, wallet)
 
 
 def open_at(
@@ -93,7 +93,7 @@ def _open(
                 _create(data, keys, secret)
             if not keys.has_table(DATABASE_KEY.name):
                 raise Refused("database.missing", f"{keys.name} has no key store")
-            key_store = KeyStore(keys, secret)
+            key_store = KeyStore(keys, secret, None if config is None else wallet)
             _require_identity(data, key_store.database_id, expected)
             if expected is None:
                 files.write_atomically(id_file, f"{key_store.database_id}\n".encode())

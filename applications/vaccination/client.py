@@ -207,7 +207,7 @@ def secret_of(session: Session, one: Vaccination) -> bytes:
     Returns:
         The secret, which is the same each time for the same vaccination.
     """
-    wallet = session.wallet
+    wallet = session.wallet.first_generation
     return bytes(_SECRET.digest(wallet.point_secret, session.chain_id, entry.identity_digest(one)))
 
 

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import hashlib
 import secrets
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from nacl import bindings, exceptions as nacl_errors
@@ -36,6 +38,24 @@ class BoxKey(NamedTuple):
 
     def __repr__(self) -> str:
         return f"BoxKey({self.public.hex()[:16]}…)"
+
+
+class KeyRing(BoxKey):
+    """A wallet's current key pair. `others` are the pairs of its other generations, which `open_sealed` also tries."""
+
+    others: tuple[BoxKey, ...]
+
+    @classmethod
+    def of(cls, current: BoxKey, others: Iterable[BoxKey]) -> KeyRing:
+        """Return the ring of a current key pair and the others."""
+        ring = cls(*current)
+        ring.others = tuple(others)
+        return ring
+
+
+def key_pairs(key: BoxKey) -> tuple[BoxKey, ...]:
+    """Return the single key pairs that a key or key ring holds, starting with the current one."""
+    return (BoxKey(*key), *key.others) if isinstance(key, KeyRing) else (key,)
 
 
 def new_box_key() -> BoxKey:
@@ -74,12 +94,17 @@ def seal_from(once: BoxKey, public: bytes, message: bytes) -> bytes:
 
 def open_sealed(key: BoxKey, sealed: bytes) -> bytes:
     """Decrypt a sealed box. Raises Refused `sealing.wrong_key` if it is for another key or corrupt."""
+    return open_sealed_with_pair(key, sealed)[0]
+
+
+def open_sealed_with_pair(key: BoxKey, sealed: bytes) -> tuple[bytes, BoxKey]:
+    """Decrypt a sealed box as `open_sealed` does, and also return the key pair that opened it."""
     if len(sealed) < BOX_OVERHEAD_BYTES:
         raise Refused("sealing.wrong_key", "the ciphertext is too short to be a sealed box")
-    try:
-        return bindings.crypto_box_seal_open(sealed, key.public, key.secret)
-    except nacl_errors.CryptoError:
-        raise Refused("sealing.wrong_key", "the data is encrypted to another key, or is corrupt") from None
+    for pair in key_pairs(key):
+        with suppress(nacl_errors.CryptoError):
+            return bindings.crypto_box_seal_open(sealed, pair.public, pair.secret), pair
+    raise Refused("sealing.wrong_key", "the data is encrypted to another key, or is corrupt")
 
 
 def seal_between(own: BoxKey, public: bytes, message: bytes) -> bytes:

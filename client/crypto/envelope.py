@@ -311,9 +311,9 @@ def open_header_as_custodian(head: EnvelopeHead, context: Context, custodian: bo
 
     Raises Refused `sealing.wrong_key` if the custodian has no slot, or the errors of `open_header_with_key`.
     """
-    hint = _hint(custodian.public, context)
+    hints = {_hint(pair.public, context) for pair in boxes.key_pairs(custodian)}
     for slot in head.header.slots:
-        if slot.hint == hint:
+        if slot.hint in hints:
             return _open_header(head.header, context, boxes.open_sealed(custodian, slot.sealed_key))
     raise Refused("sealing.wrong_key", "the record header is not encrypted to this custodian in this context")
 

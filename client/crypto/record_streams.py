@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from consilium.client.crypto import envelope as layout, group, records, stream, wrapping
+from consilium.client.crypto import envelope as layout, records, stream, wrapping
 from consilium.client.crypto.envelope import (
     HEAD_BYTES_MAX,
     HEAD_LENGTH_BYTES,
@@ -23,7 +23,6 @@ from consilium.client.crypto.envelope import (
 from consilium.client.crypto.records import AuthorKeys, data_key_with_partials
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
-from consilium.client.crypto.wrapping import Recipient
 from consilium.ledger.errors import Refused
 
 BEGINNING_BYTES: Final = HEAD_LENGTH_BYTES + HEAD_BYTES_MAX + stream.STREAM_HEADER_BYTES
@@ -192,10 +191,7 @@ def open_pieces_as_author(
     `anchor`.
     """
     parts = split_head(pieces)
-    point = group.multiply_base(point_secret)
-    wrapping.verify_wrap(parts.head, Recipient.AUTHOR, point, context)
-    shared = group.multiply(point_secret, parts.head.author_wrap.point)
-    data_key = wrapping.unwrap_key(parts.head, Recipient.AUTHOR, point, shared, context)
+    data_key = wrapping.unwrap_as_author(parts.head, context, point_secret)
     return _open(parts, context, anchor, data_key, ())
 
 

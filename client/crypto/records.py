@@ -177,10 +177,7 @@ def open_as_author(envelope: bytes, context: Context, point_secret: bytes) -> Op
 
 def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes) -> bytes:
     """Return the data key of an institution's own record. It decrypts only this record (`open_with_key`)."""
-    point = group.multiply_base(point_secret)
-    wrapping.verify_wrap(head, Recipient.AUTHOR, point, context)
-    shared = group.multiply(point_secret, head.author_wrap.point, is_public=True)
-    return wrapping.unwrap_key(head, Recipient.AUTHOR, point, shared, context)
+    return wrapping.unwrap_as_author(head, context, point_secret)
 
 
 def open_with_key(envelope: bytes, context: Context, data_key: bytes) -> Opened:

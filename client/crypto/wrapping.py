@@ -12,6 +12,7 @@ Sources: ISO/IEC 18033-2 (ECIES-KEM: hash the shared secret and ephemeral key to
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import Enum
 from typing import Final
 
@@ -38,6 +39,46 @@ class Recipient(Enum):
 
     COMPARTMENT = Tag("consilium/wrap-compartment/1")
     AUTHOR = Tag("consilium/wrap-author/1")
+
+
+class AuthorSecret(bytes):
+    """An institution's current secret scalar. `others` are those of its other generations of keys."""
+
+    others: tuple[bytes, ...]
+
+    @classmethod
+    def of(cls, current: bytes, others: Iterable[bytes]) -> AuthorSecret:
+        """Return a current secret that carries the others."""
+        secret = cls(current)
+        secret.others = tuple(others)
+        return secret
+
+
+def author_secrets(secret: bytes) -> tuple[bytes, ...]:
+    """Return the single scalars that an author's secret holds, starting with the current one."""
+    return (secret[:], *secret.others) if isinstance(secret, AuthorSecret) else (secret,)
+
+
+def unwrap_as_author(head: EnvelopeHead, context: Context, secret: bytes) -> bytes:
+    """Return a record's data key, with whichever of the author's secrets it was wrapped to.
+
+    Raises the errors of `verify_wrap` and `unwrap_key`.
+    """
+    *newer, oldest = author_secrets(secret)
+
+    def unwrap(scalar: bytes) -> bytes:
+        point = group.multiply_base(scalar)
+        verify_wrap(head, Recipient.AUTHOR, point, context)
+        shared = group.multiply(scalar, head.author_wrap.point, is_public=True)
+        return unwrap_key(head, Recipient.AUTHOR, point, shared, context)
+
+    for scalar in newer:
+        try:
+            return unwrap(scalar)
+        except Refused as refusal:
+            if refusal.code != "sealing.bad_proof":  # The proof names the recipient's point.
+                raise
+    return unwrap(oldest)
 
 
 def wrap_key(

@@ -43,6 +43,11 @@ def open_call(own: BoxKey, sealed: bytes) -> tuple[bytes, bytes]:
     return opened[:REPLY_KEY_BYTES], opened[REPLY_KEY_BYTES:]
 
 
+def addressed_key(own: BoxKey, sealed: bytes) -> BoxKey:
+    """Return the key pair of a key ring to which a call is encrypted. Raises Refused `sealing.wrong_key`."""
+    return boxes.open_sealed_with_pair(own, sealed)[1] if isinstance(own, boxes.KeyRing) else own
+
+
 def seal_answer(own: BoxKey, reply: bytes, answer: bytes) -> bytes:
     """Encrypt the JSON-RPC response to a relayed call. Raises Refused `sealing.bad_recipient`."""
     return boxes.seal_between(own, reply, answer)

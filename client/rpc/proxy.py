@@ -13,11 +13,14 @@ from consilium.client.rpc.institutions import ask_institution
 from consilium.client.rpc.results import Committed, Released
 from consilium.client.rpc.streaming import ReleasedRecord
 from consilium.client.rpc.values import PieceValue
+from consilium.contracts.people.identity import IDENTITIES
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 
 PIECE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest envelope, or piece of one, that fits in a relayed response."""
+KEY_CACHED_S: Final = 60.0
 HEIGHT_POLL: Final = Retry(first_s=0.02, max_s=0.5)
 
 _T = TypeVar("_T")
@@ -37,6 +40,7 @@ class ProxyClient(RpcClient):
         self._proxy = own
         self._institution = institution
         self._encryption_key = encryption_key
+        self._key_read_s = monotonic_s()
 
     async def wait(
         self, transaction: bytes, timeout_s: float = CALL_TIMEOUT_S, certified: bool = False
@@ -80,12 +84,21 @@ class ProxyClient(RpcClient):
     ) -> _T:
         try:
             return await ask_institution(
-                self._proxy, self._institution, self._encryption_key, method, params, kind
+                self._proxy, self._institution, await self._current_key(), method, params, kind
             )
         except Refused as refusal:
             if refusal.code != "institutions.unreached":
                 raise
             raise Refused("rpc.unreachable", f"{self.urls[0]} does not answer through this node") from None
+
+    async def _current_key(self) -> bytes:
+        """Return the institution's encryption key. The institution may replace it, so this reads it again at times."""
+        if monotonic_s() - self._key_read_s > KEY_CACHED_S:
+            raw, _ = await self._proxy.state(IDENTITIES.key(self._institution))
+            if raw is not None:
+                self._encryption_key = IDENTITIES.decode(raw).encryption_key
+            self._key_read_s = monotonic_s()
+        return self._encryption_key
 
     def _open(self) -> NoReturn:
         raise Refused("rpc.unknown_method", f"{self.urls[0]} answers only single calls through another node")

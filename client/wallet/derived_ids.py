@@ -38,7 +38,11 @@ def hidden_id(wallet: Wallet, identifier: bytes, purpose: str, *parts: bytes) ->
 
 
 def shared_id(wallet: Wallet, other: bytes, purpose: str, *parts: bytes) -> bytes:
-    """Derive a 16-byte id that both this wallet and the owner of the X25519 key `other` can compute."""
+    """Derive a 16-byte id that both this wallet and the owner of the X25519 key `other` can compute.
+
+    It uses the wallet's first encryption key, so that the id survives a replacement of the keys.
+    """
+    wallet = wallet.first_generation
     secret = bindings.crypto_scalarmult(wallet.encryption_secret, other)
     keys = sorted((wallet.encryption_public, other))
     return _SHARED.digest(codec.encode((secret, keys, purpose, [bytes(part) for part in parts])))[:ID_BYTES]

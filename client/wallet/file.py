@@ -4,9 +4,9 @@
 
 The contents are encrypted with XChaCha20-Poly1305 under the Argon2id hash of the passphrase, with the magic and
 parameters as associated data. The unkeyed checksum only distinguishes a corrupt file from a wrong passphrase; the
-authentication tag prevents forgery. All keys derive from one 32-byte root, so one backup covers them permanently. A
+authentication tag prevents forgery. A new wallet's keys derive from one 32-byte root, so one backup covers them. A
 new backup is needed after adding compartment secrets, which are random so that they can be destroyed, and after
-replacing the signing key.
+replacing a key (`generations`).
 
 Sources: RFC 9106 section 4 (Argon2id, second recommended option: 3 passes over 64 MiB; libsodium uses one lane);
 RFC 8265 section 4.2 (passphrases are compared in normalisation form C).
@@ -30,6 +30,7 @@ from consilium.client.crypto import boxes, group
 from consilium.client.crypto.records import AuthorKeys
 from consilium.client.crypto.sharing import CompartmentSecret
 from consilium.client.wallet import did
+from consilium.client.wallet.generations import Generations, author_secret, encryption_key
 from consilium.ledger import codec
 from consilium.ledger.codec import Bytes16, Bytes32, Uint
 from consilium.ledger.crypto import SigningKey, Tag
@@ -43,6 +44,8 @@ MANAGED_WALLETS: Final = "consilium.appkit.cli.managed_wallets"
 It belongs to a higher layer, so `load` and `save` import it by name, and only if a file is missing.
 """
 MAGIC_WORD: Final = b"consilium wallet "
+MAGIC_5: Final = MAGIC_WORD + b"5\n"
+"""The prefix of wallet files whose decryption keys have been or are being replaced."""
 MAGIC_4: Final = MAGIC_WORD + b"4\n"
 """The prefix of wallet files whose signing key has been or is being replaced."""
 MAGIC: Final = MAGIC_WORD + b"3\n"
@@ -65,8 +68,6 @@ MEMORY_BYTES_MAX: Final = 512 * 1024 * 1024
 ROOT_BYTES: Final = 32
 
 _SIGNING: Final = Tag("consilium/wallet-signing/1")
-_ENCRYPTION: Final = Tag("consilium/wallet-encryption/1")
-_POINT: Final = Tag("consilium/wallet-point/1")
 _CLASS: Final = Tag("consilium/wallet-class-blinding/1")
 _CHECKSUM: Final = Tag("consilium/wallet-checksum/1")
 
@@ -160,6 +161,15 @@ class _Contents4(_Contents, frozen=True):
     signing: Signing
 
 
+class _Contents5(_Contents4, frozen=True):
+    generations: Generations
+
+
+_FIRST_GENERATION: Final = Generations()
+_KINDS: Final[dict[bytes, type[_Contents]]] = {MAGIC: _Contents, MAGIC_4: _Contents4, MAGIC_5: _Contents5}
+_MAGICS: Final = {kind: magic for magic, kind in _KINDS.items()}
+
+
 class Wallet:
     """An identity's keys. A wallet is immutable: methods that change it return a new one, which the caller must
     save."""
@@ -168,13 +178,16 @@ class Wallet:
 
     def __init__(self, contents: _Contents) -> None:
         self._contents = contents
-        self.signing: SigningKey = SigningKey(self.replacing.seed or _SIGNING.digest(contents.root))
+        self.signing: SigningKey = SigningKey(self.signing_seed)
         """The key that signs transactions and record headers."""
-        self.encryption: Final = boxes.box_key_of(_ENCRYPTION.digest(contents.root))
-        """The X25519 key pair that decrypts record headers, key shares and custodians' releases."""
-        self.point_secret: Final = group.hash_to_scalar(_POINT, contents.root)
-        """The secret scalar `a`, which decrypts the records that this institution authored."""
-        self.point: Final = group.multiply_base(self.point_secret)
+        self.encryption: boxes.BoxKey = encryption_key(contents.root, self.generations)
+        """The X25519 key pair that decrypts record headers, key shares and custodians' releases.
+
+        It also decrypts what was encrypted to the wallet's earlier keys.
+        """
+        self.point_secret: bytes = author_secret(contents.root, self.generations)
+        """The secret scalar `a`, which decrypts the records that this institution authored, also earlier ones."""
+        self.point: bytes = group.multiply_base(self.point_secret)
         """The public point `A = a · G`."""
         self.identity: Final = contents.speaks_for or identity_of(self.signing.public)
         """The 16-byte id of the identity that this wallet signs for, by default the one derived from its signing key.
@@ -199,13 +212,28 @@ class Wallet:
 
     def with_signing(self, signing: Signing) -> Wallet:
         """Return a copy for the same identity with the given key rotation state."""
+        return self._with_keys(signing, self.generations)
+
+    @property
+    def generations(self) -> Generations:
+        """The secret seeds of the decryption keys that have replaced those of the root."""
+        return self._contents.generations if isinstance(self._contents, _Contents5) else _FIRST_GENERATION
+
+    def with_generations(self, generations: Generations) -> Wallet:
+        """Return a copy for the same identity with the given generations of decryption keys."""
+        return self._with_keys(self.replacing, generations)
+
+    def _with_keys(self, signing: Signing, generations: Generations) -> Wallet:
+        """Return a copy in the oldest format that can hold these keys, so that earlier programs can open it."""
         known = {name: getattr(self._contents, name) for name in _Contents.__struct_fields__}
         known["speaks_for"] = self.identity
+        if generations != _FIRST_GENERATION:
+            return Wallet(_Contents5(**known, signing=signing, generations=generations))
         return Wallet(_Contents(**known) if signing == _BY_ROOT else _Contents4(**known, signing=signing))
 
     @property
     def root(self) -> bytes:
-        """The secret 32 bytes from which all keys derive, except a replaced signing key.
+        """The secret 32 bytes from which all keys derive, except replaced ones.
 
         Use it only for recovery phrases and pseudonyms.
         """
@@ -245,6 +273,16 @@ class Wallet:
     def author_keys(self) -> AuthorKeys:
         """The keys needed to sign and encrypt records as an author."""
         return AuthorKeys(self.signing, self.point)
+
+    @property
+    def first_generation(self) -> Wallet:
+        """The wallet with only the decryption keys of its root, for derived values that must never change."""
+        return self.with_generations(_FIRST_GENERATION) if self.generations.known else self
+
+    @property
+    def signing_seed(self) -> bytes:
+        """The secret seed of the current signing key."""
+        return self.replacing.seed or _SIGNING.digest(self._contents.root)
 
     @property
     def compartments(self) -> tuple[KeptCompartment, ...]:
@@ -320,6 +358,10 @@ class Wallet:
             blindings=tuple(blindings.values()),
         )
         changed_wallet = Wallet(changed)
+        if after.generations != before.generations:
+            if self.generations != before.generations:
+                raise Refused("wallet.changed", "its decryption keys are being replaced by another command")
+            changed_wallet = changed_wallet.with_generations(after.generations)
         if after.replacing == before.replacing:
             return changed_wallet
         if self.replacing != before.replacing:
@@ -328,12 +370,12 @@ class Wallet:
 
     def encoded(self) -> bytes:
         """Return the wallet's secrets **unencrypted**, for a store that encrypts them itself."""
-        return (MAGIC_4 if isinstance(self._contents, _Contents4) else MAGIC) + codec.encode(self._contents)
+        return _MAGICS[type(self._contents)] + codec.encode(self._contents)
 
     @classmethod
     def decoded(cls, raw: bytes) -> Wallet:
         """Return the wallet that `encoded` wrote. Raises Refused `codec.*`."""
-        kind = _Contents4 if raw.startswith(MAGIC_4) else _Contents
+        kind = _KINDS.get(raw[: len(MAGIC)], _Contents)
         return cls(codec.decode(raw[len(MAGIC) :], kind, WALLET_BYTES_MAX))
 
     def sealed(self, passphrase: str, cost: Cost = STANDARD) -> bytes:
@@ -345,7 +387,7 @@ class Wallet:
         _check_cost(cost)
         salt, nonce = random(16), random(boxes.CIPHER_NONCE_BYTES)
         key = _stretch(secret, salt, cost)
-        magic = MAGIC_4 if isinstance(self._contents, _Contents4) else MAGIC
+        magic = _MAGICS[type(self._contents)]
         sealed = boxes.encrypt(key, nonce, codec.encode(self._contents), _associated(magic, cost, salt))
         checksum = _checksum(magic, cost, salt, nonce, sealed)
         return magic + codec.encode(_File(cost.passes, cost.memory_bytes, salt, nonce, sealed, checksum))
@@ -369,9 +411,8 @@ class Wallet:
                 raise Refused("wallet.wrong_passphrase") from None
             raise
         try:
-            if magic in (MAGIC, MAGIC_4):
-                newest = _Contents if magic == MAGIC else _Contents4
-                return cls(codec.decode(plain, newest, WALLET_BYTES_MAX))
+            if magic in _KINDS:
+                return cls(codec.decode(plain, _KINDS[magic], WALLET_BYTES_MAX))
             kind = _Contents2 if magic == MAGIC_2 else _Contents1
             old = codec.decode(plain, kind, WALLET_BYTES_MAX)
             speaks_for = old.speaks_for if isinstance(old, _Contents2) else None
@@ -384,7 +425,7 @@ class Wallet:
 
 
 class HeldWallet(Wallet):
-    """A mutable wallet for long-running programs, whose signing key can be replaced in place for all its users."""
+    """A mutable wallet for long-running programs, whose keys can be replaced in place for all its users."""
 
     __slots__ = ()
 
@@ -396,14 +437,15 @@ class HeldWallet(Wallet):
         return Wallet(self._contents)
 
     def take(self, fresh: Wallet) -> None:
-        """Adopt the contents and signing key of `fresh`.
+        """Adopt the contents and keys of `fresh`.
 
         Raises Refused `wallet.changed` if its root or identity differs.
         """
         if (fresh.root, fresh.identity) != (self.root, self.identity):
             raise Refused("wallet.changed", "the file now holds another wallet")
         self._contents = fresh._contents
-        self.signing = fresh.signing
+        self.signing, self.encryption = fresh.signing, fresh.encryption
+        self.point_secret, self.point = fresh.point_secret, fresh.point
 
 
 def save(
@@ -520,10 +562,10 @@ def _parse(raw: bytes) -> tuple[bytes, _File]:
     if len(raw) > WALLET_BYTES_MAX:
         raise Refused("wallet.too_large", f"the wallet file has more than {WALLET_BYTES_MAX} bytes")
     magic = raw[: len(MAGIC)]
-    if magic not in (MAGIC_4, MAGIC, MAGIC_2, MAGIC_1):
+    if magic not in (*_KINDS, MAGIC_2, MAGIC_1):
         version, newline, _ = raw[len(MAGIC_WORD) : len(MAGIC_WORD) + 4].partition(b"\n")
         if raw.startswith(MAGIC_WORD) and newline and version.isdigit():
-            newest = int(MAGIC_4[len(MAGIC_WORD) :])
+            newest = int(MAGIC_5[len(MAGIC_WORD) :])
             raise Refused(
                 "wallet.wrong_version",
                 f"the wallet has format version {int(version)}; this program supports 1 to {newest}",

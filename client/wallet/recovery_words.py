@@ -2,7 +2,7 @@
 
 Each word encodes 11 bits, and the last includes an 8-bit checksum that detects a misread word with probability
 255/256. The phrase is the root itself, so whoever has it owns the wallet. A replaced signing key adds 24 more
-words.
+words, and so does each later generation of decryption keys.
 
 The root yields all other keys and the blinding values of the compartments that this wallet created or claimed.
 Compartment secrets are not derived, because a derived secret could never be destroyed. They are needed only to
@@ -27,6 +27,7 @@ from consilium.client.wallet.file import (
     Signing,
     Wallet,
 )
+from consilium.client.wallet.generations import GENERATIONS_MAX, Generations
 from consilium.contracts.people.identity import (
     IDENTITIES,
     KEYS,
@@ -35,7 +36,7 @@ from consilium.contracts.people.identity import (
 from consilium.ledger.errors import Refused
 
 WORDS: Final = 24
-WORDS_CHARS_MAX: Final = 1_024
+WORDS_CHARS_MAX: Final = 512 * (2 + GENERATIONS_MAX)
 _LANGUAGE: Final = "english"
 
 
@@ -48,7 +49,7 @@ class Restored:
 
 
 def words_of(wallet: Wallet) -> str:
-    """Return a wallet's recovery phrase: 24 words, or 48 if the signing key was replaced.
+    """Return a wallet's recovery phrase: 24 words, and 24 more for each replaced key that it keeps.
 
     It is as secret as the wallet.
 
@@ -58,8 +59,9 @@ def words_of(wallet: Wallet) -> str:
     Returns:
         The words, separated by spaces.
     """
-    seed = wallet.replacing.seed
-    return " ".join(_english().to_mnemonic(one) for one in (wallet.root, seed) if one is not None)
+    later = wallet.generations.known
+    signing = [wallet.signing_seed] if later or wallet.replacing.seed else []
+    return " ".join(_english().to_mnemonic(one) for one in (wallet.root, *signing, *later))
 
 
 def wallet_of(words: str, label: str = "", role: str = "") -> Wallet:
@@ -79,21 +81,21 @@ def wallet_of(words: str, label: str = "", role: str = "") -> Wallet:
     if len(words) > WORDS_CHARS_MAX:
         raise Refused("wallet.bad_words", f"the recovery phrase has more than {WORDS_CHARS_MAX} characters")
     given = unicodedata.normalize("NFKD", words).lower().split()
-    if len(given) not in (WORDS, 2 * WORDS):
+    if len(given) % WORDS or not 1 <= len(given) // WORDS <= 2 + GENERATIONS_MAX:
         raise Refused(
             "wallet.bad_words",
-            f"{len(given)} words were given; a recovery phrase has {WORDS}, or {2 * WORDS} if the signing "
-            "key was replaced",
+            f"{len(given)} words were given; a recovery phrase has {WORDS}, or a multiple of {WORDS} if keys "
+            "were replaced",
         )
     known = frozenset(_english().wordlist)
     for place, word in enumerate(given, 1):
         if word not in known:
             raise Refused("wallet.bad_words", f"word {place} is not in the list of BIP-39")
-    root = _secret(given[:WORDS])
+    root, *seeds = (_secret(given[start : start + WORDS]) for start in range(0, len(given), WORDS))
     wallet = Wallet.of_root(root, label, role)
-    if len(given) == WORDS:
+    if not seeds:
         return wallet
-    return wallet.with_signing(Signing(_secret(given[WORDS:]), None, None))
+    return wallet.with_signing(Signing(seeds[0], None, None)).with_generations(Generations(tuple(seeds[1:])))
 
 
 def _secret(words: list[str]) -> bytes:

@@ -454,9 +454,9 @@ class _Node:
         )
         self._sealed_answers = (
             None
-            if parts.wallet is None
+            if (wallet := parts.wallet) is None
             else EncryptedCallHandler(
-                parts.wallet.encryption, service, METHODS, metrics=self._metrics, on_broken=self._break
+                lambda: wallet.encryption, service, METHODS, metrics=self._metrics, on_broken=self._break
             )
         )
         backups = BackupStream(

@@ -20,6 +20,7 @@ from consilium.database import Database, DatabaseTransaction, PatientRef, StoreS
 from consilium.database.journal import CHANGES, POSITION
 from consilium.database.keys import PATIENT_KEYS, key_id_of
 from consilium.database.schema import PATIENT
+from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
 from consilium.node.backup.repository import JOURNAL, JOURNAL_HEAD, Repository, encode, open_repository
@@ -247,8 +248,16 @@ def replay(
         changes = []
         for is_encrypted, _, raw in repository.unseal(segment.sealed, list[Item]):
             key = database.keys.by_id(key_id_of(raw)) if is_encrypted else None
-            if key is not None or not is_encrypted:
+            if key is None and is_encrypted:
+                continue
+            try:
                 changes.append(msgspec.msgpack.decode(key.decrypt(raw) if key else raw, type=Change))
+            except Refused as refusal:
+                if refusal.code != "database.wallet_outdated":
+                    raise
+                reader.gaps.append(
+                    "some changes are encrypted with keys that are newer than the backup's wallet"
+                )
         usable = [change for change in changes if versions.get(change[0]) == segment.versions[change[0]]]
         if len(usable) < len(changes):
             reader.gaps.append("some changes belong to tables that the backup has in another version")

@@ -22,7 +22,7 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config
 from consilium.database import Database, layout, open_database, versions
 from consilium.database.backends import Backend, SqliteBackend
-from consilium.database.keys import KeyStore
+from consilium.database.keys import KeyStore, owner_secret_of
 from consilium.database.opening import backends_of
 from consilium.database.schema import IDENTITY
 from consilium.ledger.errors import Refused
@@ -186,7 +186,9 @@ class Restore:
         with data.transaction(write=True) as connection:
             created = tables.create_tables(connection, definitions, schemas)
         keys_until = key_store.restore_key_store(repository, keys)
-        database = Database(data, KeyStore(keys, wallet.encryption_secret), config.folder, config, wallet)
+        database = Database(
+            data, KeyStore(keys, owner_secret_of(wallet), wallet), config.folder, config, wallet
+        )
         self._reader.keys = database.keys
         tables.restore_rows(self._reader, database, definitions, created)
         reader = journal.JournalReader(repository, self._manifest.journal, keys_until)

@@ -18,6 +18,7 @@ from consilium.client.rpc.encrypted_calls import (
     ANSWER_BYTES_MAX,
     CALL_BYTES_MAX,
     SEAL_BYTES,
+    addressed_key,
     open_call,
     seal_answer,
 )
@@ -80,11 +81,11 @@ ASK: Final = Method(
 
 
 class EncryptedCallHandler:
-    """Decrypts calls with the institution's key `own`, dispatches them to `methods`, and encrypts the responses."""
+    """Decrypts calls with the key that `own` returns, dispatches them to `methods`, and encrypts the responses."""
 
     def __init__(
         self,
-        own: BoxKey,
+        own: Callable[[], BoxKey],
         api: NodeApi,
         methods: dict[str, Method],
         *,
@@ -106,11 +107,12 @@ class EncryptedCallHandler:
 
         Raises Refused `sealing.*` if the call cannot be decrypted.
         """
-        reply, call = open_call(self._own, sealed)
+        own = addressed_key(self._own(), sealed)
+        reply, call = open_call(own, sealed)
         said = await self._dispatcher.answer(call, Caller(privileged=False, passed_on=True))
         if said is None:
             return None
         if len(said) > ANSWER_BYTES_MAX - SEAL_BYTES:
             refusal = Refused("rpc.answer_too_large", f"{len(said)} bytes; ask for less at a time")
             said = encode_answer([refusal_response(refusal, None)], batch=False) or b""
-        return await asyncio.to_thread(seal_answer, self._own, reply, said)
+        return await asyncio.to_thread(seal_answer, own, reply, said)

@@ -174,7 +174,7 @@ class LocalCallRelay:
             if own._rooms._own != institution:
                 own._rooms = rooms_of(self._node, institution)
             self._answers[institution] = EncryptedCallHandler(
-                wallet.encryption, own, METHODS, metrics=Metrics(), on_broken=_break
+                lambda: wallet.encryption, own, METHODS, metrics=Metrics(), on_broken=_break
             )
         said = await self._answers[institution].answer(sealed)
         if said is None:

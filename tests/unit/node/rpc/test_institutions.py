@@ -32,7 +32,9 @@ class Api:
 
 
 async def said(api: Any, method: str, params: dict[str, Any]) -> Any:
-    answers = EncryptedCallHandler(NORTH, api, METHODS, metrics=Metrics(), on_broken=lambda broken: None)
+    answers = EncryptedCallHandler(
+        lambda: NORTH, api, METHODS, metrics=Metrics(), on_broken=lambda broken: None
+    )
     body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
     call = seal_call(NORTH.public, json.dumps(body).encode())
     sealed = await answers.answer(call.sealed)
@@ -58,6 +60,8 @@ async def test_an_answer_that_is_too_long_is_refused_in_the_same_way() -> None:
 
 
 async def test_what_is_sealed_to_others_is_refused() -> None:
-    answers = EncryptedCallHandler(NORTH, Api(), METHODS, metrics=Metrics(), on_broken=lambda broken: None)  # type: ignore[arg-type]
+    answers = EncryptedCallHandler(
+        lambda: NORTH, Api(), METHODS, metrics=Metrics(), on_broken=lambda broken: None
+    )  # type: ignore[arg-type]
     with pytest.raises(Refused, match=r"sealing\.wrong_key"):
         await answers.answer(seal_call(new_box_key().public, b"{}").sealed)

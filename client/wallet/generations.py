@@ -1,0 +1,67 @@
+"""The generations of a wallet's decryption keys.
+
+The first generation derives from the wallet's root. Each later one derives from a random seed of its own, so a copy of
+the earlier wallet reveals nothing about it. Within a generation, each purpose has its own key. A wallet keeps all its
+generations, because data that was encrypted to an earlier one must still open.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.client.crypto import boxes, group
+from consilium.client.crypto.wrapping import AuthorSecret
+from consilium.ledger import codec
+from consilium.ledger.crypto import Tag
+
+GENERATIONS_MAX: Final = 64
+"""The number of times that a wallet's keys can be replaced."""
+
+_ENCRYPTION: Final = Tag("consilium/wallet-encryption/1")
+_POINT: Final = Tag("consilium/wallet-point/1")
+_DATABASE: Final = Tag("consilium/wallet-database/1")
+
+
+class Generations(codec.Wire, frozen=True):
+    """The seeds of a wallet's later generations, oldest first.
+
+    `pending` is the next seed. It only decrypts, until every process that uses the wallet has loaded it.
+    """
+
+    seeds: Annotated[tuple[codec.Bytes32, ...], msgspec.Meta(max_length=GENERATIONS_MAX)] = ()
+    pending: codec.Bytes32 | None = None
+
+    @property
+    def known(self) -> tuple[bytes, ...]:
+        """All seeds, including the pending one."""
+        return self.seeds if self.pending is None else (*self.seeds, self.pending)
+
+    def __repr__(self) -> str:
+        return f"Generations({len(self.seeds)})"
+
+    def __rich_repr__(self) -> list[tuple[str, Any]]:
+        return []
+
+
+def encryption_key(root: bytes, generations: Generations) -> boxes.BoxKey:
+    """Return the current X25519 key pair, which also carries the pairs of the other generations."""
+    current, *others = (boxes.box_key_of(_ENCRYPTION.digest(seed)) for seed in _ordered(root, generations))
+    return boxes.KeyRing.of(current, others) if others else current
+
+
+def author_secret(root: bytes, generations: Generations) -> bytes:
+    """Return the current secret scalar for an author's records, which also carries those of the other generations."""
+    current, *others = (group.hash_to_scalar(_POINT, seed) for seed in _ordered(root, generations))
+    return AuthorSecret.of(current, others) if others else current
+
+
+def database_secret(seed: bytes) -> bytes:
+    """Return a later generation's secret for the institution's database."""
+    return bytes(_DATABASE.digest(seed))
+
+
+def _ordered(root: bytes, generations: Generations) -> list[bytes]:
+    """Return the seeds from the current one back to the root, and then the pending one."""
+    return [*reversed(generations.seeds), root, *generations.known[len(generations.seeds) :]]
