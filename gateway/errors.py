@@ -183,13 +183,13 @@ AREAS: Final = {
             "Configure the sender to use MLLP, also called LLP or LLTP.",
         ),
         "mllp.not_production": CatalogueEntry(
-            "MSH-11 marks the message as training or debugging data.",
-            "Set MSH-11 to P for real patients. Send test messages to a separate network, which `consilium "
-            "demo` can create.",
+            "MSH-11 is not the processing id that the sender's profile expects, which is P by default.",
+            "Set MSH-11 to P for real patients. Send test messages to a separate network, and set "
+            "`processing_id` in the sender's profile there.",
         ),
         "mllp.other_kind": CatalogueEntry(
-            "The message type is not supported. The MLLP listener accepts ADT, ORU, MDM and VXU.",
-            "Filter other message types out of this interface.",
+            "No converter exists for this message type.",
+            "The message is kept in the review queue. Discard it there, and filter its type out of the interface.",
         ),
         "mllp.other_version": CatalogueEntry(
             "MSH-12 is not an HL7 version 2 number.",

@@ -30,8 +30,6 @@ from consilium.gateway.app.mllp_listener import running_mllp_listener
 from consilium.gateway.app.server import InstitutionContext, serve
 from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
-from consilium.gateway.audit.feed import AuditFeed
-from consilium.gateway.audit.syslog import SyslogServer
 from consilium.gateway.bulk.match.network_match import ReachableInstitutions
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.subscribers import Subscribers
@@ -119,16 +117,12 @@ async def _run(
         ]
         if certificate is not None:
             own.append(asyncio.create_task(certificate.watch(), name="gateway.certificate"))
-        audit = None
-        if config.telemetry.audit_address:
-            siem = SyslogServer(config.telemetry, config.folder)
-            audit = await at_node.database.run(AuditFeed, at_node.database, siem, institution.identity)
-            own.append(asyncio.create_task(audit.run(), name="gateway.audit"))
+        audit = at_node.audit
         for task in own:
             stack.push_async_callback(end_task, task)
         if section.mllp_port:
             await stack.enter_async_context(
-                running_mllp_listener(config, at_node.database, institution, road)
+                running_mllp_listener(config, at_node.database, institution, road, at_node.trail)
             )
         held = stack.enter_context(Reservation(0 if section.port else 1))
         port = section.port or held.ports[0]

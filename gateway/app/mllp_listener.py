@@ -12,6 +12,7 @@ import structlog
 from consilium.client.session import Session
 from consilium.config.loader import Config
 from consilium.database import Database
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.listener import Listener
 from consilium.gateway.mllp.message_store import ActiveRecordStore
@@ -29,7 +30,11 @@ _log = structlog.get_logger("gateway")
 
 @asynccontextmanager
 async def running_mllp_listener(
-    config: Config, database: Database, institution: Session, road: IngestionQueue
+    config: Config,
+    database: Database,
+    institution: Session,
+    road: IngestionQueue,
+    audit: AuditTrail | None = None,
 ) -> AsyncIterator[Listener]:
     """Run the MLLP listener for the duration of the context.
 
@@ -40,13 +45,15 @@ async def running_mllp_listener(
     section = config.gateway
     certificate = _certificate(config)
     standing = await asyncio.to_thread(ActiveRecordStore, database)
-    taking = MessageHandler(
+    taking = await asyncio.to_thread(
+        MessageHandler,
         road,
         RecordIds(institution.wallet.root),
         standing,
         lambda: institution.clock_ms,
         lambda claim: _log_merge_assertion(config, IntakeJournal(database), claim),
         SenderProfiles.of(config),
+        audit,
     )
 
     def tls() -> ssl.SSLContext | None:

@@ -15,6 +15,9 @@ from consilium.client.session import Session
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import Config
 from consilium.database import Database, open_database
+from consilium.gateway.audit.feed import AuditFeed
+from consilium.gateway.audit.syslog import SyslogServer
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.smart.session_keys import stored_session
 from consilium.ingest.queue import wiring as receiving
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
@@ -63,11 +66,17 @@ class SidecarConnections:
     road: IngestionPipeline
     running: Sequence[asyncio.Task[None]]
     database: Database
+    audit: AuditFeed | None = None
+
+    @property
+    def trail(self) -> AuditTrail | None:
+        """Where the process stores its audit events, or None if no audit feed is configured."""
+        return None if self.audit is None else self.audit.trail
 
 
 @asynccontextmanager
 async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnections]:
-    """Open the database, connect to the node, and run the ingestion pipeline and the wallet reloader.
+    """Open the database, connect to the node, and run the ingestion pipeline, wallet reloader and audit feed.
 
     Raises the same errors as `open_database` and `open_pipeline`.
     """
@@ -89,7 +98,13 @@ async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnect
         recording = await stack.enter_async_context(background_recording(road))
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)
-        yield SidecarConnections(institution, named, road, (recording, wallet), database)
+        running, audit = [recording, wallet], None
+        if beside.config.telemetry.audit_address:
+            siem = SyslogServer(beside.config.telemetry, beside.config.folder)
+            audit = await database.run(AuditFeed, database, siem, institution.identity)
+            running.append(asyncio.create_task(audit.run(), name="gateway.audit"))
+            stack.push_async_callback(end_task, running[-1])
+        yield SidecarConnections(institution, named, road, running, database, audit)
 
 
 async def end_task(task: asyncio.Task[Any]) -> None:

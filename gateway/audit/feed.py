@@ -7,15 +7,14 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-import msgspec
 import structlog
 from aiohttp import hdrs, web
-from prometheus_client import CollectorRegistry, Counter, Gauge
+from prometheus_client import Gauge
 
 from consilium.database import Database
 from consilium.gateway.audit import syslog
 from consilium.gateway.audit.events import AuditedRequest, audit_events
-from consilium.gateway.audit.outbox import AuditOutbox
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.core import request_facts
 from consilium.gateway.rest.addresses import route_of
 from consilium.ledger.errors import Refused
@@ -23,8 +22,6 @@ from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
 
 MESSAGES_PER_CONNECTION: Final = 2_000
-STORE_WAIT_S: Final = 1.0
-"""How long a response waits for its event to be stored. After that, the event is stored in the background."""
 PAUSE: Final = Retry(first_s=1.0, max_s=30.0)
 NOT_AUDITED: Final = ("/metrics", "/livez", "/health", "/healthz", "/fhir/metadata")
 
@@ -36,18 +33,12 @@ class AuditFeed:
     """The audit feed of one gateway. Creating it blocks on the database."""
 
     def __init__(self, database: Database, server: syslog.SyslogServer, institution: bytes) -> None:
-        self._database, self._server, self._institution = database, server, institution
-        self._outbox = AuditOutbox(database)
-        self._storing: set[asyncio.Task[None]] = set()
-        """The events on their way into the database, whose own queue and timeout bound this set."""
-        self.metrics = CollectorRegistry()
+        self._database, self._server = database, server
+        self.trail = AuditTrail(database, institution)
+        self.metrics = self.trail.metrics
+        self._outbox = self.trail.outbox
         self._waiting = Gauge(
             "consilium_gateway_audit_waiting", "Audit events that await delivery.", registry=self.metrics
-        )
-        self._lost = Counter(
-            "consilium_gateway_audit_lost",
-            "Requests whose audit event was not stored.",
-            registry=self.metrics,
         )
 
     @web.middleware
@@ -75,10 +66,7 @@ class AuditFeed:
                 audited = AuditedRequest(
                     request.method, route, status, request.remote or "", wall_ms(), facts
                 )
-                task = asyncio.create_task(self._store(audited), name="gateway.audit_event")
-                self._storing.add(task)
-                task.add_done_callback(self._storing.discard)
-                await asyncio.wait([task], timeout=STORE_WAIT_S)
+                await self.trail.store(audit_events(audited, self.trail.institution))
 
     async def run(self) -> None:
         """Deliver the queue until cancelled. Only one of the institution's gateways delivers at a time."""
@@ -104,14 +92,3 @@ class AuditFeed:
                 await asyncio.to_thread(self._server.send, messages.values())
                 await self._database.run(self._outbox.remove, max(messages))
         return len(messages) == MESSAGES_PER_CONNECTION
-
-    async def _store(self, request: AuditedRequest) -> None:
-        events = audit_events(request, self._institution)
-        messages = [syslog.message(event["recorded"], msgspec.json.encode(event)) for event in events]
-        try:
-            reason = "" if await self._database.run(self._outbox.add, messages) else "the queue is full"
-        except Refused as refusal:
-            reason = str(refusal)
-        if reason:
-            self._lost.inc()
-            _log.warning("gateway.audit_lost", route=request.route, reason=reason)

@@ -1,22 +1,26 @@
-"""Build HL7 v2 acknowledgements: MSH, MSA, and an ERR segment with the location and cause of an error.
+"""Build HL7 v2 acknowledgements: MSH, MSA, and ERR segments with the location and cause of errors and warnings.
 
 Error texts never quote values from the message, because senders log acknowledgements.
 
-Source: HL7 v2.5.1 chapter 2 (2.9, MSA, ERR); HL7 tables 0008, 0357 and 0516.
+Source: HL7 v2.5.1 chapter 2 (2.9, MSA, ERR); HL7 tables 0008, 0155, 0357 and 0516.
 """
 
 from __future__ import annotations
 
 import re
 import secrets
-from typing import Final
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
-from consilium.gateway.mllp.header import Header
+from consilium.gateway.mllp.header import ACCEPT, APPLICATION, Header
+from consilium.ingest.review import items
+from consilium.ingest.review.items import Finding
 from consilium.ingest.validation.problems import BundleRefused
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import utc_now
 
 _ERRORS: Final = {
+    0: "Message accepted",
     100: "Segment sequence error",
     101: "Required field missing",
     102: "Data type error",
@@ -27,7 +31,6 @@ _ERRORS: Final = {
     207: "Application internal error",
 }
 _PLACES: Final = {
-    "mllp.other_kind": (200, "MSH-9"),
     "mllp.other_version": (203, "MSH-12"),
     "mllp.not_production": (202, "MSH-11"),
     "mllp.unnumbered": (101, "MSH-10"),
@@ -39,9 +42,6 @@ _PLACES: Final = {
     "bundle.dangling_reference": (101, "TXA-12"),
     "bundle.no_patient": (100, "PID"),
     "bundle.several_patients": (100, "PID"),
-    "bundle.person_differs": (204, "PID-3"),
-    "bundle.person_unclear": (204, "PID-3"),
-    "bundle.another_patient": (204, "PID-3"),
     "receiving.unknown_patient": (204, "PID-3"),
     "erasure.erased": (204, "PID-3"),
 }
@@ -53,33 +53,67 @@ _CAUSES: Final = {
     "bundle.dangling_reference": "The message does not identify the document that it cancels.",
     "bundle.no_patient": "The message has no PID segment.",
     "bundle.several_patients": "The message is about several patients.",
-    "bundle.person_differs": "The patient with this identifier is on record with a different name, birth date or sex.",
+    "review.full": "The message needs review, and the review queue is full. Send it again later.",
 }
 """Replacements for catalogue texts that refer to files instead of messages."""
-REJECTED: Final = frozenset({"mllp.other_kind", "mllp.other_version", "mllp.not_production"})
-"""Errors for unsupported messages, which get a reject code (AR).
-
-Receiver failures also get AR, so that the sender retries.
-"""
-_PLACE: Final = re.compile(r"([A-Z][A-Z0-9]{2})(?:-(\d{1,3}))?")
+_UNSUPPORTED: Final = frozenset({"mllp.other_version", "mllp.not_production"})
+"""The errors in MSH-11 and MSH-12, which are the only ones that the enhanced mode answers with CR."""
+_WARNINGS: Final = {
+    items.IDENTITY_CONFLICT: (204, "PID-3", "The patient is uncertain. The message is held for review."),
+    items.MERGE: (0, "MSH-9", "No chart was changed. The message is held for review."),
+    items.UNKNOWN_CONTENT: (
+        200,
+        "MSH-9",
+        "This message type is not converted. The message is held for review.",
+    ),
+    items.PARTLY_CONVERTED: (102, "MSH", "This content was not converted. It is held for review."),
+}
+"""Maps each kind of review item to its HL7 table 0357 code, its default place and its text."""
+_PLACE: Final = re.compile(r"\b([A-Z][A-Z0-9]{2})(?:\[(\d{1,6})\])?(?:-(\d{1,3}))?(?![\w\[-])")
+_FIELD: Final = re.compile(r"[A-Z][A-Z0-9]{2}(?:\[\d{1,6}\])?-\d{1,3}\b")
 _ENCODED_SINCE: Final = (2, 5)
 """The version from which ERR has separate fields for location and cause. Earlier versions combine them."""
+ERRORS_MAX: Final = 10
+"""The most places that one acknowledgement lists."""
+TEXT_CHARS_MAX: Final = 80
+"""The length of MSA-3."""
 
 
-def accepted(header: Header) -> bytes:
-    """Return the ACK for a durably stored message, or empty bytes if the sender wants none."""
-    mode = header.mode(is_taken=True)
-    return _message(header, f"{mode}A") if mode else b""
+class _Error(NamedTuple):
+    """The content of an ERR segment. `place` has the form `OBX[2]-5`, and `severity` is E or W."""
+
+    number: int
+    place: str
+    severity: str
+    code: str
+    text: str
 
 
-def refused(header: Header, refusal: Refused) -> bytes:
-    """Return the negative acknowledgement for an error, or empty bytes if the sender wants none."""
-    mode = header.mode(is_taken=False)
-    if not mode:
-        return b""
-    is_fault = refusal.code in _PLACES or refusal.code.startswith("bundle.")
-    code = "E" if is_fault and refusal.code not in REJECTED else "R"
-    return _message(header, mode + code, refusal)
+def accepted(header: Header, findings: Sequence[Finding] = ()) -> list[bytes]:
+    """Return the acknowledgements that the sender wants for a durably stored message: CA, AA, both or none.
+
+    Each finding becomes a warning in the last of them.
+    """
+    levels = {ACCEPT: "CA", APPLICATION: "AA"}
+    codes = [code for level, code in levels.items() if header.wants(level, is_success=True)]
+    warnings = list(dict.fromkeys(one for finding in findings for one in _warnings(finding)))
+    return [_message(header, code, warnings if code == codes[-1] else ()) for code in codes]
+
+
+def refused(header: Header, refusal: Refused) -> list[bytes]:
+    """Return the negative acknowledgement for a message that was not stored, unless the sender wants none.
+
+    A message that gets CE or CR never reaches the application, so no application acknowledgement follows. At the
+    application level, AE means that the message is at fault, and AR that it is unsupported or may be sent again.
+    """
+    if header.wants(ACCEPT, is_success=False):
+        code = "CR" if refusal.code in _UNSUPPORTED else "CE"
+    elif header.wants(APPLICATION, is_success=False):
+        is_fault = refusal.code in _PLACES or refusal.code.startswith("bundle.")
+        code = "AE" if is_fault and refusal.code not in _UNSUPPORTED else "AR"
+    else:
+        return []
+    return [_message(header, code, _errors(refusal))]
 
 
 def batch(answers: list[bytes]) -> bytes:
@@ -87,38 +121,81 @@ def batch(answers: list[bytes]) -> bytes:
     return b"".join((b"BHS|^~\\&\r", *answers, b"BTS|%d\r" % len(answers)))
 
 
-def _message(header: Header, code: str, refusal: Refused | None = None) -> bytes:
-    mark = header.separator
+def _warnings(finding: Finding) -> list[_Error]:
+    number, default, text = _WARNINGS.get(finding.kind, (207, "MSH", "The message is held for review."))
+    is_listed = finding.kind == items.PARTLY_CONVERTED
+    places = [one.location for one in finding.details if is_listed and _PLACE.search(one.location)]
+    return [_Error(number, one, "W", finding.code or finding.kind, text) for one in places or [default]]
+
+
+def _errors(refusal: Refused) -> list[_Error]:
+    is_content = refusal.code.startswith("bundle.")
+    number, default = _PLACES.get(refusal.code, (102, "MSH") if is_content else _INTERNAL)
+    problems = refusal.problems if isinstance(refusal, BundleRefused) else ()
+    places = [one.path for one in problems if _PLACE.fullmatch(one.path)]
+    if not places and is_content and (named := _FIELD.match(refusal.detail)):
+        places = [named[0]]
+    text = _CAUSES.get(refusal.code, refusal.entry.cause)
+    return [_Error(number, one, "E", refusal.code, text) for one in dict.fromkeys(places or [default])]
+
+
+def _message(header: Header, code: str, errors: Sequence[_Error]) -> bytes:
+    mark, errors = header.separator, errors[:ERRORS_MAX]
     now = utc_now().strftime("%Y%m%d%H%M%S+0000").encode()
     event = header.text(9, 2).encode("ascii", "replace")[:3]
     kind = header.separators[:1].join((b"ACK", event, b"ACK") if event else (b"ACK",))
     own = secrets.token_hex(8).encode()
     sides = (header.raw(5), header.raw(6), header.raw(3), header.raw(4))
-    version = header.raw(12) or b"2.5.1"
-    processing = header.raw(11) or b"P"
-    lines = [
-        mark.join((b"MSH", header.separators, *sides, now, b"", kind, own, processing, version)),
-        mark.join((b"MSA", code.encode(), header.raw(10))),
+    msh = [
+        b"MSH",
+        header.separators,
+        *sides,
+        now,
+        b"",
+        kind,
+        own,
+        header.raw(11) or b"P",
+        header.raw(12) or b"2.5.1",
     ]
-    if refusal is not None:
-        lines.append(mark.join((b"ERR", *_error(header, refusal))))
-    return b"".join(line + b"\r" for line in lines)
+    if header.is_enhanced and code.startswith("A"):
+        msh += [
+            b"",
+            b"",
+            b"NE",
+            b"NE",
+        ]  # This message starts a new exchange, and needs no acknowledgement itself.
+    lines = [msh, [b"MSA", code.encode(), header.raw(10)]]
+    if _version(header) >= _ENCODED_SINCE:
+        lines += [_segment(header, one) for one in errors]
+    elif errors:
+        if (
+            errors[0].severity == "W"
+        ):  # These versions have no severity, so the text says that it is a warning.
+            lines[1].append(_escaped(header, f"Warning: {errors[0].text}"[:TEXT_CHARS_MAX]))
+        lines.append([b"ERR", header.separators[1:2].join(_repetition(header, one) for one in errors)])
+    return b"".join(mark.join(line) + b"\r" for line in lines)
 
 
-def _error(header: Header, refusal: Refused) -> list[bytes]:
-    number, place = _PLACES.get(refusal.code, _INTERNAL)
-    if isinstance(refusal, BundleRefused) and refusal.problems:
-        place = refusal.problems[0].path if _PLACE.fullmatch(refusal.problems[0].path) else place
-    found = _PLACE.fullmatch(place)
-    segment, field = (found[1], found[2] or "") if found else ("MSH", "")
-    cause = _escaped(header, _CAUSES.get(refusal.code, refusal.entry.cause))
-    component, part = header.separators[:1], header.separators[3:4] or b"&"
-    where = component.join((segment.encode(), b"1", field.encode()))
-    said = (str(number).encode(), _ERRORS[number].encode(), b"HL70357")
-    if _version(header) < _ENCODED_SINCE:
-        return [component.join((where, part.join(said)))]
-    own = component.join((refusal.code.encode(), b"", b"L"))
-    return [b"", where, component.join(said), b"E", own, b"", b"", cause]
+def _segment(header: Header, error: _Error) -> list[bytes]:
+    component = header.separators[:1]
+    own = component.join((error.code.encode(), b"", b"L"))
+    where, what = _location(header, error), component.join(_coded(error))
+    return [b"ERR", b"", where, what, error.severity.encode(), own, b"", b"", _escaped(header, error.text)]
+
+
+def _repetition(header: Header, error: _Error) -> bytes:
+    """Return an error as one repetition of ERR-1."""
+    part = header.separators[3:4] or b"&"
+    return header.separators[:1].join((_location(header, error), part.join(_coded(error))))
+
+
+def _location(header: Header, error: _Error) -> bytes:
+    segment, sequence, field = found.groups("") if (found := _PLACE.search(error.place)) else ("MSH", "", "")
+    return header.separators[:1].join(one.encode() for one in (segment, sequence or "1", field))
+
+
+def _coded(error: _Error) -> tuple[bytes, ...]:
+    return str(error.number).encode(), _ERRORS[error.number].encode(), b"HL70357"
 
 
 def _escaped(header: Header, text: str) -> bytes:

@@ -78,13 +78,22 @@ class MessageConverter:
         self._names = names
         self._standing = standing
 
-    def of(self, message: Message, now_ms: int) -> MessageEffects:
-        """Return the effects of a message. Raises Refused `bundle.*`, `mllp.nobodys`, `database.*`."""
+    def of(self, message: Message, now_ms: int, account: bytes | None = None) -> MessageEffects:
+        """Return the effects of a message. If a reviewer has chosen an `account`, its PID segment is ignored.
+
+        Raises Refused `bundle.*`, `mllp.nobodys`, `database.*`.
+        """
         found = read(message, "utf-8", senders=self._senders)
         persons = found.all("PID")
         if not persons or (len(persons) > 1 and found.event not in EVENTS):
             code = "bundle.several_patients" if persons else "bundle.no_patient"
             raise refuse([Problem(code, "PID", f"the message has {len(persons)} patients")])
+        if account is not None:
+            changed = MessageEffects(Change(f"Patient/{account.hex()}", None), is_told=False, traits=None)
+            _Message(found, changed.patient.reference, self._names, self._standing, now_ms).read(
+                message, changed
+            )
+            return changed
         numbers = patients.numbers(persons[0], found.authority)
         key = patients.key(numbers)
         if key is None:

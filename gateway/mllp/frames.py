@@ -32,10 +32,14 @@ def framed(message: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """The content of an MLLP frame. `is_cut` means that the next frame started before this one ended."""
+    """The content of an MLLP frame. `is_cut` means that the next frame started before this one ended.
+
+    `host` is the sender's address.
+    """
 
     content: bytes = field(repr=False)
     is_cut: bool = False
+    host: str = ""
 
 
 class FrameParser:

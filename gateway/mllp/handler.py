@@ -1,4 +1,4 @@
-"""Process MLLP frames, and acknowledge each message once the ingestion queue has stored it on disk.
+"""Process MLLP frames, and acknowledge each message once it is on disk, in the ingestion queue or the review queue.
 
 Processing is idempotent: a resent message with the same control ID (MSH-10) and content gets the same
 acknowledgement. Some senders reset their IDs daily, so different content under an old ID counts as a new message.
@@ -8,41 +8,38 @@ from __future__ import annotations
 
 import asyncio
 import io
-import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import structlog
 
-from consilium.database import TRANSIENT
+from consilium.gateway.audit.events import IMPORT, Activity, outcome_of
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp import acknowledgements
-from consilium.gateway.mllp.changes import MessageConverter, MessageEffects
+from consilium.gateway.mllp.delivery import Delivered, MessageDelivery
 from consilium.gateway.mllp.frames import Frame, framed
 from consilium.gateway.mllp.header import Header, header_of
-from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
+from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
-from consilium.ingest.queue.api import IngestionBatch, IngestionQueue
+from consilium.ingest.queue.api import IngestionQueue
 from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.hl7v2.survey import Trailers
 from consilium.ingest.readers.reader import MergeAssertion
+from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.problems import refuse
-from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.runtime.logging.throttle import LogThrottle
 
 BATCH_MESSAGES_MAX: Final = 10_000
 REFUSALS_SAID: Final = 20
 """The number of errors logged per sender and code before throttling starts."""
-_LOCKS: Final = 64
-_KEY: Final = Tag("consilium/messages-delivery/1")
-_UNKNOWN: Final = "receiving.unknown_patient"
 _BATCHES: Final = frozenset({b"BHS", b"FHS"})
 _log: Final = structlog.get_logger("gateway")
 
 
 class MessageHandler:
-    """Passes HL7 v2 messages to the ingestion queue and builds their acknowledgements.
+    """Delivers HL7 v2 messages and builds their acknowledgements. The constructor blocks on the database.
 
     `tell` receives patient merge and link assertions, which are never applied automatically. It may block.
     """
@@ -55,87 +52,91 @@ class MessageHandler:
         clock_ms: Callable[[], int],
         tell: Callable[[MergeAssertion], None],
         senders: SenderProfiles = NO_PROFILES,
+        audit: AuditTrail | None = None,
     ) -> None:
-        self._road = road
-        self._standing = standing
-        self._changes = MessageConverter(names, standing, senders)
+        self._delivery = MessageDelivery(road, names, standing, senders)
+        self._review = ReviewQueue(standing.database)
+        self._senders = senders
         self._clock_ms = clock_ms
         self._tell = tell
+        self._audit = audit
         self._throttle = LogThrottle(at_once=REFUSALS_SAID)
-        self._locks = [asyncio.Lock() for _ in range(_LOCKS)]
-        """These locks serialise the messages of each patient, because each is compared with the earlier ones."""
 
     async def answer(self, frame: Frame) -> bytes:
         """Process a frame. Return the framed acknowledgements, or empty bytes if the sender wants none."""
-        if frame.is_cut:
-            refusal = Refused("mllp.unfinished")
-            return framed(acknowledgements.refused(header_of(frame.content) or Header(), refusal))
-        found = await asyncio.to_thread(_messages, frame.content)
+        found = (
+            Refused("mllp.unfinished") if frame.is_cut else await asyncio.to_thread(_messages, frame.content)
+        )
         if isinstance(found, Refused):
-            return framed(acknowledgements.refused(header_of(frame.content) or Header(), found))
+            return b"".join(
+                map(framed, await self._reject(header_of(frame.content) or Header(), found, frame))
+            )
         trailers = Trailers()
         for message in found:
             trailers.add(message)
         faults = trailers.faults()
-        said = [await self._one(message, refuse(faults) if faults else None) for message in found]
-        said = [one for one in said if one]
-        if said and any(one[:3] in _BATCHES for message in found for one in message.around):
-            return framed(acknowledgements.batch(said))
-        return b"".join(map(framed, said))
+        answers = []
+        for message in found:
+            answers += await self._one(message, refuse(faults) if faults else None, frame)
+        if answers and any(one[:3] in _BATCHES for message in found for one in message.around):
+            return framed(acknowledgements.batch(answers))
+        return b"".join(map(framed, answers))
 
-    async def _one(self, message: Message, fault: Refused | None) -> bytes:
+    async def _one(self, message: Message, fault: Refused | None, frame: Frame) -> list[bytes]:
         header = header_of(message.segments[0]) if message.segments else None
         if header is None:
-            return acknowledgements.refused(Header(), Refused("bundle.bad_message"))
+            return await self._reject(Header(), Refused("bundle.bad_message"), frame)
         if header.is_answer:
-            return b""
+            return []
         try:
             if fault is not None:
                 raise fault
-            header.require_taken()
-            await self._take(message, _key(message, header))
+            header.require_acceptable(self._senders.select(header.names(3), header.names(4)).processing_id)
+            delivered = await self._delivery.deliver(message, header, self._clock_ms())
+            numbers = await asyncio.to_thread(self._hold, delivered) if delivered.findings else []
         except Refused as refusal:
-            self._say(refusal.code, header)
-            return acknowledgements.refused(header, refusal)
-        return acknowledgements.accepted(header)
+            return await self._reject(header, refusal, frame)
+        for finding, number in zip(delivered.findings, numbers, strict=True):
+            self._warn("mllp.held", finding.kind, header, item=number)
+        await self._record(header, frame, delivered, "", numbers)
+        return acknowledgements.accepted(header, delivered.findings)
 
-    def _say(self, code: str, header: Header) -> None:
+    def _hold(self, delivered: Delivered) -> list[int]:
+        """Store a message's findings in one transaction, and return their numbers in the review queue."""
+        with self._review.database.write():
+            numbers = [self._review.hold(one) for one in delivered.findings]
+        for claim in delivered.claims:
+            self._tell(claim)
+        return numbers
+
+    async def _reject(self, header: Header, refusal: Refused, frame: Frame) -> list[bytes]:
+        self._warn("mllp.refused", refusal.code, header)
+        await self._record(header, frame, Delivered(), refusal.code, ())
+        return acknowledgements.refused(header, refusal)
+
+    def _warn(self, event: str, code: str, header: Header, **more: int) -> None:
         sender = header.text(4) or header.text(3)
         if (unsaid := self._throttle.due((code, sender))) is not None:
             kind, number = header.text(9), header.text(10)
-            _log.warning("mllp.refused", code=code, sender=sender, kind=kind, number=number, unsaid=unsaid)
+            _log.warning(event, code=code, sender=sender, kind=kind, number=number, unsaid=unsaid, **more)
 
-    async def _take(self, message: Message, key: bytes) -> None:
-        """Queue a message's changes, unless they are already queued. Raises Refused."""
-        if await self._road.standing(key) is not None:
-            await asyncio.to_thread(
-                self._standing.finish, key
-            )  # The earlier attempt may have crashed before this step.
+    async def _record(
+        self, header: Header, frame: Frame, delivered: Delivered, code: str, held: Sequence[int]
+    ) -> None:
+        if self._audit is None:
             return
-        persons = [one.split(message.segments[0][3:4])[3:4] for one in message.segments if one[:3] == b"PID"]
-        async with self._locks[hash(str(persons)) % _LOCKS]:
-            changed = await asyncio.to_thread(self._changes.of, message, self._clock_ms())
-            begun = await asyncio.to_thread(self._standing.begin, key, changed.said, changed.over)
-            try:
-                await self._deliver(key, changed)
-            except Refused as refusal:
-                if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
-                    await asyncio.to_thread(self._standing.undo, key, begun)
-                raise
-            # A resent message returns early, so report its assertions before the next write can fail.
-            for claim in changed.claims:
-                await asyncio.to_thread(self._tell, claim)
-            await asyncio.to_thread(self._standing.finish, key, changed.patient.reference, changed.traits)
-
-    async def _deliver(self, key: bytes, changed: MessageEffects) -> None:
-        changes = (changed.patient, *changed.changes) if changed.is_told else tuple(changed.changes)
-        try:
-            if changes:
-                await self._road.take(IngestionBatch(key, SOURCE, changes))
-        except Refused as refusal:
-            if refusal.code != _UNKNOWN or changed.is_told:
-                raise
-            await self._road.take(IngestionBatch(key, SOURCE, (changed.patient, *changes)))
+        result = code or "".join(["accepted", *(f", review item {one}" for one in held[:10])])
+        await self._audit.record(
+            Activity(
+                IMPORT,
+                f"MLLP {header.text(9)[:3]}^{header.text(9, 2)[:3]} {result}",
+                outcome_of(code),
+                system=f"{header.text(3)}|{header.text(4)}",
+                address=frame.host,
+                patients=[one for batch in delivered.batches for one in batch.patients],
+                records=[one for batch in delivered.batches for one in batch.records if one],
+            )
+        )
 
 
 def _messages(content: bytes) -> list[Message] | Refused:
@@ -149,9 +150,3 @@ def _messages(content: bytes) -> list[Message] | Refused:
     except Refused as refusal:
         return refusal
     return found
-
-
-def _key(message: Message, header: Header) -> bytes:
-    """Return a message's idempotency key. It excludes MSH-7, which some senders update when they resend."""
-    said = [header.raw(number).hex() for number in (3, 4, 9, 10)]
-    return _KEY.digest(json.dumps([said, [one.hex() for one in message.segments[1:]]]).encode())

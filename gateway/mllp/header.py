@@ -1,6 +1,6 @@
 """Parse the MSH segment alone, which is enough to acknowledge a message.
 
-Source: HL7 v2.5.1 chapter 2 (MSH; 2.9.2, acceptance and application acknowledgments).
+Source: HL7 v2.5.1 chapter 2 (MSH; 2.9.2 and 2.9.3, the original and the enhanced mode).
 """
 
 from __future__ import annotations
@@ -11,16 +11,18 @@ from typing import Final
 
 from consilium.ledger.errors import Refused
 
+ACCEPT: Final = 15
+APPLICATION: Final = 16
+"""The fields of MSH that request the two levels of acknowledgement."""
 HEADER_BYTES_MAX: Final = 4_096
 FIELD_BYTES_MAX: Final = 250
 """The maximum length of a field that an acknowledgement echoes."""
 _HEADER: Final = re.compile(rb"(?:\A[\s\xef\xbb\xbf]*|[\r\n])MSH([^\w\s])([^\r\n]{0,%d})" % HEADER_BYTES_MAX)
 _UNSAFE: Final = bytes([*range(32), 127])
 _SEPARATORS: Final = b"^~\\&"
-_KINDS: Final = frozenset({"ADT", "ORU", "MDM", "VXU"})
 _VERSION: Final = re.compile(r"2(?:\.\d+)*")
 _PRODUCTION: Final = "P"
-_ACCEPTED_ALWAYS, _ACCEPTED_OK, _ACCEPTED_NOT = "AL", "SU", "ER"
+_CONDITIONS: Final = frozenset({"AL", "NE", "ER", "SU"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,18 +43,22 @@ class Header:
         parts = self.raw(number).split(self.separators[:1] or b"^")
         return parts[component - 1].decode("ascii", "replace").strip() if component <= len(parts) else ""
 
-    def require_taken(self) -> None:
-        """Check that the listener supports this message.
+    def names(self, number: int) -> list[str]:
+        """Return the local name and the universal id in a field that names a system, such as MSH-3."""
+        return [one.decode("utf-8", "replace") for one in self.raw(number).split(self.separators[:1])[:2]]
+
+    def require_acceptable(self, processing_id: str) -> None:
+        """Check the version, the processing id and the control ID.
+
+        `processing_id` is that of the sender's profile. Without one, MSH-11 must be P or empty.
 
         Raises:
-            Refused: `mllp.other_kind`, `mllp.other_version`, `mllp.not_production` or `mllp.unnumbered`.
+            Refused: `mllp.other_version`, `mllp.not_production` or `mllp.unnumbered`.
         """
-        if self.text(9).upper() not in _KINDS:
-            raise Refused("mllp.other_kind")
-        version, processing = self.text(12), self.text(11).upper()
+        version = self.text(12)
         if version and not _VERSION.fullmatch(version):
             raise Refused("mllp.other_version")
-        if processing and processing != _PRODUCTION:
+        if (self.text(11).upper() or _PRODUCTION) != (processing_id or _PRODUCTION):
             raise Refused("mllp.not_production")
         if not self.text(10):
             raise Refused("mllp.unnumbered")
@@ -62,16 +68,16 @@ class Header:
         """Whether this is an acknowledgement. Acknowledging one would cause an endless exchange."""
         return self.text(9).upper() in ("ACK", "MCF")
 
-    def mode(self, *, is_taken: bool) -> str:
-        """Return the first letter of the acknowledgement code: `A`, `C` in enhanced mode, or empty if none is wanted.
+    @property
+    def is_enhanced(self) -> bool:
+        """Whether the sender uses the enhanced mode. A value that is not in HL7 table 0155 counts as absent."""
+        return any(self.text(number).upper() in _CONDITIONS for number in (ACCEPT, APPLICATION))
 
-        Each message gets at most one acknowledgement.
-        """
-        accept, application = self.text(15).upper(), self.text(16).upper()
-        if not accept and not application:
-            return "A"
-        due = (_ACCEPTED_ALWAYS, _ACCEPTED_OK if is_taken else _ACCEPTED_NOT)
-        return "C" if accept in due else "A" if application in due else ""
+    def wants(self, level: int, *, is_success: bool) -> bool:
+        """Return whether the sender wants the acknowledgement of a level (ACCEPT or APPLICATION) for an outcome."""
+        if not self.is_enhanced:
+            return level == APPLICATION
+        return self.text(level).upper() in ("AL", "SU" if is_success else "ER")
 
 
 def header_of(content: bytes) -> Header | None:

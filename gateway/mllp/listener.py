@@ -11,7 +11,7 @@ import contextlib
 import socket as sockets
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import structlog
@@ -197,7 +197,7 @@ class _Conversation:
         count = 0
         try:
             for frame in self._frames.feed(chunk):
-                await self._send(await self._answer(frame))
+                await self._send(await self._answer(replace(frame, host=self._one.host)))
                 count += 1
         except Refused as refusal:
             raise await self._refused(refusal) from None
@@ -210,7 +210,7 @@ class _Conversation:
         """Send a final negative acknowledgement, if the message's header has arrived, and return the error."""
         header = header_of(self._frames.begun)
         if header is not None:
-            await self._send(framed(acknowledgements.refused(header, refusal)))
+            await self._send(b"".join(map(framed, acknowledgements.refused(header, refusal))))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LINGER_S):
                     while chunk := await self._reader.read(CHUNK_BYTES):

@@ -54,18 +54,18 @@ class ActiveRecordStore:
     def __init__(self, database: Database, *, is_prepared: bool = False) -> None:
         if not is_prepared:
             database.prepare(SCHEMA)
-        self._database = database
+        self.database = database
         self._hasher = QueueHasher.of(database)
 
     def of(self, topic: bytes) -> set[str]:
         """Return the references of a topic's active records."""
-        with self._database.read() as transaction:
+        with self.database.read() as transaction:
             rows = transaction.execute(_REFERENCES, {"of": topic}).scalars().all()
             return {transaction.decrypt(one).decode() for one in rows}
 
     def person(self, reference: str) -> Traits | None:
         """Return a patient's stored demographics, or None if there are none."""
-        with self._database.read() as transaction:
+        with self.database.read() as transaction:
             found = transaction.execute(_TRAITS, {"of": self.mark(reference)}).scalar()
             return None if found is None else transaction.unpack(found, Traits)
 
@@ -74,8 +74,8 @@ class ActiveRecordStore:
 
         Return the rows that were added.
         """
-        batch, added = batch_key(self._database, delivery), []
-        with self._database.write() as transaction:
+        batch, added = batch_key(self.database, delivery), []
+        with self.database.write() as transaction:
             transaction.insert_new(RETRACTING, [{"batch": batch, "mark": self.mark(one)} for one in over])
             for one in said:
                 row = {"topic": one.topic, "mark": self.mark(one.reference), "pending_batch": batch}
@@ -87,8 +87,8 @@ class ActiveRecordStore:
 
     def undo(self, delivery: bytes, begun: Iterable[TopicRecord]) -> None:
         """Discard a batch's new records and pending retractions after the ingestion queue rejected the batch."""
-        with self._database.write() as transaction:
-            batch = batch_key(self._database, delivery)
+        with self.database.write() as transaction:
+            batch = batch_key(self.database, delivery)
             transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == batch))
             for topic, reference in begun:
                 transaction.execute(
@@ -100,8 +100,8 @@ class ActiveRecordStore:
 
         `patient` is the reference of the message's patient, and `traits` are their demographics if these changed.
         """
-        which = {"of": batch_key(self._database, delivery)}
-        with self._database.write() as transaction:
+        which = {"of": batch_key(self.database, delivery)}
+        with self.database.write() as transaction:
             transaction.execute(_ASSIGN_PATIENTS, which)
             if marks := transaction.execute(_RETRACTIONS, which).scalars().all():
                 transaction.execute(ACTIVE.delete().where(ACTIVE.c.mark.in_(_RETRACTIONS)), which)
@@ -116,13 +116,13 @@ class ActiveRecordStore:
 
     def is_spent(self, reference: str) -> bool:
         """Return whether a reference was retracted. It is never reused, because its record may have been erased."""
-        with self._database.read() as transaction:
+        with self.database.read() as transaction:
             return transaction.execute(_IS_RETRACTED, {"of": self.mark(reference)}).first() is not None
 
     def describe(self, reference: str, known: Traits) -> None:
         """Store a patient's demographics, under the key of the account that the ingestion queue has for them."""
         mark = self.mark(reference)
-        with self._database.write() as transaction:
+        with self.database.write() as transaction:
             patient = _owner(transaction, mark)
             transaction.upsert(
                 DEMOGRAPHICS, {"mark": mark, "patient": patient, "traits": transaction.pack(patient, known)}

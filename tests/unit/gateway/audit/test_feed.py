@@ -15,7 +15,7 @@ from fhir.resources.R4B.auditevent import AuditEvent
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from consilium.config.sections import TelemetrySection
-from consilium.gateway.audit import feed as feeding, outbox, syslog
+from consilium.gateway.audit import outbox, syslog, trail
 from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.syslog import SyslogServer
 from consilium.gateway.core import request_facts
@@ -90,17 +90,17 @@ def feed_to(database, folder, **settings):
 
 @pytest.fixture(autouse=True)
 def _wait_for_each_event(monkeypatch):
-    monkeypatch.setattr(feeding, "STORE_WAIT_S", 60)
+    monkeypatch.setattr(trail, "STORE_WAIT_S", 60)
 
 
 async def test_a_locked_database_delays_the_event_and_not_the_response(database, tmp_path, monkeypatch):
     unlocked, add = threading.Event(), outbox.AuditOutbox.add
     monkeypatch.setattr(outbox.AuditOutbox, "add", lambda *arguments: unlocked.wait(60) and add(*arguments))
-    monkeypatch.setattr(feeding, "STORE_WAIT_S", 0.01)
+    monkeypatch.setattr(trail, "STORE_WAIT_S", 0.01)
     feed = feed_to(database, tmp_path, audit_address="127.0.0.1:1")  # Nothing is delivered.
     async with endpoint(feed) as client:
         assert (await client.get("/fhir/Group/a", headers=TOKEN)).status == 200
-    (storing,) = feed._storing
+    (storing,) = feed.trail._storing
     unlocked.set()
     await storing
     assert outbox.AuditOutbox(database).waiting() == 1

@@ -10,19 +10,21 @@ from consilium.gateway.mllp.frames import Frame
 from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.ingest.review.store import ReviewQueue
 from tests.unit.gateway.mllp.road import FakeRoad
 
 
 class Desk:
     """Hands messages over, and reads the answers."""
 
-    def __init__(self, database) -> None:
+    def __init__(self, database, **options) -> None:
         self.road = FakeRoad()
         self.standing = ActiveRecordStore(database)
         self.claims = []
+        self.review = ReviewQueue(database)
         clock = itertools.count(1_750_000_000_000, 1_000)
         self.taking = MessageHandler(
-            self.road, RecordIds(bytes(32)), self.standing, lambda: next(clock), self.claims.append
+            self.road, RecordIds(bytes(32)), self.standing, lambda: next(clock), self.claims.append, **options
         )
 
     async def answer(self, text: str | bytes) -> str:

@@ -3,11 +3,20 @@ value of the message."""
 
 from __future__ import annotations
 
+import asyncio
+import json
+import re
+
 import hl7
 import pytest
 
+from consilium.config.sections import Hl7Sender
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp.frames import Frame
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+from consilium.ingest.review import store
 from consilium.ledger.errors import Refused
+from tests.unit.gateway.mllp.conftest import Desk
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, header, message, result, segment
 
 SECRET = "Hodgkin"
@@ -37,7 +46,6 @@ async def test_accepted(desk):
 @pytest.mark.parametrize(
     ("said", "code", "place"),
     [
-        ({9: "SIU^S12"}, "AR", "MSH^1^9|200^"),
         ({12: "3.0"}, "AR", "MSH^1^12|203^"),
         ({11: "T"}, "AR", "MSH^1^11|202^"),
         ({10: ""}, "AE", "MSH^1^10|101^"),
@@ -72,23 +80,93 @@ async def test_what_a_message_lacks(desk, text, place):
     assert not desk.road.deliveries
 
 
-@pytest.mark.parametrize(
-    ("accept", "application", "good", "bad"),
-    [
-        ("AL", "NE", "CA", "CE"),
-        ("AL", "AL", "CA", "CE"),
-        ("ER", "AL", "AA", "CE"),
-        ("SU", "NE", "CA", ""),
-        ("NE", "AL", "AA", "AE"),
-        ("NE", "NE", "", ""),
-        ("", "AL", "AA", "AE"),
-    ],
-)
-async def test_the_enhanced_mode(desk, accept, application, good, bad):
-    text = with_header({15: accept, 16: application})
-    for said, code in ((text, good), (text.replace("\rPID", "\rZID"), bad)):
-        answer = await desk.answer(said)
-        assert (f"MSA|{code}|1" in answer) if code else answer == ""
+def codes(answer: str) -> str:
+    return " ".join(re.findall(r"\rMSA\|(\w+)\|1\b", answer))
+
+
+MODES = [
+    # MSH-15, MSH-16, and the answers if the message is stored, is invalid, is unsupported, or finds no room.
+    ("", "", "AA", "AE", "AR", "AR"),
+    ('""', '""', "AA", "AE", "AR", "AR"),
+    ("USA", "", "AA", "AE", "AR", "AR"),
+    ("AL", "AL", "CA AA", "CE", "CR", "CE"),
+    ("AL", "SU", "CA AA", "CE", "CR", "CE"),
+    ("AL", "ER", "CA", "CE", "CR", "CE"),
+    ("AL", "NE", "CA", "CE", "CR", "CE"),
+    ("AL", "", "CA", "CE", "CR", "CE"),
+    ("ER", "AL", "AA", "CE", "CR", "CE"),
+    ("ER", "SU", "AA", "CE", "CR", "CE"),
+    ("ER", "ER", "", "CE", "CR", "CE"),
+    ("ER", "NE", "", "CE", "CR", "CE"),
+    ("SU", "AL", "CA AA", "AE", "AR", "AR"),
+    ("SU", "SU", "CA AA", "", "", ""),
+    ("SU", "ER", "CA", "AE", "AR", "AR"),
+    ("SU", "NE", "CA", "", "", ""),
+    ("NE", "AL", "AA", "AE", "AR", "AR"),
+    ("NE", "SU", "AA", "", "", ""),
+    ("NE", "ER", "", "AE", "AR", "AR"),
+    ("NE", "NE", "", "", "", ""),
+    ("", "AL", "AA", "AE", "AR", "AR"),
+]
+
+
+async def test_both_acknowledgement_modes(desk):
+    for accept, application, *expected in MODES:
+        mode = {15: accept, 16: application}
+        text = with_header(mode)
+        sent = (text, text.replace("\rPID", "\rZID"), with_header(mode | {11: "T"}))
+        found = [codes(await desk.answer(one)) for one in sent]
+        desk.road.refusal = Refused("receiving.full")
+        found.append(codes(await desk.answer(with_header(mode | {3: "OTHER"}))))
+        desk.road.refusal = None
+        assert found == expected, mode
+
+
+async def test_the_application_acknowledgement_is_a_message_of_its_own(desk):
+    first, second, _ = (await desk.answer(with_header({15: "AL", 16: "AL"}))).split("\x1c\r")
+    accept, application = (one.split("\r")[0].split("|") for one in (first, second))
+    assert (accept[14:], application[14:]) == ([], ["NE", "NE"])
+    assert accept[9] != application[9]
+
+
+async def test_another_message_type_is_acknowledged_once_it_is_held(desk, monkeypatch):
+    text = with_header({9: "DFT^P03"})
+    monkeypatch.setattr(store, "OPEN_ITEMS_MAX", 0)
+    assert "MSA|AR|1\rERR||MSH^1^|207^Application internal error^HL70357|E|review.full" in await desk.answer(
+        text
+    )
+    monkeypatch.undo()
+    for _ in range(2):
+        assert "MSA|AA|1\rERR||MSH^1^9|200^Unsupported message type^HL70357|W|" in await desk.answer(text)
+    (item,) = desk.review.page()
+    assert (item.kind, desk.review.original(item.number)) == ("unknown-content", text.encode())
+    assert item.description.identifiers
+    assert not desk.road.deliveries
+    old = await desk.answer(with_header({9: "DFT^P03", 12: "2.3"}))
+    assert "MSA|AA|1|Warning: " in old
+    assert "\rERR|MSH^1^9^200&" in old
+
+
+async def test_a_profile_sets_the_processing_id(database):
+    desk = Desk(database, senders=SenderProfiles([Hl7Sender(application="LAB", processing_id="T")]))
+    assert "MSA|AR|1\rERR||MSH^1^11|202^" in await desk.answer(result())
+    assert "MSA|AR|1\rERR||MSH^1^11|202^" in await desk.answer(with_header({3: "RIS", 11: "T"}))
+    await desk.send(with_header({11: "T"}), with_header({3: "RIS"}))
+
+
+async def test_every_message_is_audited_without_its_content(database):
+    trail = AuditTrail(database, b"H" * 16)
+    desk = Desk(database, audit=trail)
+    for text in (result(), with_header({9: "DFT^P03"}), with_header({11: "T"})):
+        await desk.taking.answer(Frame(text.encode(), host="192.0.2.7"))
+    await asyncio.gather(*trail._storing)
+    events = [json.loads(one[one.index(b"{") :]) for one in trail.outbox.oldest(9).values()]
+    assert sorted((one["outcomeDesc"], one["outcome"]) for one in events) == [
+        ("MLLP DFT^P03 accepted, review item 1", "0"),
+        ("MLLP ORU^R01 accepted", "0"),
+        ("MLLP ORU^R01 mllp.not_production", "4"),
+    ]
+    assert events[0]["agent"] == [{"requestor": True, "name": "LAB|KH", "network": {"address": "192.0.2.7"}}]
 
 
 async def test_an_older_version_has_the_error_in_one_field(desk):

@@ -136,7 +136,8 @@ async def test_a_number_that_is_somebody_elses(desk):
     await desk.send(admission("A01"))
     other = {3: PERSON[3], 5: "Schmidt^Anna", 7: "19900101", 8: "F"}
     answer = await desk.answer(message("ORU^R01", person=other, number=2))
-    assert "MSA|AE|2\rERR||PID^1^3|204^" in answer
+    assert "MSA|AA|2\rERR||PID^1^3|204^Unknown key identifier^HL70357|W|" in answer
+    assert [one.kind for one in desk.review.page()] == ["identity-conflict"]
     assert "Schmidt" not in answer
 
 

@@ -1,0 +1,122 @@
+"""Convert an HL7 v2 message and pass its records to the ingestion queue, for the listener and for a replay."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from consilium.database import TRANSIENT
+from consilium.gateway.mllp.changes import MessageConverter, MessageEffects
+from consilium.gateway.mllp.findings import MessageFindings
+from consilium.gateway.mllp.header import Header
+from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
+from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, IngestionQueue, QueuedBatchStatus
+from consilium.ingest.readers.hl7v2.framing import Message
+from consilium.ingest.readers.hl7v2.messages import read
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+from consilium.ingest.readers.reader import MergeAssertion
+from consilium.ingest.review.items import IDENTITY_CONFLICT, Finding, kind_of
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+
+_LOCKS: Final = 64
+_KEY: Final = Tag("consilium/messages-delivery/1")
+_UNKNOWN: Final = "receiving.unknown_patient"
+_KINDS: Final = frozenset({"ADT", "ORU", "MDM", "VXU"})
+
+
+@dataclass(slots=True)
+class Delivered:
+    """The result of a delivery. The caller must hold the `findings` before it acknowledges the message."""
+
+    batches: list[AcceptedBatch] = field(default_factory=list)
+    findings: list[Finding] = field(default_factory=list)
+    claims: list[MergeAssertion] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Replay:
+    """The circumstances of a replay.
+
+    Attributes:
+        key: Derives the batch's idempotency key from the converted message.
+        account: The account that receives the records, whoever the message names.
+    """
+
+    key: Callable[[MessageEffects], bytes]
+    account: bytes | None = None
+
+
+class MessageDelivery:
+    """Delivers one institution's messages. A repeated delivery records nothing, and returns the same findings."""
+
+    def __init__(
+        self, road: IngestionQueue, names: RecordIds, standing: ActiveRecordStore, senders: SenderProfiles
+    ) -> None:
+        self._road = road
+        self._standing = standing
+        self._senders = senders
+        self._changes = MessageConverter(names, standing, senders)
+        self._locks = [asyncio.Lock() for _ in range(_LOCKS)]
+        """These locks serialise the messages of each patient, because each is compared with the earlier ones."""
+
+    async def deliver(
+        self, message: Message, header: Header, received_ms: int, replay: Replay | None = None
+    ) -> Delivered:
+        """Queue a message's changes. Raises Refused if the message is invalid or cannot be stored."""
+        key, result = message_key(message, header), Delivered()
+        parsed = await asyncio.to_thread(read, message, "utf-8", senders=self._senders)
+        found = MessageFindings(key, message, parsed)
+        if parsed.kind not in _KINDS:
+            return Delivered(findings=[found.unknown()])
+        persons = [one.split(message.segments[0][3:4])[3:4] for one in message.segments if one[:3] == b"PID"]
+        async with self._locks[hash(str(persons)) % _LOCKS]:
+            changed = await asyncio.to_thread(
+                self._changes.of, message, received_ms, replay.account if replay else None
+            )
+            try:
+                result.batches += await self._take(replay.key(changed) if replay else key, changed)
+            except Refused as refusal:
+                if kind_of(refusal.code) != IDENTITY_CONFLICT:
+                    raise
+                result.findings.append(found.rejected(refusal))
+        result.claims += changed.claims
+        result.findings += found.merges(changed.claims)
+        return result
+
+    async def _take(self, key: bytes, changed: MessageEffects) -> list[AcceptedBatch]:
+        """Queue the changes, unless they are already queued. Return their batch, if there are any."""
+        earlier = await self._road.standing(key)
+        if earlier is not None and earlier.standing is not QueuedBatchStatus.REFUSED:
+            await asyncio.to_thread(
+                self._standing.finish, key
+            )  # The earlier attempt may have crashed before this.
+            return [earlier]
+        begun = await asyncio.to_thread(self._standing.begin, key, changed.said, changed.over)
+        try:
+            batches = await self._submit(key, changed)
+        except Refused as refusal:
+            if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
+                await asyncio.to_thread(self._standing.undo, key, begun)
+            raise
+        await asyncio.to_thread(self._standing.finish, key, changed.patient.reference, changed.traits)
+        return batches
+
+    async def _submit(self, key: bytes, changed: MessageEffects) -> list[AcceptedBatch]:
+        changes = (changed.patient, *changed.changes) if changed.is_told else tuple(changed.changes)
+        try:
+            return [await self._road.take(IngestionBatch(key, SOURCE, changes))] if changes else []
+        except Refused as refusal:
+            if refusal.code != _UNKNOWN or changed.is_told or changed.patient.resource is None:
+                raise
+            return [await self._road.take(IngestionBatch(key, SOURCE, (changed.patient, *changes)))]
+
+
+def message_key(message: Message, header: Header) -> bytes:
+    """Return a message's idempotency key. It excludes MSH-7, which some senders update when they resend."""
+    said = [header.raw(number).hex() for number in (3, 4, 9, 10)]
+    return _KEY.digest(json.dumps([said, [one.hex() for one in message.segments[1:]]]).encode())

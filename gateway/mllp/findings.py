@@ -1,0 +1,60 @@
+"""Describe for the review queue what an HL7 v2 message did not bring into a chart."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from consilium.gateway.mllp.message_store import SOURCE
+from consilium.ingest.readers.hl7v2 import patients
+from consilium.ingest.readers.hl7v2.framing import Message
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage
+from consilium.ingest.readers.reader import MergeAssertion
+from consilium.ingest.readers.unconverted import Unconverted
+from consilium.ingest.review import findings, items
+from consilium.ingest.review.items import Detail, Finding
+from consilium.ledger.errors import Refused
+
+
+@dataclass(frozen=True, slots=True)
+class MessageFindings:
+    """Builds the findings about one message. `key` is the message's idempotency key."""
+
+    key: bytes
+    message: Message
+    parsed: ParsedMessage
+
+    def unknown(self) -> Finding:
+        """Return the finding for a message of a type that has no converter."""
+        refusal = Refused("mllp.other_kind")
+        detail = Detail("MSH-9", refusal.entry.cause, f"{self.parsed.kind}^{self.parsed.event}")
+        return replace(self.rejected(refusal), kind=items.UNKNOWN_CONTENT, details=[detail])
+
+    def rejected(self, refusal: Refused) -> Finding:
+        """Return the finding for a message that the pipeline did not accept."""
+        return findings.rejected(self._base(b"held"), refusal)
+
+    def partly_converted(self, unconverted: Sequence[Unconverted]) -> list[Finding]:
+        """Return the finding for the clinical content that was not converted, if there is any."""
+        return findings.partly_converted(self._base(b"partly"), unconverted)
+
+    def merges(self, claims: Sequence[MergeAssertion]) -> list[Finding]:
+        """Return a finding for each merge assertion."""
+        return [findings.merge(self._base(b"merge %d" % index), one) for index, one in enumerate(claims)]
+
+    def _base(self, purpose: bytes) -> Finding:
+        parsed = self.parsed
+        persons = [one for one in parsed.segments if one.name in ("PID", "MRG")]
+        numbers = [patients.numbers(one, parsed.authority) for one in persons]
+        sender = " at ".join(dict.fromkeys(filter(None, (parsed.application, parsed.sender))))
+        label = f"{parsed.kind}^{parsed.event} {parsed.segments[0].text(10)} from {sender}"
+        return Finding(
+            hashlib.sha256(self.key + purpose).digest(),
+            items.NOT_RECORDED,
+            SOURCE,
+            label,
+            items.HL7V2,
+            self.message.raw,
+            identifiers=[one for index, one in enumerate(numbers) if one and one not in numbers[:index]],
+        )
