@@ -81,7 +81,8 @@ def test_words_give_the_wallet_back(root: bytes) -> None:
         ("abandon " * 23, "23 words"),
         ("abandon " * 24, "checksum"),
         ("secretword " + "abandon " * 22 + "art", "word 1 is not in the list"),
-        ("abandon " * 200, "more than"),
+        ("abandon " * 200, "200 words"),
+        pytest.param("abandon " * 5_000, "more than", id="oversized"),
     ],
 )
 def test_bad_words_are_refused_and_never_repeated(words: str, why: str) -> None:
