@@ -7,7 +7,7 @@ and signed, so all parties with the same deals derive the same key, and an inval
 To change the membership, k or more old members deal their own *shares* to the new members. With Lagrange weights
 these add up to the same secret on a new polynomial, so all tags stay valid and the old shares become useless.
 
-These are joint Feldman key generation and share redistribution. The last dealer can bias a new key, which gives no
+These are joint Feldman key generation and `redistribution`. The last dealer can bias a new key, which gives no
 advantage against a pseudorandom function.
 """
 
@@ -18,12 +18,11 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.client.crypto import boxes, group, sharing
+from consilium.client.crypto import boxes, group, redistribution, sharing
 from consilium.client.crypto.sharing import (
     CUSTODIANS_MAX,
     Commitments,
     CompartmentKey,
-    CompartmentSecret,
     Index,
     Share,
 )
@@ -119,13 +118,10 @@ def make_deal(
     """
     if dealer not in dealers(chosen) or (share is None) != (chosen.previous is None):
         raise Refused("patients.not_a_dealer", dealer.hex())
-    while True:
+    if share is None:
         secret = sharing.make_compartment(chosen.threshold, len(chosen.members))
-        if share is not None:
-            coefficients = (share.scalar, *secret.coefficients[1:])
-            secret = CompartmentSecret(coefficients, secret.custodians)
-        if all(group.is_scalar(one.scalar) for one in secret.shares):
-            break
+    else:
+        secret = redistribution.split_share(share, chosen.threshold, len(chosen.members))
     parcels = sharing.encrypt_key_shares(
         secret, _dealt(chosen, dealer, secret.commitments), tuple(recipients)
     )
@@ -164,16 +160,7 @@ def combine(deals: Sequence[Deal], speaks_for: Callable[[bytes, bytes], bool]) -
         raise Refused(
             "patients.too_few_deals", f"{len(deals)} of the {needed} required key contributions were given"
         )
-    weights = _weights(deals)
-    commitments = tuple(
-        _sum(
-            [
-                group.multiply(weight, deal.commitments[at])
-                for deal, weight in zip(deals, weights, strict=True)
-            ]
-        )
-        for at in range(chosen.threshold)
-    )
+    commitments = redistribution.combine_commitments([deal.commitments for deal in deals], _weights(deals))
     if chosen.previous is not None and commitments[0] != chosen.previous.point:
         raise Refused("patients.bad_deal", "the key contributions do not add up to the previous key")
     return TagKey(chosen.chain_id, chosen.members, commitments)
@@ -187,15 +174,14 @@ def share_of(deals: Sequence[Deal], key: TagKey, member: bytes, recipient: boxes
     if member not in key.members:
         return None
     index = key.members.index(member) + 1
-    total: bytes | None = None
-    for deal, weight in zip(deals, _weights(deals), strict=True):
+    received: list[Share] = []
+    for deal in deals:
         dealt = _dealt(deal.plan, deal.dealer, deal.commitments)
         try:
-            scalar = sharing.decrypt_key_share(deal.parcels[index - 1], recipient, dealt, index).share.scalar
+            received.append(sharing.decrypt_key_share(deal.parcels[index - 1], recipient, dealt, index).share)
         except Refused as refusal:
             raise Refused("patients.bad_deal", f"{deal.dealer.hex()}: {refusal.words}") from None
-        total = group.scalar_multiply_add(weight, scalar, total or bytes(group.SCALAR_BYTES))
-    share = Share(index, total or b"")
+    share = redistribution.combine_shares(received, _weights(deals))
     if not sharing.share_matches(share, key.commitments):
         raise Refused("patients.bad_deal", "the combined key share does not match the commitments")
     return share
@@ -217,7 +203,7 @@ def _check(deal: Deal, speaks_for: Callable[[bytes, bytes], bool]) -> None:
     previous = chosen.previous
     if previous is not None:
         index = previous.members.index(deal.dealer) + 1
-        if deal.commitments[0] != sharing.verification_key(previous.commitments, index):
+        if not redistribution.deals_own_share(deal.commitments, previous.commitments, index):
             raise Refused(
                 "patients.bad_deal",
                 f"{name}: the contribution does not match this institution's share of the previous key",
@@ -234,15 +220,6 @@ def _weights(deals: Sequence[Deal]) -> tuple[bytes, ...]:
     if previous is None:
         return (group.public_scalar(1),) * len(deals)
     return sharing.lagrange_at_zero(tuple(previous.members.index(deal.dealer) + 1 for deal in deals))
-
-
-def _sum(points: Sequence[bytes]) -> bytes:
-    total = points[0]
-    for point in points[1:]:
-        total = group.add(total, point)
-    if not group.is_point(total):
-        raise Refused("sealing.bad_point", "the key contributions sum to an invalid group point")
-    return total
 
 
 def _signed(deal: Deal) -> Digest:

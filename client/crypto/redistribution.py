@@ -1,0 +1,55 @@
+"""Verifiable secret redistribution: pass a shared secret to a new group without reconstructing it.
+
+Each of k old holders *deals*: it shares its own share among the new holders, with Feldman commitments. A new holder
+verifies its sub-shares and adds them with the dealers' Lagrange weights. The result is a share of the same secret on
+an independent polynomial, so old and new shares do not combine. The same weighted sum of the dealers' commitments
+gives the new commitments, whose first point must be the unchanged public key.
+
+Sources: Desmedt and Jajodia, "Redistributing Secret Shares to New Access Structures and Its Applications", 1997;
+Wong, Wang and Wing, "Verifiable Secret Redistribution for Archive Systems", 2002.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import reduce
+
+from consilium.client.crypto import group, sharing
+from consilium.client.crypto.sharing import CompartmentSecret, Share
+from consilium.ledger.errors import Refused
+
+
+def split_share(share: Share, threshold: int, holders: int) -> CompartmentSecret:
+    """Return a random `threshold`-of-`holders` sharing whose secret is an existing share."""
+    while True:
+        random = sharing.make_compartment(threshold, holders)
+        secret = CompartmentSecret((share.scalar, *random.coefficients[1:]), holders)
+        if all(group.is_scalar(one.scalar) for one in secret.shares):
+            return secret
+
+
+def deals_own_share(dealt: Sequence[bytes], previous: tuple[bytes, ...], index: int) -> bool:
+    """Return whether a dealer's commitments share exactly its share of the `previous` sharing.
+
+    Raises Refused `sealing.bad_point`.
+    """
+    return dealt[0] == sharing.verification_key(previous, index)
+
+
+def combine_commitments(dealt: Sequence[Sequence[bytes]], weights: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Return the commitments of the weighted sum of the dealers' polynomials. Raises Refused `sealing.bad_point`."""
+    combined = tuple(
+        reduce(group.add, (group.multiply(weight, point) for weight, point in zip(weights, column, strict=True)))
+        for column in zip(*dealt, strict=True)
+    )
+    if not all(group.is_point(point) for point in combined):
+        raise Refused("sealing.bad_point", "the key contributions sum to an invalid group point")
+    return combined
+
+
+def combine_shares(dealt: Sequence[Share], weights: Sequence[bytes]) -> Share:
+    """Return the weighted sum of one holder's sub-shares. The caller checks it against the combined commitments."""
+    total = bytes(group.SCALAR_BYTES)
+    for share, weight in zip(dealt, weights, strict=True):
+        total = group.scalar_multiply_add(weight, share.scalar, total)
+    return Share(dealt[0].index, total)
