@@ -11,6 +11,7 @@ COMMANDS: Final[dict[str, str]] = {
     "corrections.correct": "records correct",
     "credential.issue": "credentials issue",
     "credential.revoke": "credentials revoke",
+    "custody.leave": "governance leaving",
     "delegation.pass_on": "delegation pass",
     "disclosure.consult": "access log",
     "documents.adopt": "documents adopt",

@@ -20,6 +20,7 @@ from consilium.contracts.access import (
     summaries,
     treatment,
 )
+from consilium.contracts.custody import resharing
 from consilium.contracts.erasure import (
     erasure,
     retention,
@@ -120,6 +121,7 @@ _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = ()
 """The contracts that replace version 4's contracts of the same name."""
 _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     replication.CONTRACT,  # the vote on the replication factor
+    resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
 

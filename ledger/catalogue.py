@@ -1995,7 +1995,28 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "custodian.no_share": _entry(
             "This custodian has no share for the record's compartment.",
-            "Deposit the share again from the wallet that made the compartment, or ask another custodian.",
+            "Ask another custodian, or wait with `consilium node wait-repaired`. Before protocol version 5, "
+            "deposit the share again from the wallet that made the compartment.",
+        ),
+        "custody.expired": _entry(
+            "The re-sharing reached the ledger after its custodians' confirmations had expired.",
+            "Nothing to do. The node starts the re-sharing again.",
+        ),
+        "custody.key_changed": _entry(
+            "The new commitments are invalid, or do not begin with the compartment's public key.",
+            "Report the sender to the network's operators. An unmodified node never sends this.",
+        ),
+        "custody.not_due": _entry(
+            "The epochs have been erased or re-shared already, or the ledger assigns them to other custodians.",
+            "Nothing to do. The node starts the re-sharing again if it is still needed.",
+        ),
+        "custody.not_removed": _entry(
+            "The key is not a removed validator, its institution runs another one, or the removal is already noted.",
+            "Nothing to do.",
+        ),
+        "custody.unconfirmed": _entry(
+            "Too few of the new custodians have confirmed that they hold their shares.",
+            "Start the custodians' nodes. The section `repair` of `consilium node status` names them.",
         ),
         "custodian.not_ours": _entry(
             "The chain does not name this institution as a custodian of that compartment's epoch.",

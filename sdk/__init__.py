@@ -66,6 +66,7 @@ from consilium.client.operations.network import (
 from consilium.client.operations.records import (
     copies,
     corrections,
+    custody,
     epochs,
     erasure,
     erasure_certificate,
@@ -110,6 +111,7 @@ __all__ = [
     "credentialing",
     "credentials",
     "custodians",
+    "custody",
     "decisions",
     "did_document",
     "disclosures",
@@ -176,6 +178,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "corrections.correct": corrections.correct,
     "credential.issue": credentials.issue,
     "credential.revoke": credentials.revoke,
+    "custody.leave": custody.announce_leaving,
     "delegation.pass_on": consent.pass_on,
     "disclosure.consult": disclosures.consult,
     "documents.adopt": documents.adopt,
@@ -234,6 +237,8 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
 """Maps each ledger operation to the SDK function that submits it."""
 
 NODES: Final[dict[str, str]] = {
+    "custody.note_removal": "a member's node reports that an institution's last validator was removed",
+    "custody.reshare": "a custodian's node commits the new sharings that the custodians have computed",
     "disclosure.attest": "a custodian's node attests what it released",
     "erasure.attest": "a holder's node attests what it destroyed",
     "governance.ready": "a candidate validator's node reports that it has caught up",
@@ -265,6 +270,7 @@ SUBJECTS: Final[dict[str, str]] = {
     "copies": "detect records from different institutions that duplicate one document",
     "corrections": "supersede a record with a corrected version, and notify its readers",
     "credentials": "issue and revoke licences and other credentials",
+    "custody": "announce that an institution leaves, so that its compartments move",
     "decisions": "store access decisions, so that a read can resume after a crash",
     "did_document": "represent identities as DIDs and DID documents",
     "disclosures": "fetch a patient's accounting of disclosures, with proof of completeness",

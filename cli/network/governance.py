@@ -25,6 +25,7 @@ from consilium.client.operations.network import governance
 from consilium.client.operations.network.contradictions import Contradiction, contradictions
 from consilium.client.operations.network.governance import ProposalLine
 from consilium.client.operations.network.history import said_last
+from consilium.client.operations.records.custody import announce_leaving
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.values import Hex32, Hex64
 from consilium.client.session import Session
@@ -263,6 +264,20 @@ async def replication(
     if not 1 <= factor <= ballot.FACTOR_MAX:
         raise Refused("replication.bad_factor", str(factor))
     return _counted(*await governance.propose_replication(session, factor))
+
+
+@app.command("leaving", epilog=example("consilium governance leaving --node demo/node-0"))
+@signed(by=institution)
+async def leaving(
+    session: Session,
+    withdraw: Annotated[bool, option("--withdraw", "Withdraw the announcement.")] = False,
+) -> Answer:
+    """Announce that the node's institution leaves the network, so that its compartments move to other members."""
+    done = await announce_leaving(session, leaving=not withdraw)
+    text = (
+        "The institution stays." if withdraw else "Keep the node running until its compartments have moved."
+    )
+    return Answer({"leaving": not withdraw, "transaction": done.id.hex()}, text)
 
 
 @app.command("vote", epilog=example("consilium governance vote 77a1… --node demo/node-1"))

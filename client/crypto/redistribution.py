@@ -39,7 +39,9 @@ def deals_own_share(dealt: Sequence[bytes], previous: tuple[bytes, ...], index: 
 def combine_commitments(dealt: Sequence[Sequence[bytes]], weights: Sequence[bytes]) -> tuple[bytes, ...]:
     """Return the commitments of the weighted sum of the dealers' polynomials. Raises Refused `sealing.bad_point`."""
     combined = tuple(
-        reduce(group.add, (group.multiply(weight, point) for weight, point in zip(weights, column, strict=True)))
+        reduce(
+            group.add, (group.multiply(weight, point) for weight, point in zip(weights, column, strict=True))
+        )
         for column in zip(*dealt, strict=True)
     )
     if not all(group.is_point(point) for point in combined):

@@ -41,7 +41,7 @@ from consilium.contracts.people import (
     identity,
     representation,
 )
-from consilium.contracts.records import records
+from consilium.contracts.records import records, sharings
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -164,8 +164,9 @@ def _attest_one(one: AttestedRelease, context: OperationContext) -> None:
     if not verdict.allow or verdict.patient is None or verdict.compartment is None:
         raise Refused("disclosure.not_allowed", one.transaction.hex())
     epoch = records.EPOCHS.get(state, verdict.compartment, records.epoch_bytes(one.epoch))
-    # Records of an earlier epoch are released by its custodians.
-    if one.epoch > verdict.epoch or epoch is None or context.sender not in epoch.custodians:
+    # Records of an earlier epoch are released by its custodians, and a release may precede a re-sharing.
+    former = sharings.former_custodians(state, verdict.compartment, one.epoch)
+    if one.epoch > verdict.epoch or epoch is None or context.sender not in (*epoch.custodians, *former):
         raise Refused("disclosure.not_the_custodian", verdict.compartment.hex())
     if not decision.time_ms <= one.released_ms < verdict.valid_until:
         raise Refused("disclosure.outside_window", str(one.released_ms))

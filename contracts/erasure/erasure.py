@@ -55,6 +55,7 @@ from consilium.contracts.kernel.operation import (
 from consilium.contracts.people import representation
 from consilium.contracts.records import (
     records,
+    sharings,
     tombstones,
 )
 from consilium.contracts.records.keepers import (
@@ -87,9 +88,10 @@ PENDING: Final = "pending"
 
 
 def holders_of(state: StateReader, record: records.Record) -> list[bytes]:
-    """Return the institutions that store a record's envelope: its author and its epoch's custodians."""
+    """Return the institutions that store a record's envelope: its author and its past or present custodians."""
     epoch = records.EPOCHS.get(state, record.compartment, records.epoch_bytes(record.epoch))
-    return [record.author, *(epoch.custodians if epoch is not None else [])]
+    former = sharings.former_custodians(state, record.compartment, record.epoch)
+    return [record.author, *(epoch.custodians if epoch is not None else []), *former]
 
 
 def holders_in(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
@@ -97,7 +99,11 @@ def holders_in(state: StateReader, compartment: bytes, epoch: int) -> list[bytes
     number = records.epoch_bytes(epoch)
     known = records.EPOCHS.get(state, compartment, number)
     keepers = KEEPERS.get(state, compartment, number)
-    return [*(known.custodians if known is not None else []), *(keepers.institutions if keepers else [])]
+    return [
+        *(known.custodians if known is not None else []),
+        *(keepers.institutions if keepers else []),
+        *sharings.former_custodians(state, compartment, epoch),
+    ]
 
 
 # --- requesting -------------------------------------------------------------------------------------------------------
@@ -289,6 +295,7 @@ def _erase_places(asked: Erasure, identifier: bytes, context: OperationContext) 
     for compartment, first, last in places:
         for epoch in range(first, last + 1):
             holders.update(dict.fromkeys(holders_in(state, compartment, epoch)))
+    holders.update(dict.fromkeys(sharings.added_custodians(state, asked.patient)))
     if asked.compartment is None:
         holders.update(dict.fromkeys(keepers_of(state, asked.patient)))
     if asked.compartment is not None and asked.epoch is not None:

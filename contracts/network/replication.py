@@ -16,6 +16,7 @@ from consilium.contracts.kernel import fields
 from consilium.contracts.kernel.operation import Contract, OperationSpec, Quota, Rank
 from consilium.contracts.network import ballot, governance, rules
 from consilium.contracts.people import identity
+from consilium.contracts.records import departures
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -56,8 +57,9 @@ def factor(state: StateReader, time_ms: int) -> int:
 
 
 def members(state: StateReader, institutions: Iterable[bytes]) -> list[bytes]:
-    """Return, in ascending order, those of the validators' `institutions` that are active and may be custodians."""
-    return [one for one in sorted({*institutions}) if identity.has_role(state, one, identity.CUSTODIAN)]
+    """Return, in ascending order, those of the validators' `institutions` that may become custodians."""
+    staying = [one for one in sorted({*institutions}) if not departures.is_leaving(state, one)]
+    return [one for one in staying if identity.has_role(state, one, identity.CUSTODIAN)]
 
 
 def holders_needed(threshold: int, factor: int) -> int:

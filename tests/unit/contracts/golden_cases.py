@@ -45,6 +45,7 @@ from consilium.testkit import contracts as w
 from consilium.testkit.contracts import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts import (
     golden_care_cases,
+    golden_custody_cases,
     golden_disclosure_cases,
     golden_erasure_cases,
     golden_writing_cases,
@@ -123,6 +124,7 @@ def build() -> dict[str, list[dict[str, Any]]]:
     everything = {
         **CASES,
         **golden_care_cases.CASES,
+        **golden_custody_cases.CASES,
         **golden_disclosure_cases.CASES,
         **golden_erasure_cases.CASES,
         **golden_writing_cases.CASES,
@@ -161,7 +163,9 @@ def _case(
         "body": codec.encode(body).hex(),
         **more,
     }
-    if operation.startswith(("documents.adopt", "governance.", "replication.", "rules.", "writing.stop")):
+    if operation.startswith(
+        ("custody.", "documents.adopt", "governance.", "replication.", "rules.", "writing.stop")
+    ):
         inputs["validators"] = [[v.key.hex(), v.institution.hex()] for v in world.validators.validators]
         inputs["ancestors"] = {"8": w.some("block/8", 32).hex()}
     recording = Recording(world.state)

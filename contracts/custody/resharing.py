@@ -1,0 +1,264 @@
+"""Re-sharing: replace the sharing of compartment keys, while their public keys stay the same.
+
+Custodians redistribute their shares off the chain (`client.crypto.redistribution`), because an encrypted share on
+the chain could never be erased. The ledger commits the result if it has the placement that `placement.target`
+prescribes, and if enough of its custodians have signed that they hold verified shares. Available from protocol
+version 5.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.contracts.custody import placement
+from consilium.contracts.kernel import fields
+from consilium.contracts.kernel.operation import Contract, OperationSpec, Quota
+from consilium.contracts.network import ballot
+from consilium.contracts.network.replication import Placement
+from consilium.contracts.people import identity
+from consilium.contracts.records import departures, records, sharings, tombstones
+from consilium.contracts.records.keepers import KEEPERS, KEEPERS_MAX, Keepers
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, Tag, is_group_point, verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import StateReader
+from consilium.ledger.weight import Weight
+
+SHARED_VERSION_MIN: Final = 5
+EPOCHS_MAX: Final = 128
+"""The maximum number of epochs in one operation."""
+REPEAT_PAUSE_MS: Final = 30_000
+"""How long a custodian must wait before it refreshes the same epoch twice in a row.
+
+Without the pause, it could keep making the other custodians' attempts obsolete.
+"""
+
+_CONFIRMATION: Final = Tag("consilium/resharing-confirmation/1")
+
+
+class NewSharing(codec.Wire, frozen=True):
+    """The commitments of an epoch's next sharing, whose number is `generation`."""
+
+    compartment: fields.Compartment
+    epoch: Annotated[records.EpochNumber, fields.EPOCH]
+    generation: fields.Count
+    commitments: Annotated[records.Commitments, fields.SHARING]
+
+
+class Terms(codec.Wire, frozen=True):
+    """What the epochs of one re-sharing have in common.
+
+    `passed_over` names a member that did not cooperate, so that the next one becomes a custodian in its place. The
+    ledger rejects the re-sharing from `expires_ms` on, so custodians can then delete its shares.
+    """
+
+    custodians: Annotated[records.Custodians, fields.CUSTODIANS]
+    passed_over: Annotated[codec.Bytes16 | None, fields.WHO]
+    expires_ms: fields.Instant
+
+
+class Confirmation(codec.Wire, frozen=True):
+    """A custodian's signature over `confirmation_digest`, which says that it has stored its verified new shares."""
+
+    custodian: fields.Who
+    key: fields.SigningKey
+    signature: fields.Proof
+
+
+class Reshare(codec.Wire, frozen=True):
+    """`custody.reshare`: a custodian commits new sharings of up to EPOCHS_MAX epochs. Nodes send this automatically.
+
+    It needs the confirmations of one more new custodian than the threshold, or of all if there are no more. An epoch
+    that has been erased, re-shared or assigned elsewhere in the meantime is skipped.
+    """
+
+    terms: Annotated[Terms, fields.PARTS]
+    sharings: Annotated[list[NewSharing], msgspec.Meta(min_length=1, max_length=EPOCHS_MAX), fields.PARTS]
+    confirmations: Annotated[
+        list[Confirmation], msgspec.Meta(max_length=records.CUSTODIANS_MAX), fields.PARTS
+    ]
+
+
+class Leave(codec.Wire, frozen=True):
+    """`custody.leave`: an institution announces that it leaves the network, or withdraws that announcement.
+
+    While it is leaving, its compartments move to other members, and it is not chosen for new ones.
+    """
+
+    is_leaving: Annotated[bool, fields.CLOSED]
+
+
+class NoteRemoval(codec.Wire, frozen=True):
+    """`custody.note_removal`: an institution reports that the removed validator `key` was its institution's last one.
+
+    That institution's compartments then move to other members. Nodes send this automatically.
+    """
+
+    key: fields.ValidatorKey
+
+
+def confirmation_digest(chain_id: bytes, terms: Terms, new: Sequence[NewSharing]) -> Digest:
+    """Return the digest that a custodian signs once it holds its shares of these sharings."""
+    return _CONFIRMATION.digest(codec.encode((chain_id, terms, list(new))))
+
+
+def live_epoch(state: StateReader, compartment: bytes, epoch: int) -> records.Epoch | None:
+    """Return an epoch whose shares are worth keeping: the current one, or an ended one with records.
+
+    Return None if the epoch is unknown, erased, or ended without records.
+    """
+    known = records.COMPARTMENTS.get(state, compartment)
+    if known is None or tombstones.shares_erased(state, known.patient, compartment, epoch):
+        return None
+    number = records.epoch_bytes(epoch)
+    if epoch != known.epoch and KEEPERS.get(state, compartment, number) is None:
+        return None
+    return records.EPOCHS.get(state, compartment, number)
+
+
+def is_prescribed(epoch: records.Epoch, terms: Terms, threshold: int, network: placement.Membership) -> bool:
+    """Return whether the terms and threshold are the placement that the epoch should have."""
+    passed_over = () if terms.passed_over is None else (terms.passed_over,)
+    return placement.target(epoch, network, passed_over) == Placement(tuple(terms.custodians), threshold)
+
+
+def is_unnoted_removal(state: StateReader, key: bytes, network: placement.Membership) -> bool:
+    """Return whether `custody.note_removal` is due for a validator key."""
+    retired = ballot.RETIRED.get(state, key)
+    if retired is None or retired.institution in network.operators:
+        return False
+    return not departures.departure(state, retired.institution).is_removed
+
+
+def _reshare(body: Reshare, context: OperationContext) -> None:
+    if context.time_ms >= body.terms.expires_ms:
+        raise Refused("custody.expired", f"it expired at {body.terms.expires_ms} ms")
+    confirmed, network = _confirmed(body, context), _membership(context)
+    applied = 0
+    for new in body.sharings:
+        needed = placement.confirmations_needed(Placement(tuple(body.terms.custodians), len(new.commitments)))
+        if confirmed < needed:
+            raise Refused("custody.unconfirmed", f"{confirmed} of the {needed} required custodians confirmed")
+        epoch = live_epoch(context.state, new.compartment, new.epoch)
+        if epoch is not None and _is_due(new, epoch, body.terms, network, context):
+            _replace(new, epoch, body.terms.custodians, context)
+            applied += 1
+    if not applied:
+        raise Refused(
+            "custody.not_due", f"none of the {len(body.sharings)} epochs can be re-shared like this"
+        )
+
+
+def _confirmed(body: Reshare, context: OperationContext) -> int:
+    """Verify the confirmations, and return the number of custodians that gave one."""
+    digest = confirmation_digest(context.chain_id, body.terms, body.sharings)
+    for one in body.confirmations:
+        problem = identity.key_standing(context.state, one.custodian, one.key, context.time_ms)
+        if (
+            one.custodian not in body.terms.custodians
+            or problem
+            or not verify(one.key, digest, one.signature)
+        ):
+            raise Refused("custody.unconfirmed", f"the confirmation of {one.custodian.hex()} is invalid")
+    return len({one.custodian for one in body.confirmations})
+
+
+def _is_due(
+    new: NewSharing,
+    epoch: records.Epoch,
+    terms: Terms,
+    network: placement.Membership,
+    context: OperationContext,
+) -> bool:
+    last = sharings.history(context.state, new.compartment, new.epoch)
+    if (
+        context.sender not in epoch.custodians
+        or new.generation != (0 if last is None else last.generation) + 1
+    ):
+        return False
+    is_repeated = last is not None and last.sender == context.sender and terms.custodians == epoch.custodians
+    if last is not None and is_repeated and context.time_ms < last.shared_ms + REPEAT_PAUSE_MS:
+        return False
+    return is_prescribed(epoch, terms, len(new.commitments), network)
+
+
+def _replace(
+    new: NewSharing, epoch: records.Epoch, custodians: list[bytes], context: OperationContext
+) -> None:
+    if new.commitments[0] != epoch.point or not all(map(is_group_point, new.commitments[1:])):
+        raise Refused("custody.key_changed", new.compartment.hex())
+    state, number = context.state, records.epoch_bytes(new.epoch)
+    original = sharings.Sharing(0, context.sender, epoch.begun_ms, epoch.threshold, [], [])
+    last = sharings.history(state, new.compartment, new.epoch) or original
+    added = [one for one in custodians if one not in epoch.custodians]
+    former = [one for one in dict.fromkeys([*last.former, *epoch.custodians]) if one not in custodians]
+    ever_added = list(dict.fromkeys([*last.added, *added]))
+    if max(len(former), len(ever_added)) > sharings.HISTORY_MAX:
+        raise Refused("records.too_many_keepers", f"the limit is {sharings.HISTORY_MAX} former custodians")
+    changed = records.Epoch(new.commitments, custodians, epoch.begun_ms)
+    records.EPOCHS.put(state, changed, new.compartment, number)
+    history = sharings.Sharing(
+        new.generation, context.sender, context.time_ms, last.first_threshold, former, ever_added
+    )
+    sharings.SHARINGS.put(state, history, new.compartment, number)
+    compartment = records.COMPARTMENTS.get(state, new.compartment)
+    if compartment is None:
+        raise Refused("records.unknown_compartment", new.compartment.hex())
+    if added and KEEPERS.get(state, new.compartment, number) is not None:
+        holders = list(dict.fromkeys([*sharings.added_custodians(state, compartment.patient), *added]))
+        if len(holders) > KEEPERS_MAX:
+            raise Refused("records.too_many_keepers", f"the limit is {KEEPERS_MAX} added custodians")
+        sharings.ADDED_FOR.put(state, Keepers(holders), compartment.patient)
+    event = sharings.Reshared(new.compartment, new.epoch, new.generation, added)
+    sharings.RESHARED.emit(context, [compartment.patient], event)
+
+
+def _leave(body: Leave, context: OperationContext) -> None:
+    if identity.require_lasting_key(context).kind != identity.INSTITUTION:
+        raise Refused("identity.not_an_institution", context.sender.hex())
+    known = departures.departure(context.state, context.sender)
+    if known.is_leaving != body.is_leaving:
+        _store_departure(context.sender, msgspec.structs.replace(known, is_leaving=body.is_leaving), context)
+
+
+def _note_removal(body: NoteRemoval, context: OperationContext) -> None:
+    retired = ballot.RETIRED.get(context.state, body.key)
+    if retired is None or not is_unnoted_removal(context.state, body.key, _membership(context)):
+        raise Refused("custody.not_removed", body.key.hex())
+    known = departures.departure(context.state, retired.institution)
+    _store_departure(retired.institution, msgspec.structs.replace(known, is_removed=True), context)
+
+
+def _store_departure(institution: bytes, departure: departures.Departure, context: OperationContext) -> None:
+    departures.DEPARTURES.put(context.state, departure, institution)
+    departures.CHANGED.emit(context, [institution], departure)
+
+
+def _membership(context: OperationContext) -> placement.Membership:
+    if context.validators is None:
+        raise ValueError("the operation context has no validator set")
+    return placement.membership(context.state, context.validators, context.time_ms)
+
+
+CONTRACT: Final = Contract(
+    name="custody",
+    operations=(
+        OperationSpec(
+            "custody.reshare", Reshare, _reshare, weight=Weight(fixed=1_000, each=60), quota=Quota.CARE
+        ),
+        OperationSpec("custody.leave", Leave, _leave, quota=Quota.NEVER_REFUSED),
+        OperationSpec(
+            "custody.note_removal",
+            NoteRemoval,
+            _note_removal,
+            weight=Weight(fixed=1_000, each=10),
+            quota=Quota.NEVER_REFUSED,
+        ),
+    ),
+    slots=(sharings.SHARINGS, sharings.ADDED_FOR, departures.DEPARTURES),
+    events=(sharings.RESHARED, departures.CHANGED),
+)
