@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from consilium.config.sections import time_zone_of
 from consilium.ingest.readers.cda.reader import ClinicalDocuments
 from consilium.ingest.readers.fhir_json import FhirJson
 from consilium.ingest.readers.fhir_xml import FhirXml
@@ -13,4 +14,10 @@ from consilium.ingest.readers.reader import FormatReader
 
 def format_readers(senders: SenderProfiles = NO_PROFILES) -> tuple[FormatReader, ...]:
     """Return a reader for each format. `senders` are the profiles of the institution's HL7 v2 senders."""
-    return (Ndjson(), FhirJson(), FhirXml(), ClinicalDocuments(), Hl7v2(senders))
+    return (
+        Ndjson(),
+        FhirJson(),
+        FhirXml(),
+        ClinicalDocuments(time_zone_of(senders.time_zone)),
+        Hl7v2(senders),
+    )

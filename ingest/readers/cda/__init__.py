@@ -1,4 +1,7 @@
-"""The reader of HL7 CDA documents, mainly C-CDA.
+"""The reader of HL7 CDA documents: C-CDA 1.1 and 2.1, and the older CCD and HITSP C32.
 
-`scan` checks the size, safety and confidentiality of a document before `conversion` passes it to `ccda-to-fhir`.
+`scan` checks a document's size, safety and confidentiality. `entries` passes each entry to the module for its kind.
+`elements` records which values they use, so that every other value is reported.
+
+Source of the mappings: HL7 Implementation Guide, C-CDA on FHIR.
 """

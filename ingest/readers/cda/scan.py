@@ -1,7 +1,7 @@
 """Stream through a CDA document to check its XML and limits, and to collect its privacy labels.
 
 The strictest confidentiality code and all DS4P sensitivity labels apply to every converted resource, because
-conversion loses the link to the source section.
+one section's text can repeat what another's label protects.
 
 Sources: HL7 CDA R2; HL7 Implementation Guide: Data Segmentation for Privacy, part 2.
 """
@@ -17,7 +17,13 @@ from consilium.ledger.errors import Refused
 
 NAMESPACE: Final = "urn:hl7-org:v3"
 ROOT: Final = "ClinicalDocument"
-ELEMENTS_MAX: Final = 1_000_000
+NODES_MAX: Final = 1_000_000
+"""The limit on elements and attributes together."""
+NODE_BYTES_MIN: Final = 12
+"""Real documents have over 20 bytes for each node. This limit keeps a document's tree within 20 times its size."""
+NODES_ALWAYS_ALLOWED: Final = 10_000
+ENTRY_NODES: Final = 5
+"""An entry counts as this many nodes, because each becomes a resource or a report."""
 DEPTH_MAX: Final = 100
 """The deepest real documents nest about forty levels."""
 
@@ -41,13 +47,14 @@ class CdaScanResult:
 
 def scan(text: bytes) -> CdaScanResult:
     """Scan a UTF-8 document. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
-    scanner = _Scanner()
+    scanner = _Scanner(min(NODES_MAX, NODES_ALWAYS_ALLOWED + len(text) // NODE_BYTES_MIN))
     parse(parser_for(scanner.begin, scanner.end), text)
     return scanner.found
 
 
 class _Scanner:
-    def __init__(self) -> None:
+    def __init__(self, nodes_max: int) -> None:
+        self._nodes_max = nodes_max
         self.found = CdaScanResult()
         self._count = 0
         self._open: list[bool] = []
@@ -55,13 +62,16 @@ class _Scanner:
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
         space, _, local = name.rpartition("|")
-        self._count += 1
+        self._count += (ENTRY_NODES if local == "entry" else 1) + len(attributes)
         if not self._open and (space, local) != (NAMESPACE, ROOT):
             raise Refused(
                 "bundle.not_xml", f"{local:.40} is not a ClinicalDocument in the namespace {NAMESPACE}"
             )
-        if self._count > ELEMENTS_MAX:
-            raise Refused("bundle.oversized", f"the document has more than {ELEMENTS_MAX} elements")
+        if self._count > self._nodes_max:
+            raise Refused(
+                "bundle.oversized",
+                f"the document has more than {self._nodes_max} elements and attributes, the limit for its size",
+            )
         if len(self._open) == DEPTH_MAX:
             raise Refused("bundle.too_deep", f"the document nests more than {DEPTH_MAX} levels deep")
         code = attributes.get("code", "")

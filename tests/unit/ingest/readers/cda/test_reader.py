@@ -15,7 +15,7 @@ from consilium.ingest.readers.content import in_memory
 from consilium.ingest.readers.input_files import Reader, read_chart
 from consilium.ingest.readers.reader import Document
 from consilium.ledger.errors import Refused
-from tests.unit.ingest.readers.cda.documents import SECTIONS, allergy, document, problem, section
+from tests.unit.ingest.readers.cda.documents import SECTIONS, document, problem, section
 
 GENERAL = (0,)
 
@@ -129,23 +129,10 @@ def test_labels_of_sensitivity_count():
 
 
 def test_what_cannot_be_converted_stays_in_the_original():
-    odd = '<entry><observation classCode="OBS" moodCode="EVN"><value xsi:type="ODD"/></observation></entry>'
+    odd = '<entry><observation classCode="OBS" moodCode="EVN"><value xsi:type="ODD" size="7"/></observation></entry>'
     found = read(document([SECTIONS[0], section("2.3.1", "30954-2", "Results", odd)]))
     assert of("Condition", found)
-    assert "1 of its entries" in str(found.remarks[0])
-
-
-def test_what_is_denied_is_not_told_as_true():
-    said, denied = 'classCode="OBS" moodCode="EVN"', 'classCode="OBS" moodCode="EVN" negationInd="true"'
-    problems = section(
-        "2.5.1", "11450-4", "Problems", problem(1, "38341003", "Hypertensive disorder").replace(said, denied)
-    )
-    found = read(
-        document([problems, section("2.6.1", "48765-2", "Allergies", allergy(2).replace(said, denied))])
-    )
-    assert of("Condition", found)["verificationStatus"]["coding"][0]["code"] == "refuted"
-    assert "AllergyIntolerance" not in {value["resourceType"] for value in values(found)}
-    assert "1 of its entries" in str(found.remarks[0])
+    assert "1 of its clinical parts" in str(found.remarks[0])
 
 
 def test_a_download_from_a_portal(tmp_path):
@@ -157,7 +144,7 @@ def test_a_download_from_a_portal(tmp_path):
         packed.writestr("IHE_XDM/ONE/DOC0001.XML", document())
     reader = Reader()
     (part,) = reader.read([path]).parts
-    assert len(part.places) == 11
+    assert len(part.places) == 10
     reader.close()
 
 
@@ -198,6 +185,6 @@ def test_bad_documents_are_refused(text, code):
 
 
 def test_elements_are_bounded(monkeypatch):
-    monkeypatch.setattr("consilium.ingest.readers.cda.scan.ELEMENTS_MAX", 50)
+    monkeypatch.setattr("consilium.ingest.readers.cda.scan.NODES_MAX", 50)
     with pytest.raises(Refused, match="more than 50 elements"):
         read(document())

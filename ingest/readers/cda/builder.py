@@ -1,0 +1,88 @@
+"""Collect the resources of one CDA document: name, label and validate each of them."""
+
+from __future__ import annotations
+
+import uuid
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.times import Times
+from consilium.ingest.readers.converted import Json, resource, resource_urn
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import check
+
+
+class NotConvertedError(Exception):
+    """An entry has no faithful FHIR form. The message is the reason."""
+
+
+class Builder:
+    """The resources that have been converted so far.
+
+    Attributes:
+        patient: The Reference to the document's patient, once there is one.
+    """
+
+    def __init__(self, times: Times, base: uuid.UUID, written: str | None, labels: Sequence[Json]) -> None:
+        """Start a document that was `written` at an instant. `base` is the namespace of its patient's resources."""
+        self.times = times
+        self.patient: Json = {}
+        self.made: list[Resource] = []
+        self._base = base
+        self._written = written
+        self._labels = labels
+        self._repeats: Counter[str] = Counter()
+
+    def add(self, value: Json, *identity: object) -> Json:
+        """Add a resource and return a Reference to it. Raises NotConvertedError if it is not valid FHIR.
+
+        The resource's id comes from its identifiers and `identity`, so a later document about the same patient yields
+        a new version. Identifiers alone are not enough, because some systems give many entries the same one. Without
+        identifiers, the id comes from the whole content.
+        """
+        kind, value = value["resourceType"], _pruned(value)
+        key = (value["identifier"], _pruned(list(identity))) if "identifier" in value else value
+        name = f"{kind} {msgspec.json.encode(key).decode()}"
+        self._repeats[name] += 1
+        url = resource_urn(self._base, name, self._repeats[name])
+        # The Patient stays unlabelled, because every chart needs it.
+        meta = {"lastUpdated": self._written, "security": [] if kind == "Patient" else list(self._labels)}
+        head = _pruned({"resourceType": kind, "id": url.removeprefix("urn:uuid:"), "meta": meta})
+        made = resource(head | value, kind, url)
+        checked = check(made)
+        if checked.faults:
+            raise NotConvertedError(f"{checked.faults[0].path}: {checked.faults[0].reason}")
+        self.made.append(replace(made, checked=checked))
+        return {"reference": url}
+
+    @contextmanager
+    def attempt(self, node: Node) -> Iterator[None]:
+        """Convert an element. On NotConvertedError, discard its resources and report all of it as unconverted."""
+        made, used = len(self.made), len(node.source.used)
+        try:
+            yield
+        except NotConvertedError as error:
+            del self.made[made:]
+            node.source.forget_since(used)
+            for inner in () if node.element is None else node.element.iter():
+                node.source.reasons.pop(inner, None)
+            node.explain(str(error))
+
+
+def _pruned(value: Any) -> Any:
+    """Remove the empty members, which FHIR does not allow."""
+    if isinstance(value, dict):
+        return {name: kept for name, one in value.items() if not _is_empty(kept := _pruned(one))}
+    if isinstance(value, list):
+        return [kept for one in value if not _is_empty(kept := _pruned(one))]
+    return value
+
+
+def _is_empty(value: object) -> bool:
+    return value is None or (isinstance(value, str | list | dict) and not value)

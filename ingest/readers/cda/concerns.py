@@ -1,0 +1,282 @@
+"""Convert problems and allergies, which CDA wraps in a concern that has its own status."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from consilium.ingest.readers.cda import statements
+from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
+from consilium.ingest.readers.cda.concepts import (
+    HL7,
+    SNOMED,
+    coded,
+    codes,
+    concept,
+    identifiers,
+    named,
+    party,
+    text,
+    with_text,
+)
+from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.statements import related, take_frame, templates
+from consilium.ingest.readers.cda.times import has_ended
+from consilium.ingest.readers.converted import Json
+
+_OBSERVED_STATUSES: Final = {
+    "55561003": "active",
+    "90734009": "active",  # chronic
+    "73425007": "inactive",
+    "392521001": "inactive",  # history of
+    "413322009": "resolved",
+}
+_PROBLEM_STATUSES: Final = _OBSERVED_STATUSES | {"246455001": "recurrence", "277022003": "remission"}
+_CONCERN_STATUSES: Final = {
+    "active": "active",
+    "suspended": "inactive",
+    "aborted": "inactive",
+    "completed": "inactive",
+}
+_ANY_PROBLEM: Final = frozenset({"55607006", "64572001", "404684003"})
+_NO_PROBLEMS: Final = {"system": SNOMED, "code": "160245001", "display": "No current problems or disability"}
+_RULED_OUT: Final = {"415684004": "provisional", "410516002": "refuted"}
+
+_ALLERGY_KINDS: Final[dict[str, tuple[str | None, str | None]]] = {
+    "419199007": ("allergy", None),
+    "416098002": ("allergy", "medication"),
+    "414285001": ("allergy", "food"),
+    "426232007": ("allergy", "environment"),
+    "232347008": ("allergy", "environment"),
+    "59037007": ("intolerance", "medication"),
+    "235719002": ("intolerance", "food"),
+    "419511003": (None, "medication"),
+    "418471000": (None, "food"),
+    "418038007": (None, None),
+    "420134006": (None, None),
+    "282100009": (None, None),
+    "106190000": ("allergy", None),
+}
+"""The type and category for each SNOMED CT code that names a kind of allergy, and not a substance."""
+_NO_ALLERGY: Final = {
+    None: ("716186003", "No known allergy"),
+    "medication": ("409137002", "No known drug allergy"),
+    "food": ("429625007", "No known food allergy"),
+    "environment": ("428607008", "No known environmental allergy"),
+}
+_NONE_KNOWN: Final = re.compile(r"\b(?:no known|no active|no allerg|none\b|nk[dfm]?a\b)", re.IGNORECASE)
+_SEVERITIES: Final = {"255604002": "mild", "6736007": "moderate", "24484000": "severe", "399166001": "severe"}
+_CRITICALITIES: Final = {"CRITL": "low", "CRITH": "high", "CRITU": "unable-to-assess"}
+_REACTION: Final = templates(ccda="9", ccd="54")
+_SEVERITY: Final = templates(ccda="8", ccd="55", ihe="1")
+_AGE: Final = templates(ccda="31", ccd="38")
+
+
+def problem(builder: Builder, node: Node, concern: Node, category: str) -> Json:
+    """Add a Condition and return a Reference to it. `concern` is absent if the problem stands alone."""
+    statements.require_event(node)
+    said, code = text(node.child("text")), concept(node.child("value"))
+    verification = next((_RULED_OUT[one] for one in _status_codes(node) if one in _RULED_OUT), None)
+    if statements.is_negated(node):
+        is_general = codes(node.child("value")) & _ANY_PROBLEM
+        code, verification = ({"coding": [_NO_PROBLEMS]}, None) if is_general else (code, "refuted")
+    code = with_text(code, said)
+    if not code:
+        raise NotConvertedError("it names no problem")
+    clinical = _clinical_status(node, concern, _PROBLEM_STATUSES)
+    when = node.child("effectiveTime")
+    period = builder.times.period(when)
+    end = period.get("end")
+    if end and clinical in ("active", "recurrence"):
+        # FHIR does not allow an end on an active problem, and the status is what the sender maintains.
+        said, end = f"{said} End date: {end}".strip(), None
+    kind = concept(node.child("code")) if codes(node.child("code")) - {"ASSERTION"} else {}
+    node.child("code").take_all()
+    value = {
+        "resourceType": "Condition",
+        "identifier": identifiers(node),
+        **_statuses("condition-clinical", clinical, "condition-ver-status", verification, node, concern),
+        "category": [coded(f"{HL7}condition-category", category), kind],
+        "code": code,
+        "subject": builder.patient,
+        "onsetDateTime": period.get("start"),
+        "abatementDateTime": end,
+        **_recorded(builder, node, concern),
+        "note": _notes(node, concern, said, code),
+    }
+    return builder.add(value, code.get("coding") or code)
+
+
+def allergy(builder: Builder, node: Node, concern: Node) -> Json:
+    """Add an AllergyIntolerance and return a Reference to it."""
+    statements.require_event(node)
+    said, code = text(node.child("text")), _substance(node)
+    kind, category = None, None
+    for one in (node.child("value"), node.child("code")):  # Older templates have the kind in `code`.
+        if known := sorted(codes(one) & _ALLERGY_KINDS.keys()):
+            kind, category = _ALLERGY_KINDS[known[0]]
+            statements.approximate(one)
+        elif one.name == "value" and not code:
+            code = concept(one)
+        elif codes(one) == {"ASSERTION"}:
+            one.take_all()
+    verification = None
+    if statements.is_negated(node):
+        if code.get("coding") or (code and not _NONE_KNOWN.search(code["text"])):
+            verification = "refuted"
+        else:
+            number, display = _NO_ALLERGY[category]
+            said = said or code.get("text", "")
+            code = {"coding": [{"system": SNOMED, "code": number, "display": display}]}
+    code = with_text(code, said if verification or not code else "")
+    reactions, severity = _reactions(builder, node)
+    if not code and not reactions:
+        raise NotConvertedError("it names no substance or reaction")
+    clinical = _clinical_status(node, concern, _OBSERVED_STATUSES)
+    period = builder.times.period(node.child("effectiveTime"))
+    value = {
+        "resourceType": "AllergyIntolerance",
+        "identifier": identifiers(node),
+        **_statuses(
+            "allergyintolerance-clinical",
+            clinical,
+            "allergyintolerance-verification",
+            verification,
+            node,
+            concern,
+        ),
+        "type": kind,
+        "category": [category],
+        "criticality": _criticality(node),
+        "code": code,
+        "patient": builder.patient,
+        **({"onsetPeriod": period} if period.get("end") else {"onsetDateTime": period.get("start")}),
+        **_recorded(builder, node, concern),
+        "note": [*_notes(node, concern, said, code), {"text": severity and f"Severity: {severity}"}],
+        "reaction": reactions,
+    }
+    return builder.add(value, code.get("coding") or code)
+
+
+def _substance(node: Node) -> Json:
+    agents = [one for one in node.children("participant") if one.peek("typeCode") == "CSM"]
+    if len(agents) > 1:
+        raise NotConvertedError("it names several substances")
+    entity = agents[0].child("participantRole/playingEntity") if agents else node.child("absent")
+    return named(entity)
+
+
+def _reactions(builder: Builder, node: Node) -> tuple[list[Json], str]:
+    """Return the reactions, and the allergy's own severity as text if no reaction can carry it."""
+    overall, overall_text = _severity(node)
+    found = []
+    is_carried = False
+    for one in related(node, _REACTION, link="MFST"):
+        if one.templates & _SEVERITY or "SEV" in codes(one.child("code")):
+            continue
+        said, manifestation = text(one.child("text")), concept(one.child("value"))
+        if not manifestation and not codes(one.child("code")) <= {"ASSERTION", "418799008"}:
+            manifestation = concept(one.child("code"))
+        if not (manifestation := with_text(manifestation, said)):
+            continue
+        take_frame(one)
+        severity, severity_text = _severity(one)
+        is_carried |= bool(overall) and (severity == overall or not severity_text)
+        found.append(
+            {
+                "manifestation": [manifestation],
+                "description": said if said != manifestation.get("text") else None,
+                "onset": builder.times.start(one.child("effectiveTime")),
+                "severity": severity if severity_text else overall,
+                "note": [{"text": f"Severity: {severity_text}"}] if severity_text and not severity else [],
+            }
+        )
+    return found, "" if is_carried else overall_text
+
+
+def _severity(node: Node) -> tuple[str | None, str]:
+    """Return FHIR's severity, if it has an equivalent, and the sender's words for it."""
+    for one in related(node, _SEVERITY, "SEV"):
+        value = one.child("value")
+        severity = _SEVERITIES.get(value.peek("code"))
+        words = (
+            text(value.child("originalText")),
+            value.peek("displayName"),
+            text(one.child("text")),
+            severity,
+        )
+        if said := next(filter(None, words), None):
+            take_frame(one)
+            statements.approximate(value)
+            return severity, said
+    return None, ""
+
+
+def _criticality(node: Node) -> str | None:
+    for one in related(node, templates(ccda="145"), "82606-5"):
+        if found := _CRITICALITIES.get(one.child("value").peek("code")):
+            take_frame(one)
+            statements.approximate(one.child("value"))
+            return found
+    return None
+
+
+def _status_codes(node: Node) -> list[str]:
+    return [code for one in related(node, frozenset(), "33999-4") for code in codes(one.child("value"))]
+
+
+def _clinical_status(node: Node, concern: Node, observed: dict[str, str]) -> str | None:
+    """Return the status that a status observation gives, or else the one that the concern and the dates imply."""
+    of_concern = statements.status(concern, _CONCERN_STATUSES)
+    stated = statements.observed_status(node, observed) or statements.observed_status(concern, observed)
+    when = node.child("effectiveTime")
+    # Some systems write an unknown end on every entry, so it counts only if the concern is closed too.
+    if has_ended(when) and (when.child("high").peek("value") or of_concern == "inactive"):
+        return stated or "resolved"
+    return stated or of_concern
+
+
+def _statuses(
+    clinical_system: str,
+    clinical: str | None,
+    system: str,
+    verification: str | None,
+    node: Node,
+    concern: Node,
+) -> Json:
+    if any(statements.status(one, {"nullified": "yes"}) for one in (node, concern)):
+        clinical, verification = None, "entered-in-error"
+    statements.status(node, {"completed": ""})
+    return {
+        "clinicalStatus": coded(HL7 + clinical_system, clinical),
+        "verificationStatus": coded(HL7 + system, verification),
+    }
+
+
+def _recorded(builder: Builder, node: Node, concern: Node) -> Json:
+    """Return who recorded the entry and when. A concern starts when it is entered in the chart."""
+    author = node.child("author") or concern.child("author")
+    concern.child("effectiveTime").explain(
+        "these are the dates of the concern, not of the illness", is_clinical=False
+    )
+    return {
+        "recordedDate": builder.times.point(author.child("time"))
+        or builder.times.start(concern.child("effectiveTime")),
+        "recorder": party(author.child("assignedAuthor")),
+    }
+
+
+def _notes(node: Node, concern: Node, said: str, code: Json) -> list[Json]:
+    ages = []
+    for one in related(node, _AGE):
+        age = one.child("value")
+        if age.peek("value"):
+            take_frame(one)
+            ages.append({"text": f"Age at onset: {age.take('value')} {age.take('unit')}".strip()})
+    known = (code.get("text"), said)
+    return [
+        {"text": said if said != code.get("text") else None},
+        *statements.notes(node, known, own_text=False),
+        *statements.notes(concern, known),
+        *ages,
+    ]

@@ -1,0 +1,157 @@
+"""Convert a whole CDA document: its patient, its sections' entries, and a Composition with its narrative."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hashlib
+import uuid
+from collections.abc import Sequence
+from datetime import tzinfo
+from typing import Final, NamedTuple
+
+from consilium.ingest.readers.cda import activities, concepts
+from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
+from consilium.ingest.readers.cda.elements import Node, Source
+from consilium.ingest.readers.cda.entries import convert_section
+from consilium.ingest.readers.cda.leftovers import leftovers
+from consilium.ingest.readers.cda.narrative import narrative
+from consilium.ingest.readers.cda.patient import patient
+from consilium.ingest.readers.cda.times import Times
+from consilium.ingest.readers.converted import Json, names
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.unconverted import Unconverted
+from consilium.ledger.errors import Refused
+
+_CUSTODIAN: Final = "custodian/assignedCustodian/representedCustodianOrganization/name"
+
+
+class _Section(NamedTuple):
+    node: Node
+    entries: list[Json]
+    sections: list[_Section]
+
+
+class Conversion(NamedTuple):
+    """A document's resources, with the Patient first if it has one, and the content that they lack."""
+
+    resources: list[Resource]
+    unconverted: list[Unconverted]
+
+
+def convert(text: bytes, labels: Sequence[Json], local_zone: tzinfo | None) -> Conversion:
+    """Convert a UTF-8 document that has passed `scan`. Every resource but the Patient gets the security `labels`.
+
+    Raises:
+        Refused: `bundle.invalid_resource` if the patient is not valid, or `bundle.oversized`.
+    """
+    source = Source(text)
+    root = Node(source, source.root)
+    role = root.child("recordTarget/patientRole")
+    times = Times(root.child("effectiveTime"), local_zone)
+    builder = Builder(times, _namespace(role, text), times.instant(root.child("effectiveTime")), labels)
+    if not role:
+        root.child("component").explain("the document has no patient")
+        return Conversion([], leftovers(source))
+    try:
+        builder.patient = builder.add(patient(role, times))
+    except NotConvertedError as error:
+        raise Refused("bundle.invalid_resource", f"/ClinicalDocument/recordTarget: {error}") from None
+    visit = root.child("componentOf/encompassingEncounter")
+    encounter = None
+    if visit.child("effectiveTime").peek("value") or visit.child("effectiveTime/low").peek("value"):
+        with builder.attempt(visit):
+            encounter = activities.encounter(builder, visit)
+    sections = [_section(builder, one) for one in root.children("component/structuredBody/component/section")]
+    if body := root.child("component/nonXMLBody"):
+        with builder.attempt(body):
+            _unstructured(builder, root, body.child("text"))
+    else:
+        _composition(builder, root, encounter, sections)
+    return Conversion(builder.made, leftovers(source))
+
+
+def _namespace(role: Node, text: bytes) -> uuid.UUID:
+    """Return the same namespace for all documents that give the patient the same first identifier and birth date."""
+    number = next(
+        (one for one in role.children("id") if one.peek("root") and not one.peek("nullFlavor")), None
+    )
+    if number is None:
+        return names(hashlib.sha256(text).digest())
+    key = (number.peek("root"), number.peek("extension"), role.child("patient/birthTime").peek("value")[:8])
+    return names(hashlib.sha256("\0".join(key).encode()).digest())
+
+
+def _section(builder: Builder, node: Node, *, is_others: bool = False) -> _Section:
+    """Convert the entries of a section and of those inside it, unless it is about another person."""
+    is_others = is_others or bool(node.child("subject"))
+    if is_others:
+        node.explain("the section is about another person than the patient")
+    entries = [] if is_others else convert_section(builder, node)
+    inner = [_section(builder, one, is_others=is_others) for one in node.children("component/section")]
+    return _Section(node, entries, inner)
+
+
+def _composition(builder: Builder, root: Node, encounter: Json | None, sections: Sequence[_Section]) -> None:
+    with builder.attempt(root.child("component")):
+        kind = concepts.concept(root.child("code"))
+        date = builder.times.point(root.child("effectiveTime"))
+        authors = [found for one in root.children("author/assignedAuthor") if (found := concepts.party(one))]
+        missing = concepts.absent(root.child("absent"))
+        title = root.child("title").take_text() or kind.get("text")
+        value = {
+            "resourceType": "Composition",
+            "identifier": next(iter(concepts.identifiers(root)), None),
+            # CDA has no draft documents, except through this extension.
+            "status": "preliminary" if root.child("statusCode").take("code") == "active" else "final",
+            "type": kind or missing,
+            "subject": builder.patient,
+            "encounter": encounter,
+            **({"date": date} if date else {"_date": missing}),
+            "author": authors or [missing],
+            **({"title": title} if title else {"_title": missing}),
+            "custodian": {"display": root.child(_CUSTODIAN).take_text()},
+            "section": [_composed(one) for one in sections],
+        }
+        builder.add(value, date, kind)
+
+
+def _composed(section: _Section) -> Json:
+    node = section.node
+    content = {
+        "text": narrative(node.child("text")),
+        "entry": section.entries,
+        "section": [found for one in section.sections if (found := _composed(one))],
+    }
+    if not any(content.values()):
+        return {}
+    return {"title": node.child("title").take_text(), "code": concepts.concept(node.child("code")), **content}
+
+
+def _unstructured(builder: Builder, root: Node, body: Node) -> None:
+    """Add the file or plain text that is the body of an unstructured document."""
+    content = "" if body.element is None else body.element.text or ""
+    if not content.strip() or body.peek("compression"):
+        raise NotConvertedError("the body is compressed, or is not inside the document")
+    try:
+        is_encoded = body.peek("representation") == "B64"
+        data = base64.b64decode("".join(content.split()), validate=True) if is_encoded else content.encode()
+    except (binascii.Error, ValueError):
+        raise NotConvertedError("the body is not valid base64") from None
+    body.take_text()
+    attachment = {
+        "contentType": body.peek("mediaType") or "text/plain",
+        "data": base64.b64encode(data).decode(),
+        "title": root.child("title").take_text(),
+        "creation": builder.times.point(root.child("effectiveTime")),
+    }
+    value = {
+        "resourceType": "DocumentReference",
+        "identifier": concepts.identifiers(root),
+        "status": "current",
+        "type": concepts.concept(root.child("code")),
+        "subject": builder.patient,
+        "author": [concepts.party(one) for one in root.children("author/assignedAuthor")],
+        "content": [{"attachment": attachment}],
+    }
+    builder.add(value, attachment["creation"])

@@ -1,0 +1,121 @@
+"""A view of a CDA document that records which of its values the conversion has used.
+
+`peek` looks at a value and `take` uses it. A converter takes only what it puts into a resource.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+from xml.etree import ElementTree
+from xml.etree.ElementTree import Element
+
+TEXT: Final = ""
+"""The name under which an element's character data is marked as used."""
+_TYPE: Final = "{http://www.w3.org/2001/XMLSchema-instance}type"
+_BLOCKS: Final = frozenset({"br", "td", "th", "tr", "item", "paragraph", "caption"})
+
+
+def local_name(name: str) -> str:
+    """Return an element's or attribute's name without its namespace."""
+    return name.rpartition("}")[2]
+
+
+class Source:
+    """A parsed document, with the values that were used and the reasons why elements were not."""
+
+    def __init__(self, text: bytes) -> None:
+        """Parse a UTF-8 document that has passed `scan`, which refuses entities and limits its size."""
+        self.root = ElementTree.fromstring(text, ElementTree.XMLParser(encoding="utf-8"))
+        self.targets = {one.attrib["ID"]: one for one in self.root.iter() if "ID" in one.attrib}
+        self.used: dict[tuple[Element, str], None] = {}
+        self.reasons: dict[Element, tuple[str, bool]] = {}
+        self.copied_chars = 0
+        """The length of all narrative that entries have referenced. Many entries can reference one long text."""
+
+    def forget_since(self, count: int) -> None:
+        """Mark every value as unused again, except the first `count`."""
+        while len(self.used) > count:
+            self.used.popitem()
+
+
+class Node:
+    """An element, or the absence of one. An absent node is false and has no children or values."""
+
+    __slots__ = ("element", "source")
+
+    def __init__(self, source: Source, element: Element | None) -> None:
+        self.source = source
+        self.element = element
+
+    def __bool__(self) -> bool:
+        return self.element is not None
+
+    def __iter__(self) -> Iterator[Node]:
+        return (Node(self.source, one) for one in (() if self.element is None else self.element))
+
+    @property
+    def name(self) -> str:
+        """The element's name without its namespace."""
+        return "" if self.element is None else local_name(self.element.tag)
+
+    @property
+    def type(self) -> str:
+        """The data type that `xsi:type` names, without a prefix."""
+        return self.peek(_TYPE).rpartition(":")[2]
+
+    @property
+    def templates(self) -> frozenset[str]:
+        """The roots of the element's template ids."""
+        return frozenset(one.peek("root") for one in self.children("templateId"))
+
+    def children(self, path: str) -> list[Node]:
+        """Return the descendants at a path of names such as `participant/participantRole`."""
+        found = [self]
+        for name in path.split("/"):
+            found = [child for one in found for child in one if child.name == name]
+        return found
+
+    def child(self, path: str) -> Node:
+        """Return the first descendant at a path, or an absent node."""
+        return next(iter(self.children(path)), Node(self.source, None))
+
+    def peek(self, attribute: str) -> str:
+        """Return an attribute without using it, or an empty string."""
+        return "" if self.element is None else self.element.get(attribute, "").strip()
+
+    def take(self, attribute: str) -> str:
+        """Return an attribute and mark it as used."""
+        if self.element is not None and attribute in self.element.attrib:
+            self.source.used[self.element, attribute] = None
+        return self.peek(attribute)
+
+    def peek_text(self) -> str:
+        """Return the text inside the element, with white space collapsed and deleted revisions left out."""
+        return "" if self.element is None else " ".join("".join(_texts(self.element)).split())
+
+    def take_text(self) -> str:
+        """Return the text inside the element and mark it as used."""
+        for one in () if self.element is None else self.element.iter():
+            self.source.used[one, TEXT] = None
+        return self.peek_text()
+
+    def take_all(self) -> None:
+        """Mark everything in the element as used, because the resource's structure expresses it."""
+        for one in () if self.element is None else self.element.iter():
+            self.source.used.update(dict.fromkeys((one, name) for name in (TEXT, *one.attrib)))
+
+    def explain(self, reason: str, *, is_clinical: bool = True) -> None:
+        """Give the reason why the element's unused values are not converted."""
+        if self.element is not None:
+            self.source.reasons[self.element] = reason, is_clinical
+
+
+def _texts(element: Element) -> Iterator[str]:
+    yield element.text or ""
+    for child in element:
+        gap = " " if local_name(child.tag) in _BLOCKS else ""
+        yield gap
+        if child.get("revised") != "delete":
+            yield from _texts(child)
+        yield gap + (child.tail or "")

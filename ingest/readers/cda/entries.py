@@ -1,0 +1,195 @@
+"""Decide what each entry of a section is, and pass it to the converter for that kind.
+
+An entry's template decides. If it has no known template, as in older documents, its section's code does.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.ingest.readers.cda import activities, concerns, medications, results, statements
+from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
+from consilium.ingest.readers.cda.concepts import codes
+from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.statements import INTENTS, STATEMENTS, inner_statements, templates
+from consilium.ingest.readers.converted import Json
+
+_SECTIONS: Final = {
+    "problem": ("11450-4", "11348-0"),
+    "diagnosis": ("11535-2", "46241-6", "78375-3", "29548-5", "10219-4", "10218-6", "59769-0"),
+    "allergy": ("48765-2",),
+    "immunization": ("11369-6",),
+    "laboratory": ("30954-2", "19146-0"),
+    "vital-signs": ("8716-3",),
+    "social-history": ("29762-2",),
+    "survey": ("47420-5", "10190-7"),
+    "procedure": ("47519-4",),
+    "family": ("10157-6",),
+    "directive": ("42348-3",),
+}
+_BY_SECTION: Final = {code: kind for kind, codes in _SECTIONS.items() for code in codes}
+_BY_TEMPLATE: Final = {
+    # The first match wins. IHE's allergies also have the template of a problem.
+    "allergy": templates(ccda="7", ccd="18", ihe="6"),
+    "survey": templates(ccda="67 69 74"),
+    "problem": templates(ccda="4 68 73", ccd="28", ihe="5"),
+    "immunization": templates(ccda="52", ihe="12"),
+    "vital-signs": templates(ccda="26 27", ccd="35", ihe="13.1 13.2"),
+    "laboratory": templates(ccda="1 2"),
+    "social-history": templates(ccda="38 78 85 200", ccd="33"),
+    "procedure": templates(ccda="12 13 14", ccd="29", ihe="19"),
+    "family": templates(ccda="45 46", ccd="22 23"),
+    "directive": templates(ccda="48 108", ccd="17"),
+    "instruction": templates(ccda="20", ccd="49"),
+}
+_CONCERNS: Final = templates(ccda="3 30", ccd="27", ihe="5.1 5.2 5.3")
+_DIAGNOSES: Final = templates(ccda="33 34 51 65 80")
+_MEDICATION_LISTS: Final = templates(ccda="35 36")
+_PROBLEM_TYPES: Final = frozenset(
+    {
+        "ASSERTION",
+        "55607006",
+        "64572001",
+        "282291009",
+        "404684003",
+        "409586006",
+        "418799008",
+        "75326-9",
+        "29308-4",
+    }
+)
+_CATEGORIES: Final = frozenset({"laboratory", "vital-signs", "social-history", "survey"})
+
+
+def convert_section(builder: Builder, section: Node) -> list[Json]:
+    """Convert a section's own entries, and return References to their resources."""
+    kind = _BY_SECTION.get(section.child("code").peek("code"))
+    absent = section.child("absent")
+    return [
+        reference
+        for entry in section.children("entry")
+        for one in entry
+        if one.name in STATEMENTS
+        for reference in _attempt(builder, one, kind, absent)
+    ]
+
+
+def _attempt(builder: Builder, node: Node, context: str | None, parent: Node) -> list[Json]:
+    found: list[Json] = []
+    with builder.attempt(node):
+        found += _convert(builder, node, context, parent)
+    return found
+
+
+def _convert(builder: Builder, node: Node, context: str | None, parent: Node) -> list[Json]:
+    """Convert a statement. `context` is the kind that its section or parent suggests."""
+    kind = next((name for name, roots in _BY_TEMPLATE.items() if node.templates & roots), context)
+    mood = node.peek("moodCode") or "EVN"
+    if kind == "family" and node.name == "organizer":
+        return [activities.family_history(builder, node)]
+    statements.require_own(node)
+    if "family" in (kind, context) or kind in ("directive", "instruction"):
+        raise NotConvertedError("this kind of entry is kept only as its section's text")
+    if node.name == "substanceAdministration":
+        is_given_vaccine = kind == "immunization" and mood == "EVN"
+        return [(medications.immunization if is_given_vaccine else medications.medication)(builder, node)]
+    if node.name == "supply":
+        return [medications.dispense(builder, node, {})]
+    if node.templates & (_CONCERNS | _DIAGNOSES | _MEDICATION_LISTS):
+        return _wrapped(builder, node, context)
+    if mood != "EVN":
+        return [_intended(builder, node, mood)]
+    if node.name == "encounter":
+        wrappers = [one for one in inner_statements(node) if one.templates & _DIAGNOSES]
+        diagnoses = [found for one in wrappers for found in _attempt(builder, one, "diagnosis", node)]
+        return [activities.encounter(builder, node, diagnoses)]
+    if node.name == "organizer":
+        return _organizer(builder, node, kind)
+    if node.name == "procedure" or kind == "procedure":
+        return [activities.procedure(builder, node)]
+    if node.name == "act":
+        if kind not in ("problem", "diagnosis", "allergy"):
+            raise NotConvertedError("this kind of entry is kept only as its section's text")
+        return _wrapped(builder, node, context)
+    return [_observation(builder, node, kind, context, parent)]
+
+
+def _intended(builder: Builder, node: Node, mood: str) -> Json:
+    if mood == "GOL":
+        return activities.goal(builder, node)
+    if mood not in INTENTS:
+        raise NotConvertedError(f"the mood {mood} has no mapping")
+    return activities.plan(builder, node)
+
+
+def _observation(builder: Builder, node: Node, kind: str | None, context: str | None, parent: Node) -> Json:
+    concern = parent if parent.name == "act" else parent.child("absent")
+    if kind == "allergy" or (kind == "problem" and context == "allergy"):
+        return concerns.allergy(builder, node, concern)
+    # A problem list can also hold other observations, whose code says what they measure.
+    is_problem = (
+        concern or node.templates & _BY_TEMPLATE["problem"] or codes(node.child("code")) <= _PROBLEM_TYPES
+    )
+    if kind in ("problem", "diagnosis") and is_problem:
+        category = "encounter-diagnosis" if context == "diagnosis" else "problem-list-item"
+        return concerns.problem(builder, node, concern, category)
+    organizer = parent if parent.name == "organizer" else parent.child("absent")
+    return results.observation(builder, node, kind if kind in _CATEGORIES else None, organizer)
+
+
+def _wrapped(builder: Builder, node: Node, context: str | None) -> list[Json]:
+    """Convert the problems, allergies or medications that an act only groups."""
+    statements.require_event(node)
+    if node.peek("negationInd") == "true":
+        raise NotConvertedError("the whole group is negated")
+    if node.templates & _DIAGNOSES:
+        context = "diagnosis"
+        node.child("statusCode").take_all()
+    subjects = [
+        one
+        for one in inner_statements(node)
+        if one.name in ("observation", "substanceAdministration")
+        and one.child("code").peek("code") != "33999-4"
+        and (one.name != "observation" or _is_subject(node, one))
+    ]
+    found = [reference for one in subjects for reference in _attempt(builder, one, context, node)]
+    if not found:
+        raise NotConvertedError(
+            next((why for one in subjects if (why := _reason(one))), "it has no entry inside")
+        )
+    node.child("code").take_all()
+    return found
+
+
+def _is_subject(wrapper: Node, node: Node) -> bool:
+    """Return whether an observation is what a concern is about, and not a detail such as its priority."""
+    if node.templates & (_BY_TEMPLATE["problem"] | _BY_TEMPLATE["allergy"]):
+        return True
+    links = (one for one in wrapper.children("entryRelationship") if one.peek("typeCode") == "SUBJ")
+    return node.child("code").peek("code") != "SEV" and any(
+        inner.element is node.element for link in links for inner in link
+    )
+
+
+def _reason(node: Node) -> str:
+    return "" if node.element is None else node.source.reasons.get(node.element, ("", False))[0]
+
+
+def _organizer(builder: Builder, node: Node, kind: str | None) -> list[Json]:
+    if node.child("statusCode").peek("code") == "nullified":
+        raise NotConvertedError("the sender has withdrawn the whole group")
+    inner = [one for one in inner_statements(node) if one.name in ("observation", "organizer")]
+    before = len(builder.made)
+    found = [reference for one in inner for reference in _attempt(builder, one, kind, node)]
+    if kind != "laboratory":
+        if found:
+            statements.take_frame(node)
+            node.child("effectiveTime").explain("the observations have their own times", is_clinical=False)
+        return found
+    observations = {
+        one.full_url for one in builder.made[before:] if one.value["resourceType"] == "Observation"
+    }
+    members = [one for one in found if one["reference"] in observations]
+    if not members and not node.child("code").peek("code"):
+        raise NotConvertedError("it has neither a code nor a result")
+    return [results.report(builder, node, members), *(one for one in found if one not in members)]

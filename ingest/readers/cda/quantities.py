@@ -1,0 +1,119 @@
+"""Convert CDA's numbers and quantities, and an observation's value of any type. Numbers keep their digits."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+from typing import Final
+
+import msgspec
+
+from consilium.ingest.readers.cda.concepts import concept, text
+from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.times import Times
+from consilium.ingest.readers.converted import Json
+
+UCUM: Final = "http://unitsofmeasure.org"
+INTEGER_DIGITS_MAX: Final = 9
+
+_NUMBER: Final = re.compile(r"[+-]?(?:\d{1,30}\.?\d{0,30}|\.\d{1,30})(?:[eE][+-]?\d{1,3})?", re.ASCII)
+_ATOM: Final = (
+    r"(?:(?:[kdcmunpf]?(?:g|L|l|m|s|mol|eq|osm|U|kat|Pa|cal|\[IU\]|\[iU\]|m\[Hg\]|m\[H2O\])|min|h|d|wk|mo|a|Cel|%"
+    r"|\[(?:degF|pH|in_i|in_us|ft_i|lb_av|oz_av|HPF|LPF|drp|tsp_us|tbs_us|foz_us)\])[23]?|10[*^]\d+|\d+)?(?:\{[^{}]*\})?"
+)
+_COMMON_UCUM: Final = re.compile(rf"{_ATOM}(?:[/.]{_ATOM})*")
+"""CDA requires UCUM, but senders also write `tablet` or `K/uL`. Only a recognised unit is labelled as UCUM."""
+_CODED: Final = frozenset({"CD", "CE", "CV", "CO", "CS"})
+
+
+def number(node: Node) -> msgspec.Raw | None:
+    """Return an element's `value` as a JSON number."""
+    if not _NUMBER.fullmatch(node.peek("value")):
+        return None
+    return msgspec.Raw(str(Decimal(node.take("value"))).encode())
+
+
+def count(node: Node) -> int | None:
+    """Return an element's `value` if it is a whole number that is not negative."""
+    said = node.peek("value")
+    return (
+        int(node.take("value"))
+        if said.isascii() and said.isdigit() and len(said) <= INTEGER_DIGITS_MAX
+        else None
+    )
+
+
+def quantity(node: Node) -> Json:
+    """Return a Quantity. A unit outside UCUM is in a translation, which may also have the only number."""
+    translation = node.child("translation")
+    amount = number(node)
+    if amount is not None and node.peek("unit") not in ("", "1"):
+        unit = node.take("unit")
+        is_ucum = _COMMON_UCUM.fullmatch(unit)
+        return {"value": amount, "unit": unit, **({"system": UCUM, "code": unit} if is_ucum else {})}
+    if translation.peek("value") and (amount is None or translation.peek("value") == node.peek("value")):
+        amount = number(translation)
+        if amount is not None:
+            unit = text(translation.child("originalText")) or translation.take("displayName")
+            return {"value": amount, "unit": unit or translation.take("code")}
+    return {} if amount is None else {"value": amount}
+
+
+def amount(name: str, node: Node) -> Json:
+    """Return `{name}Quantity` for a quantity, or `{name}Range` for an interval."""
+    if single := quantity(node) or quantity(node.child("center")):
+        return {f"{name}Quantity": single}
+    ends = bounds(node)
+    return {f"{name}Range": ends} if ends else {}
+
+
+def bounds(node: Node) -> Json:
+    """Return an interval's `low` and `high`. A unit on the interval applies to both."""
+    ends = {end: found for end in ("low", "high") if (found := quantity(node.child(end)))}
+    return {end: {"unit": node.take("unit"), **found} for end, found in ends.items()}
+
+
+def ratio(node: Node) -> Json:
+    """Return a Ratio, if the element has both parts."""
+    parts = {part: node.child(part) for part in ("numerator", "denominator")}
+    if not all(_NUMBER.fullmatch(one.peek("value")) for one in parts.values()):
+        return {}
+    return {part: quantity(one) for part, one in parts.items()}
+
+
+def observed_value(node: Node, times: Times) -> Json:
+    """Return an Observation's `value[x]`, or nothing if the element is null or of another type."""
+    kind, said = node.type, node.peek("value")
+    if kind in _CODED or node.peek("code"):
+        found: Json = {"valueCodeableConcept": concept(node)}
+    elif kind.startswith("RTO"):
+        found = {"valueRatio": ratio(node)}
+    elif kind == "TS":
+        found = {"valueDateTime": times.point(node)}
+    elif kind == "IVL_TS":
+        found = {"valuePeriod": times.period(node)}
+    elif kind == "BL":
+        return {"valueBoolean": node.take("value") == "true"} if said in ("true", "false") else {}
+    elif kind == "INT" and (whole := count(node)) is not None:
+        return {"valueInteger": whole}
+    elif kind.startswith("IVL") and not said:
+        found = _interval(node)
+    elif said and not _NUMBER.fullmatch(said):
+        found = {"valueString": f"{node.take('value')} {node.take('unit')}".strip()}
+    elif node.peek("representation") == "B64":
+        found = {}
+    else:
+        single = quantity(node)
+        found = {"valueQuantity": single} if single else {"valueString": text(node)}
+    return {name: value for name, value in found.items() if value}
+
+
+def _interval(node: Node) -> Json:
+    """Return an interval with one end as a comparison, such as `<0.04`, and one with two as a range."""
+    found = amount("value", node)
+    ends = found.get("valueRange", {})
+    if len(ends) != 1:
+        return found
+    ((end, limit),) = ends.items()
+    sign = (">" if end == "low" else "<") + ("" if node.child(end).peek("inclusive") == "false" else "=")
+    return {"valueQuantity": {**limit, "comparator": sign}}

@@ -1,0 +1,143 @@
+"""What all of CDA's clinical statements share: templates, relationships, moods, statuses and comments."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from consilium.ingest.readers.cda.builder import NotConvertedError
+from consilium.ingest.readers.cda.concepts import codes, concept, text
+from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.converted import Json
+
+STATEMENTS: Final = frozenset(
+    {"act", "observation", "organizer", "procedure", "encounter", "substanceAdministration", "supply"}
+)
+INTENTS: Final = {
+    "INT": "plan",
+    "RQO": "order",
+    "ARQ": "order",
+    "APT": "order",
+    "PRMS": "plan",
+    "PRP": "proposal",
+}
+"""FHIR's intent for each mood of something that has not happened yet."""
+REQUEST_STATUSES: Final = {
+    "active": "active",
+    "new": "draft",
+    "completed": "completed",
+    "suspended": "on-hold",
+    "held": "on-hold",
+    "nullified": "entered-in-error",
+}
+
+
+def templates(*, ccda: str = "", ccd: str = "", ihe: str = "") -> frozenset[str]:
+    """Return the roots of entry templates, given their last numbers in C-CDA, CCD 1.0 and IHE PCC."""
+    families = {
+        "2.16.840.1.113883.10.20.22.4.": ccda,
+        "2.16.840.1.113883.10.20.1.": ccd,
+        "1.3.6.1.4.1.19376.1.5.3.1.4.": ihe,
+    }
+    return frozenset(prefix + end for prefix, ends in families.items() for end in ends.split())
+
+
+_COMMENT: Final = templates(ccda="64", ccd="40", ihe="2")
+_STATUS: Final = templates(ccda="6 28", ccd="39 47 50 57", ihe="1.1")
+_INDICATION: Final = templates(ccda="19")
+
+
+def inner_statements(node: Node) -> list[Node]:
+    """Return the statements inside a statement, except those that a negated relationship denies."""
+    links = [*node.children("entryRelationship"), *node.children("component")]
+    return [
+        one for link in links if link.peek("negationInd") != "true" for one in link if one.name in STATEMENTS
+    ]
+
+
+def related(node: Node, roots: frozenset[str], *kinds: str, link: str = "") -> list[Node]:
+    """Return the inner statements with one of these templates or codes, or with this type of relationship.
+
+    A negated statement is left out, so that it is reported instead of being read as true.
+    """
+    linked = {
+        one.element
+        for tie in node.children("entryRelationship")
+        if tie.peek("typeCode") == link
+        for one in tie
+    }
+    return [
+        one
+        for one in inner_statements(node)
+        if (one.templates & roots or codes(one.child("code")) & {*kinds} or (link and one.element in linked))
+        and one.peek("negationInd") != "true"
+    ]
+
+
+def take_frame(node: Node) -> None:
+    """Use the parts of an inner statement that only say what kind of statement it is."""
+    for name in ("code", "statusCode"):
+        node.child(name).take_all()
+    node.take("moodCode")
+
+
+def approximate(value: Node) -> None:
+    """Note that a code was replaced by the nearest one in a short list that FHIR prescribes."""
+    value.explain("the resource has FHIR's nearest equivalent instead", is_clinical=False)
+
+
+def is_negated(node: Node) -> bool:
+    """Return whether the statement says that something is not so."""
+    return node.take("negationInd") == "true"
+
+
+def require_event(node: Node) -> None:
+    """Raise NotConvertedError unless the statement is about something that happened."""
+    if node.peek("moodCode") not in ("", "EVN"):
+        raise NotConvertedError(f"the mood {node.peek('moodCode')} has no mapping for this kind of entry")
+
+
+def require_own(node: Node) -> None:
+    """Raise NotConvertedError unless the statement is a known fact about the patient."""
+    if node.child("subject"):
+        raise NotConvertedError("it is about another person than the patient")
+    if node.peek("nullFlavor"):
+        raise NotConvertedError(f"the sender marks it as not known ({node.peek('nullFlavor')})")
+
+
+def status(node: Node, statuses: Mapping[str, str]) -> str | None:
+    """Return the FHIR status for the statement's `statusCode`, or None."""
+    code = node.child("statusCode")
+    return statuses[code.take("code").lower()] if code.peek("code").lower() in statuses else None
+
+
+def observed_status(node: Node, statuses: Mapping[str, str]) -> str | None:
+    """Return the FHIR status for the value of a status observation, which older templates use."""
+    for one in related(node, _STATUS, "33999-4"):
+        value = one.child("value")
+        found = next((statuses[code] for code in sorted(codes(value)) if code in statuses), None)
+        if found is not None:
+            take_frame(one)
+            approximate(value)
+            one.child("text").take_all()
+            return found
+    return None
+
+
+def notes(node: Node, known: Collection[object] = (), *, own_text: bool = True) -> list[Json]:
+    """Return the statement's text, unless it repeats something `known`, and its comments."""
+    found = [text(node.child("text"))] if own_text else []
+    for one in related(node, _COMMENT, "48767-8"):
+        take_frame(one)
+        found.append(text(one.child("text")))
+    return [{"text": one} for one in dict.fromkeys(found) if one and one not in known]
+
+
+def reasons(node: Node) -> list[Json]:
+    """Return the concepts of the statement's indications."""
+    found = []
+    for one in related(node, _INDICATION):
+        if reason := concept(one.child("value")):
+            take_frame(one)
+        found.append(reason or concept(one.child("code")))
+    return found
