@@ -18,6 +18,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "Patients and records": {
         "records": "Import, list, read and move records.",
+        "convert": "Show the FHIR that an import of a file would record.",
         "patients": "Find patients by card or national identifier, and link accounts.",
         "treatment": "Attest and end treatment relationships.",
         "sessions": "Create and revoke session keys for a shift.",
@@ -95,7 +96,7 @@ MODULES: Final = {
     "treatment": "consent.treatment",
 }
 """The module below `consilium.cli` whose `app` holds each group's commands."""
-SINGLE: Final = ("demo", "doctor", "error", "inspect", "portal", "support", "top", "version")
+SINGLE: Final = ("convert", "demo", "doctor", "error", "inspect", "portal", "support", "top", "version")
 """The top-level commands that belong to no group. The module `standalone` defines them."""
 
 

@@ -1,4 +1,4 @@
-"""The top-level commands: `consilium demo`, `doctor`, `error`, `inspect`, `portal`, `support`, `top` and `version`."""
+"""The top-level commands that belong to no group, such as `consilium demo` and `consilium doctor`."""
 
 from __future__ import annotations
 
@@ -16,10 +16,12 @@ from consilium.cli.error_catalogue import complete_code, load_all
 from consilium.cli.inspect import command as inspect
 from consilium.cli.node import top
 from consilium.cli.patients import portal
+from consilium.cli.records import convert
 from consilium.cli.support import command as support
 from consilium.ledger.errors import Refused
 
 app = group()
+app.command("convert", epilog=convert.EPILOG)(convert.convert)
 app.command("demo", epilog=demo.EPILOG)(demo.demo)
 app.command("doctor", epilog=doctor.EPILOG)(doctor.doctor)
 app.command("inspect", epilog=inspect.EPILOG)(inspect.inspect)

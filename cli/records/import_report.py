@@ -29,10 +29,15 @@ NO_CHART: Final = frozenset({"bundle.empty", "bundle.not_bundle", "bundle.not_fh
 
 @contextmanager
 def read(
-    report: Report, paths: Sequence[Path], same: Mapping[str, str], config: Config | None
+    report: Report,
+    paths: Sequence[Path],
+    same: Mapping[str, str],
+    config: Config | None,
+    *,
+    is_preview: bool = False,
 ) -> Iterator[InputFiles]:
     """Read and validate all files. The parsed data is available until the block ends."""
-    reader = Reader(same, SenderProfiles.of(config))
+    reader = Reader(same, SenderProfiles.of(config), is_preview=is_preview)
     try:
         with report.progress("checking") as bar:
             done = iter(range(1, 1 << 62))
@@ -59,14 +64,14 @@ def accepted(
     if is_named and not is_check:
         _require_one_patient(delivery)
     parts = _whose(delivery, is_named=is_named or is_check)
-    faulty = [one for one in delivery.outcomes if _is_faulty(one, paths)]
+    faulty = [one for one in delivery.outcomes if is_faulty(one, paths)]
     if (faulty and not partial) or not parts:
         told = [one for one in delivery.outcomes if one in faulty or not parts]
         report.stands({"files": [outcome_value(one) for one in told]}, partial_(_show, told))
         raise _refusal(faulty or told, nothing_left=not parts)
     for one in delivery.outcomes:
         if one in faulty or one.nobodys or one.refusal is not None:
-            for line in _lines(one):
+            for line in error_lines(one):
                 report.note(line)
         for line in _warning_lines(one):
             report.note(line)
@@ -158,7 +163,7 @@ def _whose(delivery: InputFiles, *, is_named: bool) -> list[Part]:
     return parts
 
 
-def _is_faulty(one: Outcome, paths: Sequence[Path]) -> bool:
+def is_faulty(one: Outcome, paths: Sequence[Path]) -> bool:
     """Return whether a file has errors that need `--partial`. A non-patient file found in a folder is not an error."""
     if one.refusal is not None:
         return one.path in paths or one.refusal.code not in NO_CHART
@@ -200,11 +205,11 @@ def _fitting(words: Sequence[str], chars: int) -> str:
 
 def _show(outcomes: Sequence[Outcome], console: Console) -> None:
     for one in outcomes:
-        for line in _lines(one):
+        for line in error_lines(one):
             say(console, line)
 
 
-def _lines(one: Outcome) -> Iterator[str]:
+def error_lines(one: Outcome) -> Iterator[str]:
     """Yield one line for each item that was skipped in a file."""
     if one.refusal is not None:
         yield f"{one.path}: left out: {one.refusal.words}"

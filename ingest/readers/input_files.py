@@ -22,6 +22,7 @@ from consilium.ingest.readers.parts import bundle_of, digest_of, parts_of
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.readers.registry import format_readers
 from consilium.ingest.readers.spool import Spool
+from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.readers.unsupported import unsupported_format_error
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems, refuse
@@ -67,6 +68,7 @@ class Outcome:
     remarks: Problems = field(default_factory=Problems)
     nobodys: Counter[str] = field(default_factory=Counter)
     claims: list[MergeAssertion] = field(default_factory=list)
+    unconverted: list[Unconverted] = field(default_factory=list)
 
     def take(self, found: GroupingResult) -> None:
         """Add a grouping's counts, errors and warnings."""
@@ -89,10 +91,17 @@ class Reader:
     """Reads the files of one import run.
 
     `same` maps old patient references to new ones: `Patient/2` to `Patient/12`. `senders` are the profiles of HL7 v2
-    senders.
+    senders. Outcomes list the clinical content that was not converted, and for a preview the administrative too.
     """
 
-    def __init__(self, same: Mapping[str, str] | None = None, senders: SenderProfiles = NO_PROFILES) -> None:
+    def __init__(
+        self,
+        same: Mapping[str, str] | None = None,
+        senders: SenderProfiles = NO_PROFILES,
+        *,
+        is_preview: bool = False,
+    ) -> None:
+        self._is_preview = is_preview
         self._formats = format_readers(senders)
         self._same = dict(same or {})
         self._spool = Spool()
@@ -158,6 +167,9 @@ class Reader:
             assembly = Assembly(self._spool, self._same, source=f"{path.name} " if document.is_part else "")
             assembly.read(document)
             outcome.claims += document.claims
+            outcome.unconverted += (
+                one for one in document.unconverted if one.is_clinical or self._is_preview
+            )
             if document.is_part:
                 outcome.left_out.join(assembly.found.left_out)
                 outcome.remarks.join(assembly.found.remarks)
