@@ -17,7 +17,7 @@ from consilium.config.loader import Config
 from consilium.database import legacy, versions
 from consilium.database.backends import Backend
 from consilium.database.keys import KeyStore, PatientRef
-from consilium.database.schema import IDENTITY, PATIENT, StoreSchema
+from consilium.database.schema import IDENTITY, PATIENT, RETIRED_KEYS, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -181,8 +181,16 @@ class Database:
         with self.write() as transaction:
             deleted += _delete_rows(transaction, patient, stores)
             self.keys.destroy(ref)
+        self.destroy_retired_keys()
         self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
         return deleted
+
+    def destroy_retired_keys(self) -> None:
+        """Destroy the keys that committed transactions have retired. Call it outside a transaction."""
+        with self.write() as transaction:
+            for owner in transaction.execute(RETIRED_KEYS.select()).scalars().all():
+                self.keys.destroy(owner)
+            transaction.execute(RETIRED_KEYS.delete())
 
     @property
     def _current(self) -> DatabaseTransaction | None:

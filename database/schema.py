@@ -129,6 +129,8 @@ COUNTERS: Final = CORE.table(
     journaled=True,
 )
 SUSPENSIONS: Final = CORE.table("suspensions", sa.Column("kind", sa.Text, primary_key=True), journaled=True)
+RETIRED_KEYS: Final = CORE.table("retired_keys", sa.Column("owner", sa.LargeBinary, primary_key=True))
+"""The keys whose values are deleted, until they are destroyed."""
 IMPORTED_FILES: Final = CORE.table(
     "imported_files",
     sa.Column("mark", sa.LargeBinary, primary_key=True),

@@ -10,7 +10,7 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database.keys import Key, PatientRef, key_id_of
-from consilium.database.schema import COUNTERS
+from consilium.database.schema import COUNTERS, RETIRED_KEYS
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -86,6 +86,10 @@ class DatabaseTransaction:
             self._keys.clear()
         for patient, key in self.database.keys.of_patients(patients).items():
             self._keys["patient", patient] = self._keys["id", key.id] = key
+
+    def retire_key(self, owner: PatientRef) -> None:
+        """Have an erasure destroy a key that a store made for a patient without an account. Delete its values too."""
+        self.insert_new(RETIRED_KEYS, {"owner": owner})
 
     def encrypt(self, patient: PatientRef | None, plaintext: bytes) -> bytes:
         """Encrypt bytes under a patient's key, which is created if necessary, or under the institution's for None."""

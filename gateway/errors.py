@@ -140,6 +140,11 @@ AREAS: Final = {
             "send its token there.",
             "If the host belongs to the hospital, add it to `hosts` in `[follow]`.",
         ),
+        "following.export_failed": CatalogueEntry(
+            "The hospital's FHIR server reported that an export is incomplete.",
+            "Look for the cause in the server's log. The connector keeps what arrived, and requests the same period "
+            'again. To use searches instead, set `by = "search"` in `[follow]`.',
+        ),
         "following.many_gone": CatalogueEntry(
             "A large share of the imported resources is missing from the hospital's FHIR server. The server "
             "may be using the wrong database, so the connector has not withdrawn any records.",

@@ -124,6 +124,10 @@ AREAS: Final = {
             "The sender should retry later. Decide the open items (`consilium review list`), or raise "
             "`[intake] review_bytes`.",
         ),
+        "review.items_open": CatalogueEntry(
+            "Some of the received content is not in a chart, and waits for a person's decision.",
+            "Run `consilium review list`, and correct, replay or discard each item.",
+        ),
         "review.unknown_item": CatalogueEntry(
             "The review queue has no item with this number, or the item was erased with its patient.",
             "Run `consilium review list`.",

@@ -88,7 +88,15 @@ def follow(
             chosen,
             custodian_targets(custodian),
         )
-        changed = connector_process.follow(beside, source, tls=tls, is_once=once, is_confirmed=confirm_gone)
+        try:
+            changed = connector_process.follow(
+                beside, source, tls=tls, is_once=once, is_confirmed=confirm_gone
+            )
+        except connector_process.ItemsOpen as done:
+            text = f"changes since the last run: {done.changed}"
+            value = {"url": source.base, "changed": done.changed, "review": done.waiting}
+            report.stands(value, lambda console: console.print(text))
+            raise
         if once:
             report.answer(
                 Answer({"url": source.base, "changed": changed}, f"changes since the last run: {changed}")
@@ -179,6 +187,8 @@ def _lines(one: dict[str, Any]) -> Iterator[tuple[str, str]]:
         again = f"; next attempt at {when(trouble['again_ms'])}" if one["runs"] else ""
         yield "waits", f"{trouble['code']}: {trouble['detail']}, since {when(trouble['since_ms'])}{again}"
     yield "resources", ", ".join(f"{fate} {count}" for fate, count in resources.items()) or "none"
+    if one["review"]:
+        yield "open review items", f"{one['review']}: run `consilium review list`"
     for what in ("types_left_out", "left_out"):
         for name, why in one.get(what, {}).items():
             yield "left out", f"{name}: {why}"

@@ -19,8 +19,9 @@ from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
 from consilium.gateway.smart.clients import is_safe
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.signals import Deadline, heard
@@ -28,6 +29,15 @@ from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
 _SECRET: Final = Tag("consilium/following/1")
 _log: Final = structlog.get_logger("gateway")
+
+
+class ItemsOpen(Refused):
+    """A single run has finished, but some of the server's resources are in the review queue."""
+
+    def __init__(self, changed: int, waiting: int) -> None:
+        super().__init__("review.items_open", f"open items from this server: {waiting}")
+        self.changed = changed
+        self.waiting = waiting
 
 
 def follow(
@@ -39,6 +49,7 @@ def follow(
 
     Raises:
         Refused: `following.*`, `store.locked` or `rpc.*`.
+        ItemsOpen: If a single run leaves open items in the review queue.
         KeyboardInterrupt: If a signal interrupts a single run. Records may still be queued.
     """
     config = beside.config
@@ -89,6 +100,7 @@ async def _follow(
                 tls=tls,
                 is_once=is_once,
                 is_confirmed=is_confirmed,
+                audit=at_node.trail,
             )
         )
         if (port := config.follow.metrics_port) and not is_once:
@@ -97,8 +109,13 @@ async def _follow(
             )
 
         async def once() -> int:
-            changed = await rounds.once()
-            await rounds.settle()
+            try:
+                changed = await rounds.run_once()
+            finally:
+                if at_node.audit is not None:
+                    await at_node.audit.flush()
+            if waiting := await asyncio.to_thread(rounds.open_items):
+                raise ItemsOpen(changed, waiting)
             return changed
 
         _log.info("following.begins", url=source.base)
@@ -137,9 +154,6 @@ class OptOutCheck:
         return False
 
     def _accounts(self, patient: Mapping[str, Any]) -> list[bytes]:
-        try:
-            said = says_who(patient, None, self._systems)
-        except (KeyError, TypeError, AttributeError):
-            return []  # The ingestion pipeline will reject this invalid Patient.
-        found = (one.identity for key in said.keys for one in self._journal.known_by(key))
+        keys = record_number_keys(patient.get("identifier"), self._systems)
+        found = (one.identity for key in keys for one in self._journal.known_by(key))
         return list(dict.fromkeys(filter(None, found)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 import structlog
@@ -80,6 +81,12 @@ class AuditFeed:
                 failures, is_more = failures + 1, False
             if not is_more:
                 await asyncio.sleep(PAUSE.delay_s(failures + 1))
+
+    async def flush(self) -> None:
+        """Try once to deliver the whole queue before the process exits. What remains stays queued."""
+        with suppress(Refused, OSError):
+            while await self.deliver():
+                pass
 
     async def deliver(self) -> bool:
         """Send the oldest messages, and return whether there may be more. Raises Refused `database.*` or OSError."""

@@ -1,7 +1,8 @@
 """Fetch changes from the source server by Bulk Data `$export` with `_since`, for all patients or one Group.
 
 The status URL is stored, so a restarted process resumes the same export. The position advances to the export's
-`transactionTime` only after the queue has stored every line of every file. An incomplete export is requested again.
+`transactionTime` only after the queue has stored every line of every file, and only if the server reports no
+error. An incomplete export is requested again.
 
 Source: FHIR Bulk Data Access 2.0.0, export.html.
 """
@@ -9,13 +10,14 @@ Source: FHIR Bulk Data Access 2.0.0, export.html.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing
 from datetime import timedelta
 from typing import Any, Final
 from urllib.parse import urlencode
 
 import msgspec
-import structlog
 
 from consilium.gateway.connector.capabilities import json_of
 from consilium.gateway.connector.http_client import FHIR_JSON, GONE, SourceClient, SourceResponse
@@ -25,7 +27,7 @@ from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.search import moment
 from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.gateway.connector.submission import ChangeSubmitter
-from consilium.gateway.connector.versions import PATIENT, Version, is_own, readable
+from consilium.gateway.connector.versions import PATIENT, Version, is_json, is_own, readable
 from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
@@ -42,7 +44,23 @@ TOGETHER: Final = 500
 TOGETHER_BYTES: Final = 16 * 1024 * 1024
 _RUNS: Final = "export"
 _SINCE: Final = "exported"
-_log: Final = structlog.get_logger("gateway")
+FAILED: Final = "following.export_failed"
+_NOT_OFFERED: Final = frozenset({400, 403, 404, 405, 422, 501})
+"""The statuses with which servers answer a kind of export that they do not offer to this client."""
+_HARMLESS_WARNINGS: Final = frozenset({"informational", "not-supported"})
+
+
+class ExportUnavailable(Refused):
+    """The server did not start the export. Searches may still work."""
+
+
+class _Issue(msgspec.Struct):
+    severity: str
+    code: str = ""
+
+
+class _Outcome(msgspec.Struct):
+    issue: list[_Issue]
 
 
 class BulkExportClient:
@@ -71,8 +89,11 @@ class BulkExportClient:
             if (until := moment(str(manifest.get("transactionTime")))) is not None:
                 await asyncio.to_thread(self._known.say, _SINCE, until.isoformat())
         except Refused as refusal:
-            if refusal.code == "following.bad_answer":  # Abandon this export, because a new one may succeed.
-                await asyncio.to_thread(self._known.say, _RUNS, "")
+            if refusal.code not in ("following.bad_answer", FAILED):
+                raise
+            await asyncio.to_thread(self._known.say, _RUNS, "")  # A new export may succeed.
+            if refusal.code == FAILED:
+                await self._asking.delete(status)
             raise
         await asyncio.to_thread(self._known.say, _RUNS, "")
         await self._asking.delete(status)
@@ -88,10 +109,10 @@ class BulkExportClient:
             asked["_since"] = (since - timedelta(seconds=OVERLAP_S)).isoformat(timespec="milliseconds")
         where = f"{source.base}/{source.group}/$export" if source.group else f"{source.base}/$export"
         headers = {"Accept": FHIR_JSON, "Prefer": "respond-async"}
-        answer = await self._asking.read(f"{where}?{urlencode(asked)}", headers=headers)
+        answer = await self._asking.read(f"{where}?{urlencode(asked)}", headers=headers, also=_NOT_OFFERED)
         if answer.status != 202 or "Content-Location" not in answer.headers:
-            raise Refused(
-                "following.bad_answer",
+            raise ExportUnavailable(
+                "following.denied" if answer.status == 403 else "following.bad_answer",
                 f"$export: status {answer.status} instead of 202 with a Content-Location header",
             )
         return source.within(answer.headers["Content-Location"], answer.url)
@@ -117,10 +138,6 @@ class BulkExportClient:
     async def _take(self, manifest: dict[str, Any]) -> int:
         has_token = manifest.get("requiresAccessToken") is not False
         output, deleted = _files(manifest, "output"), _files(manifest, "deleted")
-        if errors := _files(manifest, "error"):
-            _log.warning(
-                "following.export_has_errors", files=len(errors)
-            )  # Reconciliation will find the missing resources.
         changed, base = 0, self._asking.source.base
         # Submit shared resources first, then patients, then their records.
         for one in sorted(output, key=lambda one: _rank(str(one.get("type")))):
@@ -129,6 +146,7 @@ class BulkExportClient:
         for one in deleted:
             async for line in self._lines(one, has_token):
                 changed += await self._again.look(page_of(line, base).deleted, is_told_gone=True)
+        await self._require_complete(manifest, has_token)
         return changed
 
     async def _versions(self, file: dict[str, Any], has_token: bool) -> AsyncIterator[list[Version]]:
@@ -139,19 +157,30 @@ class BulkExportClient:
             some.append(line)
             size += len(line)
             if len(some) == TOGETHER or size > TOGETHER_BYTES:
-                yield self._readable(some, file)
+                yield await self._readable(some, file)
                 some, size = [], 0
-        yield self._readable(some, file)
+        yield await self._readable(some, file)
         said = file.get("count")
         if isinstance(said, int) and said > count:
             raise Refused("following.bad_answer", f"an export file has {count} lines instead of {said}")
 
-    def _readable(self, lines: list[bytes], file: dict[str, Any]) -> list[Version]:
+    async def _readable(self, lines: list[bytes], file: dict[str, Any]) -> list[Version]:
         found, unread = readable(lines, self._asking.source.base)
-        self._handing.told.unread(str(file.get("type")), unread)
+        await self._handing.skip_unreadable(str(file.get("type")), unread)
         return found
 
-    async def _lines(self, file: dict[str, Any], has_token: bool) -> AsyncIterator[bytes]:
+    async def _require_complete(self, manifest: dict[str, Any], has_token: bool) -> None:
+        """Raise Refused `following.export_failed` if the server reports that it left something out."""
+        if not isinstance(manifest.get("output"), list) or _files(manifest, "link"):
+            raise Refused(FAILED, "the manifest does not list all files")
+        for file in _files(manifest, "error"):
+            async with aclosing(self._lines(file, has_token)) as lines:
+                async for line in lines:
+                    if code := _failure(line):
+                        # The server's own words are omitted, because they may identify a patient.
+                        raise Refused(FAILED, f"the server reported an issue of the type `{code}`")
+
+    async def _lines(self, file: dict[str, Any], has_token: bool) -> AsyncGenerator[bytes, None]:
         """Yield the lines of an export file. Truncation raises an error; a retry skips the lines already submitted."""
         address = self._asking.source.within(str(file.get("url", "")))
         rest, size = b"", 0
@@ -165,17 +194,23 @@ class BulkExportClient:
                 if len(rest) > RESOURCE_BYTES_MAX or size > FILE_BYTES_MAX:
                     raise Refused("following.bad_answer", "an export file or one of its lines is too large")
         if rest.strip():
-            if not _is_whole(rest):
+            if not is_json(rest):
                 raise Refused("following.bad_answer", "an export file is truncated")
             yield rest
 
 
-def _is_whole(line: bytes) -> bool:
+def _failure(line: bytes) -> str:
+    """Return the type of the first issue in an OperationOutcome that may mean missing data, or an empty string."""
     try:
-        msgspec.json.decode(line, type=msgspec.Raw)
+        issues = msgspec.json.decode(line, type=_Outcome).issue
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return False
-    return True
+        return "unknown"
+    for one in issues:
+        if one.severity != "information" and not (
+            one.severity == "warning" and one.code in _HARMLESS_WARNINGS
+        ):
+            return one.code if re.fullmatch(r"[a-z-]{1,20}", one.code) else "unknown"
+    return ""
 
 
 def _files(manifest: dict[str, Any], name: str) -> list[dict[str, Any]]:

@@ -19,6 +19,7 @@ from consilium.ingest.validation.patient_identifiers import normalise_number, no
 from consilium.ledger.errors import Refused
 
 _REMOVED_FLAGS: Final = ("deleted", "inactive")
+_UNKNOWN_FORMS: Final = ("modifierExtension", "implicitRules", "link", "_member", "_entry")
 _log: Final = structlog.get_logger("gateway")
 
 
@@ -80,6 +81,9 @@ def read_members(resource: Mapping[str, Any], name: str, source: Source, *, is_o
     references: set[str] = set()
     identifiers: set[tuple[str, str]] = set()
     for index, entry in enumerate(entries):
+        if isinstance(entry, dict) and entry.get("modifierExtension"):
+            report(f"{field}[{index}] has a modifier extension")
+            continue
         if isinstance(entry, dict) and any(entry.get(flag) is True for flag in _REMOVED_FLAGS):
             continue
         member = _member(entry.get(element) if isinstance(entry, dict) else None, resource, source)
@@ -96,7 +100,15 @@ def _incompleteness(resource: Mapping[str, Any], count: int) -> str:
     meta, quantity = resource.get("meta"), resource.get("quantity")
     if isinstance(meta, dict) and any(tag.get("code") == "SUBSETTED" for tag in _objects(meta.get("tag"))):
         return "the server returned only a part of the list"
-    if resource.get("actual") is False or (resource.get("characteristic") and not count):
+    if any(resource.get(name) for name in _UNKNOWN_FORMS) or resource.get("mode") == "changes":
+        return "the list has a modifier extension, implicit rules or further pages, or lists only changes"
+    if resource.get("entry" if resource["resourceType"] == "Group" else "member"):
+        return "the members are in an element that this resource type does not have"
+    if (
+        resource.get("actual") is False
+        or resource.get("membership") == "definitional"
+        or (resource.get("characteristic") and not count)
+    ):
         return "the Group describes its members and does not list them"
     if isinstance(quantity, int) and quantity > count:
         return f"the Group has {quantity} members but lists only {count}"

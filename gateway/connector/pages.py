@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -51,8 +52,8 @@ class Page:
     next: str = ""
     itself: str = ""
     """The `self` link, which shows the parameters that the server applied."""
-    unread: int = 0
-    """The number of entries that could not be parsed."""
+    unread: Sequence[bytes] = ()
+    """The entries that could not be parsed."""
 
 
 def page_of(raw: bytes, base: str) -> Page:

@@ -6,14 +6,17 @@ Their records are held until the exclusion ends. Retractions of imported records
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from consilium.gateway.connector.capabilities import json_of
 from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.members import Members, read_members
 from consilium.gateway.connector.versions import Version
+from consilium.ledger.errors import Refused
 
+_NEXT: Final = re.compile(r"""rel\s*=\s*["']?[^,;]*\bnext\b""", re.IGNORECASE)
 OptedOut = Callable[[Mapping[str, Any]], Awaitable[bool]]
 """Whether the person whom a Patient resource describes opted out on the ledger."""
 Find = Callable[[str], Awaitable[Version | None]]
@@ -75,5 +78,9 @@ class Patients:
 
     async def _read_list(self, name: str, *, is_opt_out: bool) -> Members:
         source = self._asking.source
-        resource = json_of(await self._asking.read(f"{source.base}/{name}"), name.partition("/")[0])
+        answer = await self._asking.read(f"{source.base}/{name}")
+        resource = json_of(answer, name.partition("/")[0])
+        links = (value for header, value in answer.headers.items() if header.lower() == "link")
+        if is_opt_out and (answer.status != 200 or any(map(_NEXT.search, links))):
+            raise Refused("following.bad_list", f"{name}: the server returned only a part of the list")
         return read_members(resource, name, source, is_opt_out=is_opt_out)

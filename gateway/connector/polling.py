@@ -35,7 +35,7 @@ class SearchPoller:
         since = moment(await asyncio.to_thread(self._known.said, place, "")) or EVER
         search = Search(self._asking, kind, since - timedelta(seconds=OVERLAP_S) if since > EVER else EVER)
         async for page in search.pages():
-            self._handing.told.unread(kind, page.unread)
+            await self._handing.skip_unreadable(kind, page.unread)
             taken += await self._handing.take(page.found)
             if search.is_sorted and search.newest > since:
                 since = search.newest

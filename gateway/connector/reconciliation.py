@@ -69,8 +69,11 @@ class Comparing:
     async def _missed(self, page: Page) -> list[str]:
         """Return the resources on a page that are new or differ from the submitted version."""
         known = await asyncio.to_thread(self._known.find, [one.name for one in page.found])
+        erased = await asyncio.to_thread(self._known.erased, [one.name for one in page.found])
         missed = []
         for one in page.found:
+            if one.name in erased:
+                continue
             thing = known.get(one.name)
             if (
                 thing is None

@@ -1,6 +1,7 @@
 """The connector's sync state for one source server.
 
-It holds resource references, their patients and keyed hashes of their versions, but no content. A version counts as
+It holds resource references, their patients and keyed hashes of their versions, but no content, under each
+patient's key. A version counts as
 submitted only after the queue has stored it. Its reference is written beforehand, so that a deletion is still
 detected if the process crashes in between. Pages of resources are in the order of their references' keyed hashes.
 """
@@ -9,17 +10,36 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
 
-from consilium.database import Database
-from consilium.gateway.connector.tables import BATCHES, PRESENT, RESOURCES, SCHEMA, SOURCES, VALUES
+from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.gateway.connector import erasure
+from consilium.gateway.connector.tables import (
+    BATCHES,
+    ERASED_ROW,
+    ERASED_STATUS,
+    ERASED_SUBJECTS,
+    PRESENT,
+    RESOURCES,
+    SCHEMA,
+    SOURCES,
+    SUBJECT_MARKS,
+    VALUES,
+)
+from consilium.ingest.queue.contents import QueueHasher
+from consilium.ledger.errors import Refused
 
 NAME_DIGITS: Final = 16
 ROWS_PER_STATEMENT: Final = 500
+STATUS: Final = "status"
+UNLINKED: Final = "unlinked"
+"""The key that is true if an earlier release's state was imported without the server's URL."""
+_NAMING: Final = ("left_out", "merged")
+"""The parts of the status that name resources."""
 
 _IS_ABSENT: Final = ~sa.exists().where(
     PRESENT.c.source == RESOURCES.c.source, PRESENT.c.name == RESOURCES.c.name
@@ -36,6 +56,7 @@ class SyncStatus(IntEnum):
     GONE = 3
     LEAVING = 4
     """Submission has started, and the queue may or may not have the resource."""
+    ERASED = ERASED_STATUS
 
 
 class ResourceState(NamedTuple):
@@ -49,6 +70,11 @@ class ResourceState(NamedTuple):
     mark: bytes
     fate: SyncStatus
     times: int
+
+    @property
+    def subject(self) -> str:
+        """The reference whose key encrypts this state: that of the patient, or else the resource's own."""
+        return self.patient or self.name
 
     @property
     def is_there(self) -> bool:
@@ -76,16 +102,25 @@ def stored_sources(database: Database) -> list[bytes]:
 class SyncStateStore:
     """The sync state of the server with the id `source`. Methods are thread-safe, block, and raise `database.*`."""
 
-    def __init__(self, database: Database, source: bytes) -> None:
+    def __init__(self, database: Database, source: bytes, base: str = "") -> None:
         self._database = database
         self._source = source
+        self._base = base
+        self._hasher = QueueHasher.of(database)
 
     @classmethod
     def open(cls, database: Database, base: str) -> SyncStateStore:
         """Prepare the store, and return the state of the server at a base URL."""
         database.prepare(SCHEMA)
-        store = cls(database, source_id(database, source_name(base)))
+        store = cls(database, source_id(database, source_name(base)), base)
         store.register()
+        if store.said(UNLINKED, default=False):
+            after = ""
+            while page := store._page(after, ROWS_PER_STATEMENT, RESOURCES.c.source == store._source):
+                store.note(page)
+                after = page[-1].name
+            store.say(UNLINKED, value=False)
+        store.erase(())
         return store
 
     @property
@@ -106,33 +141,88 @@ class SyncStateStore:
             found += self._page("", ROWS_PER_STATEMENT, RESOURCES.c.source == self._source, some)
         return {one.name: one for one in sorted(found)}
 
+    def erased(self, names: Iterable[str]) -> set[str]:
+        """Return those of the references whose patient has been erased."""
+        wanted = {self._hash("name", one): one for one in names}
+        is_erased = (RESOURCES.c.source == self._source) & (RESOURCES.c.status == ERASED_STATUS)
+        with self._database.read() as transaction:
+            return {wanted[one] for one in _among(transaction, RESOURCES.c.name, wanted, is_erased)}
+
+    def erased_patients(self, patients: Iterable[str]) -> set[str]:
+        """Return those of the server's patients who have been erased."""
+        wanted = {self._subject(one): one for one in patients}
+        with self._database.read() as transaction:
+            return {wanted[PatientRef(one)] for one in _among(transaction, ERASED_SUBJECTS.c.subject, wanted)}
+
+    def erase(self, patients: Iterable[str]) -> None:
+        """Erase the ids of these patients, and of all whom the ingestion queue has blocked."""
+        with self._database.write() as transaction:
+            erasure.erase_subjects(transaction, map(self._subject, patients))
+            erasure.erase_blocked_subjects(transaction, b"")
+        self._database.destroy_retired_keys()
+
+    def link(self, numbers: Mapping[str, Iterable[str]]) -> None:
+        """Note the patient keys of patients' record numbers, by which an erasure finds those without records here."""
+        with self._database.write() as transaction:
+            kept = numbers.keys() - self.erased_patients(numbers)
+            self._create_keys(transaction, {self._subject(one) for one in kept})
+            rows = [
+                {"mark": self._hasher.number(key), "patient": self._subject(patient)}
+                for patient in kept
+                for key in numbers[patient]
+            ]
+            transaction.insert_new(SUBJECT_MARKS, rows)
+
     def note(self, states: Sequence[ResourceState], delivery: bytes = b"") -> None:
         """Durably store resource states. If `delivery` is given, also track that batch as pending."""
-        if not states and not delivery:
+        if not states:
             return
         with self._database.write() as transaction:
-            rows = [
-                {
-                    "source": self._source,
-                    "name": self._hash("name", one.name),
-                    "kind": self._hash("kind", one.name.partition("/")[0]),
-                    "subject": self._hash("subject", one.patient),
-                    "status": int(one.fate),
-                    "is_unsettled": one.fate in (SyncStatus.HELD, SyncStatus.REFUSED, SyncStatus.LEAVING),
-                    "is_submitted": one.is_there,
-                    "state": transaction.pack(None, one),
-                }
-                for one in states
-            ]
-            transaction.upsert(RESOURCES, rows)
-            if delivery:
-                self.track(delivery, [one.name for one in states])
+            subjects = {one.subject for one in states}
+            kept = {one: self._subject(one) for one in subjects - self.erased_patients(subjects)}
+            self._create_keys(transaction, set(kept.values()))
+            transaction.upsert(
+                RESOURCES, [self._row(transaction, one, kept.get(one.subject)) for one in states]
+            )
+            if self._base:
+                marks = [
+                    {"mark": self._hasher.name(f"{self._base}/{name}"), "patient": subject}
+                    for name, subject in kept.items()
+                ]
+                transaction.insert_new(SUBJECT_MARKS, marks)
+            if delivery and states[0].subject in kept:
+                self.track(delivery, [one.name for one in states], states[0].subject)
 
-    def track(self, delivery: bytes, names: Sequence[str]) -> None:
-        """Track a batch with these references as pending. Its key is a keyed hash already."""
+    def track(self, delivery: bytes, names: Sequence[str], patient: str) -> None:
+        """Track a patient's batch with these references as pending. Its key is a keyed hash already."""
         with self._database.write() as transaction:
-            row = {"source": self._source, "key": delivery, "names": transaction.pack(None, names)}
-            transaction.upsert(BATCHES, row)
+            subject = self._subject(patient)
+            row = {"source": self._source, "key": delivery, "patient": subject}
+            transaction.upsert(BATCHES, row | {"names": transaction.pack(subject, names)})
+
+    def _create_keys(self, transaction: DatabaseTransaction, subjects: set[PatientRef]) -> None:
+        """Create the missing keys with one commit."""
+        keys = self._database.keys
+        keys.create(subjects - keys.of_patients(list(subjects)).keys())
+        transaction.load_keys(list(subjects))
+
+    def _row(
+        self, transaction: DatabaseTransaction, state: ResourceState, subject: PatientRef | None
+    ) -> dict[str, Any]:
+        row: dict[str, Any] = {
+            "source": self._source,
+            "name": self._hash("name", state.name),
+            "kind": self._hash("kind", state.name.partition("/")[0]),
+        }
+        if subject is None:
+            return row | ERASED_ROW
+        return row | {
+            "patient": subject,
+            "status": int(state.fate),
+            "is_unsettled": state.fate in (SyncStatus.HELD, SyncStatus.REFUSED, SyncStatus.LEAVING),
+            "is_submitted": state.is_there,
+            "state": transaction.pack(subject, state),
+        }
 
     def handed(self, after: bytes, most: int) -> list[tuple[bytes, list[str]]]:
         """Return up to `most` pending batches with keys after `after`, each with its references."""
@@ -158,7 +248,7 @@ class SyncStateStore:
 
     def of(self, patient: str, after: str, most: int) -> list[ResourceState]:
         """Return the page of a patient's resources that follows the reference `after`."""
-        is_theirs = RESOURCES.c.subject == self._hash("subject", patient)
+        is_theirs = RESOURCES.c.patient == self._subject(patient)
         return self._page(after, most, is_theirs, RESOURCES.c.status != int(SyncStatus.GONE))
 
     def counts(self) -> dict[SyncStatus, int]:
@@ -216,11 +306,48 @@ class SyncStateStore:
                 VALUES, {"name": self._hash("value", what), "source": self._source, "value": encrypted}
             )
 
+    def save_status(self, status: Mapping[str, Any]) -> None:
+        """Store a status report. Each entry that names resources is encrypted under their patients' keys."""
+        with self._database.write() as transaction:
+            public, private = dict(status), []
+            for part in _NAMING:
+                entries = dict(status.get(part, {}))
+                public[part] = {kind: why for kind, why in entries.items() if "/" not in kind}
+                known = self.find(text for entry in entries.items() for text in entry)
+                for name in filter(known.__contains__, entries):
+                    layers = [known[text].subject for text in (name, entries[name]) if text in known]
+                    sealed = json.dumps([part, name, entries[name]]).encode()
+                    for subject in layers:
+                        sealed = transaction.encrypt(self._subject(subject), sealed)
+                    private.append([len(layers), sealed.hex()])
+            self.say(STATUS, public | {"encrypted": private})
+
+    def status(self) -> dict[str, Any]:
+        """Return the last status report, without the entries about erased patients."""
+        with self._database.read() as transaction:
+            status: dict[str, Any] = self.said(STATUS, {})
+            for layers, text in status.pop("encrypted", ()):
+                entry = bytes.fromhex(text)
+                try:
+                    for _ in range(layers):
+                        entry = transaction.decrypt(entry)
+                except Refused as refusal:
+                    if refusal.code != "database.erased":
+                        raise
+                else:
+                    part, name, value = json.loads(entry)
+                    status[part][name] = value
+        return status
+
+    def _subject(self, patient: str) -> PatientRef:
+        return PatientRef(self._hash("subject", patient))
+
     def _is_submitted(self, kind: str) -> sa.ColumnElement[bool]:
         return (RESOURCES.c.kind == self._hash("kind", kind)) & RESOURCES.c.is_submitted
 
     def _page(self, after: str, most: int, *conditions: sa.ColumnElement[bool]) -> list[ResourceState]:
-        query = sa.select(RESOURCES.c.state).where(*conditions).order_by(RESOURCES.c.name).limit(most)
+        query = sa.select(RESOURCES.c.state).where(*conditions, RESOURCES.c.status != ERASED_STATUS)
+        query = query.order_by(RESOURCES.c.name).limit(most)
         if after:
             query = query.where(RESOURCES.c.name > self._hash("name", after))
         with self._database.read() as transaction:
@@ -230,3 +357,16 @@ class SyncStateStore:
 
     def _hash(self, purpose: str, text: str) -> bytes:
         return self._database.lookup(f"connector.{purpose}", self._source, text)
+
+
+def _among(
+    transaction: DatabaseTransaction,
+    column: sa.Column[bytes],
+    values: Collection[bytes],
+    *conditions: sa.ColumnElement[bool],
+) -> Iterator[bytes]:
+    """Yield those of any number of values that a column has."""
+    wanted = list(values)
+    for start in range(0, len(wanted), ROWS_PER_STATEMENT):
+        some = column.in_(wanted[start : start + ROWS_PER_STATEMENT])
+        yield from transaction.execute(sa.select(column).where(some, *conditions)).scalars().all()

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from consilium.database import TRANSIENT, Database
 from consilium.gateway.connector.state_store import SyncStateStore, stored_sources
 from consilium.gateway.connector.submission import SubmissionStats
+from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
-
-STATUS: Final = "status"
 
 
 class StatusWriter:
@@ -58,7 +57,7 @@ class StatusWriter:
 
     def _write(self) -> None:
         try:
-            self._known.say(STATUS, self.report())
+            self._known.save_status(self.report())
         except Refused as refusal:
             if refusal.code not in TRANSIENT:  # The connector must outlast an outage, which its log reports.
                 raise
@@ -67,14 +66,18 @@ class StatusWriter:
 def statuses(database: Database) -> list[dict[str, Any]]:
     """Return each source server's last status, with resource counts and whether a connector is running (`runs`).
 
+    `review` is the number of the server's open items in the review queue.
+
     Raises:
         Refused: `database.*`.
     """
-    found = []
+    found, queue = [], ReviewQueue(database)
     for source in stored_sources(database):
         known = SyncStateStore(database, source)
         resources = {fate.name.lower(): count for fate, count in known.counts().items()}
         if (release := database.backend.try_lock(known.lock_name)) is not None:
             release()
-        found.append({**known.said(STATUS, {}), "resources": resources, "runs": release is None})
+        status = known.status()
+        review = queue.totals(status.get("url", "")).open
+        found.append({**status, "resources": resources, "runs": release is None, "review": review})
     return found

@@ -1,7 +1,7 @@
 """Submit the source server's changes to the ingestion queue, in per-patient batches and without duplicates.
 
 A record that has moved to another patient is withdrawn from the first chart as entered in error. A rejected batch
-is bisected to isolate the invalid resource, which is skipped, reported, and retried periodically or when it
+is bisected to isolate the invalid resource, which is held for review, and retried periodically or when it
 changes.
 """
 
@@ -13,17 +13,22 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
+from urllib.parse import urlsplit
 
 import structlog
 from nacl.utils import random
 
 from consilium.database import errors as database_errors
+from consilium.gateway.audit.events import IMPORT, Activity, outcome_of
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.connector.patients import Patients
 from consilium.gateway.connector.references import ReferenceCache
+from consilium.gateway.connector.skipped import ERASED, SkippedResources
 from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus
 from consilium.gateway.connector.versions import PATIENT, Version, newest
 from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.readers.shared_resources import is_patient_specific
+from consilium.ingest.review.items import State
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused, refused_by_others
 from consilium.runtime.clock import monotonic_s
@@ -35,7 +40,7 @@ AT_ONCE_MAX: Final = 16
 """The number of concurrent submissions. The queue commits concurrent batches together."""
 MARK_BYTES: Final = 16
 _UNKNOWN_PATIENT: Final = "receiving.unknown_patient"
-_LATER: Final = ("receiving.full", *database_errors.CODES)
+_LATER: Final = ("receiving.full", "review.full", *database_errors.CODES)
 
 _OF_PERSON: Final = (
     "bundle.person_",
@@ -62,7 +67,7 @@ _log: Final = structlog.get_logger("gateway")
 class IngestionPort(Protocol):
     """The part of the ingestion pipeline (`ingest.queue.pipeline.IngestionPipeline`) that the connector uses."""
 
-    async def take(self, delivery: IngestionBatch) -> object:
+    async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
         """Store a batch durably, or raise Refused."""
         ...
 
@@ -99,6 +104,11 @@ class _PendingChange:
     def is_there(self) -> bool:
         """Whether the queue may hold an earlier version."""
         return self.before is not None and self.before.is_there
+
+    @property
+    def was_rejected(self) -> bool:
+        """Whether the previous attempt at this resource was rejected."""
+        return self.before is not None and self.before.fate is SyncStatus.REFUSED
 
     @property
     def times(self) -> int:
@@ -184,7 +194,11 @@ class ChangeSubmitter:
         patients: Patients,
         base: str,
         secret: bytes,
+        skipped: SkippedResources,
+        audit: AuditTrail | None = None,
     ) -> None:
+        self.skipped: Final = skipped
+        self._audit = audit
         self.told: Final = SubmissionStats()
         self._road = road
         self._known = known
@@ -212,12 +226,19 @@ class ChangeSubmitter:
                 continue
             patient = one.patient or await self._of_records(one)
             fresh.append(_PendingChange(one.name, one, mark, before, patient, is_error=one.is_error))
+        fresh = await self._undecided(await self._not_erased(fresh))
         moved = [one for one in fresh if _is_moved(one)]
         if moved:
             await self.gone([one.name for one in moved], is_error=True)
             known |= await asyncio.to_thread(self._known.find, [one.name for one in moved])
             fresh = [replace(one, before=known.get(one.name)) for one in fresh]
         return await self._submit_by_patient([one for one in fresh if not await self._is_held(one)])
+
+    async def skip_unreadable(self, kind: str, entries: Sequence[bytes]) -> None:
+        """Hold the entries of a page or file that cannot be read. Raises Refused `review.full` or `database.*`."""
+        if entries:
+            await asyncio.to_thread(self.skipped.hold_unreadable, kind, entries)
+            self.told.unread(kind, len(entries))
 
     async def gone(self, names: Iterable[str], *, is_error: bool = False) -> int:
         """Submit the deletion of these resources. `is_error` means that they were filed under the wrong patient."""
@@ -226,6 +247,7 @@ class ChangeSubmitter:
             _PendingChange(one.name, None, b"", one, one.patient, is_error=is_error) for one in known.values()
         ]
         never = [one.settled(SyncStatus.GONE) for one in news if not one.is_there]
+        await self._close([one for one in news if not one.is_there], "The server has deleted the resource.")
         await asyncio.to_thread(self._known.note, never)
         return await self._submit_by_patient([one for one in news if one.is_there])
 
@@ -287,17 +309,97 @@ class ChangeSubmitter:
         whose = {thing.patient for thing in known.values()} - {""}
         return whose.pop() if len(whose) == 1 else ""
 
+    async def _not_erased(self, news: list[_PendingChange]) -> list[_PendingChange]:
+        """Drop the changes of erased patients. One that left a living patient's chart is withdrawn from it."""
+        erased = await asyncio.to_thread(
+            self._known.erased_patients, {one.patient or one.name for one in news}
+        )
+        dropped = [one for one in news if (one.patient or one.name) in erased]
+        if dropped:
+            await self.gone([one.name for one in dropped if _is_moved(one)], is_error=True)
+            await asyncio.to_thread(self._known.note, [one.leaving() for one in dropped])
+        kept = [one for one in news if (one.patient or one.name) not in erased]
+        if people := [one.version for one in kept if one.version and one.name == one.patient]:
+            await asyncio.to_thread(self._known.link, {one.name: self.skipped.numbers(one) for one in people})
+        return kept
+
+    async def _undecided(self, news: list[_PendingChange]) -> list[_PendingChange]:
+        """Drop the rejected versions that a reviewer has since replayed or discarded."""
+        retried = [
+            one.before for one in news if one.before and one.was_rejected and one.before.mark == one.mark
+        ]
+        decided = await asyncio.to_thread(self.skipped.decided, retried) if retried else {}
+        replayed = [one for one in news if decided.get(one.name) is State.RESOLVED]
+        if replayed:
+            await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.TAKEN) for one in replayed])
+        for name in decided:
+            self.told.left_out.pop(name, None)
+        return [one for one in news if one.name not in decided]
+
+    async def _skip(self, news: Sequence[_PendingChange], refusal: Refused) -> None:
+        """Hold one patient's rejected changes for review, and only then mark them as skipped."""
+        patient = news[0].patient
+        try:
+            if refusal.code == ERASED:
+                raise refusal
+            who = await self._beside.find(patient) if patient else None
+            for one in news:
+                sent = (
+                    []
+                    if one.version is None
+                    else [*await self._beside.of(patient, [one.version]), one.version]
+                )
+                await asyncio.to_thread(
+                    self.skipped.hold, one.settled(SyncStatus.REFUSED), sent, who, refusal
+                )
+        except Refused as error:
+            if error.code != ERASED:
+                raise
+            await asyncio.to_thread(self._known.erase, {one.patient or one.name for one in news})
+        else:
+            replaced = [
+                one for one in news if one.before and one.was_rejected and one.before.mark != one.mark
+            ]
+            await self._close(replaced, "The server has sent another version, which is held too.")
+            for one in news:
+                self.told.leave_out(one.name, refusal)
+        await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.REFUSED) for one in news])
+        await self._record(len(news), refusal.code)
+
+    async def _close(self, news: Sequence[_PendingChange], reason: str) -> None:
+        """Close the review items of these resources' rejected versions."""
+        rejected = [one.before for one in news if one.before and one.was_rejected]
+        # An interrupted retry has overwritten the rejected state.
+        rejected += [
+            one.settled(one.fate) for one in news if one.before and one.before.fate is SyncStatus.LEAVING
+        ]
+        if rejected:
+            await asyncio.to_thread(self.skipped.close, rejected, reason)
+
+    async def _record(self, count: int, code: str = "", batch: AcceptedBatch | None = None) -> None:
+        if self._audit is not None:
+            await self._audit.record(
+                Activity(
+                    IMPORT,
+                    f"FHIR connector, {count} changes {code or 'accepted'}",
+                    outcome_of(code),
+                    system=self._base,
+                    address=urlsplit(self._base).hostname or "",
+                    patients=batch.patients if batch else (),
+                    records=[one for one in batch.records if one] if batch else (),
+                )
+            )
+
     async def _is_held(self, one: _PendingChange) -> bool:
         """Return whether a resource must not be imported, and record why. A retraction is never held."""
         if one.version is None or (one.is_error and one.is_there):
             return False
         if not one.patient:
             if self._patients.is_restricted:
-                await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.REFUSED)])
                 reason = (
                     "it does not refer to exactly one Patient by id, so the patient lists cannot be applied"
                 )
-                self.told.leave_out(one.name, Refused("bundle.no_patient", reason))
+                await self._skip([one], Refused("bundle.no_patient", reason))
             return self._patients.is_restricted
         who = one.version if one.name == one.patient else None
         if not await self._patients.is_out(one.patient, who, self._beside.find):
@@ -329,7 +431,7 @@ class ChangeSubmitter:
     async def _submit_batch(self, patient: str, news: Sequence[_PendingChange]) -> None:
         """Submit one batch, bisecting it if it is rejected."""
         try:
-            key = await self._deliver(patient, news)
+            batch = await self._deliver(patient, news)
         except Refused as refusal:
             if is_transient_error(refusal) or refusal.code in _LATER or refusal.code.startswith("following."):
                 raise
@@ -338,31 +440,34 @@ class ChangeSubmitter:
                 await self._submit_batch(patient, news[:half])
                 await self._submit_batch(patient, news[half:])
                 return
-            await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.REFUSED) for one in news])
-            for one in news:
-                self.told.leave_out(one.name, refusal)
+            await self._skip(news, refusal)
             # A resource id may be a patient identifier, so it appears in `--status` but not in the log.
             _log.warning("following.left_out", code=refusal.code, type=news[0].name.partition("/")[0])
         else:
-            await asyncio.to_thread(self._known.note, [one.settled(one.fate) for one in news], key)
+            await self._close(news, "A later attempt has imported the resource.")
+            for merged in (one.version for one in news if one.version and one.version.replaced_by):
+                survivor = await self._beside.find(merged.replaced_by)
+                await asyncio.to_thread(self.skipped.hold_merge, merged, survivor)
+            await asyncio.to_thread(self._known.note, [one.settled(one.fate) for one in news], batch.key)
             for one in news:
                 self.told.note(one.name, one.version)
+            await self._record(len(news), batch=batch)
 
-    async def _deliver(self, patient: str, news: Sequence[_PendingChange]) -> bytes:
+    async def _deliver(self, patient: str, news: Sequence[_PendingChange]) -> AcceptedBatch:
         versions = [one.version for one in news if one.version is not None]
         beside = await self._beside.of(patient, versions) if versions else []
         says_whose = all(one.kind == PATIENT or is_patient_specific(one.kind) for one in versions)
         delivery = self._delivery(news, beside if says_whose else await self._with(patient, beside))
         try:
-            await self._road.take(delivery)
+            batch = await self._road.take(delivery)
         except Refused as refusal:
             if refusal.code != _UNKNOWN_PATIENT or not patient or not says_whose:
                 raise
             # The queue does not know the patient, so retry with the Patient resource included.
             delivery = self._delivery(news, await self._with(patient, beside))
-            await self._road.take(delivery)
+            batch = await self._road.take(delivery)
         self._beside.given(patient, beside)
-        return delivery.key
+        return batch
 
     async def _with(self, patient: str, beside: Sequence[Version]) -> Sequence[Version]:
         who = await self._beside.find(patient) if patient else None

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import structlog
 
-from consilium.gateway.connector.bulk_export import BulkExportClient
+from consilium.gateway.connector.bulk_export import FAILED, BulkExportClient, ExportUnavailable
 from consilium.gateway.connector.capabilities import ServerCapabilities, fetch_capabilities
 from consilium.gateway.connector.deletions import Deletions
 from consilium.gateway.connector.http_client import BACKOFF, SourceClient
@@ -78,21 +78,43 @@ class SyncLoop:
                 took_s = monotonic_s() - began_s
                 await asyncio.sleep(max(self._parts.asking.source.every_s, took_s))
 
+    async def run_once(self) -> int:
+        """Run one cycle, wait for the ledger, and return the number of changes. An error is also stored in the status.
+
+        Raises:
+            Refused: As `once` and `settle`.
+        """
+        try:
+            changed = await self.once()
+        except Refused as refusal:
+            await asyncio.to_thread(self._parts.status.waits, refusal, 0.0)
+            if refusal.code == FAILED:  # Record the part of the export that arrived.
+                await self._parts.handing.settle()
+            raise
+        await self.settle()
+        return changed
+
+    def open_items(self) -> int:
+        """Return the number of the server's open items in the review queue. This blocks."""
+        return self._parts.handing.skipped.open_items()
+
     async def once(self) -> int:
         """Run one cycle and return the number of changes. Raises Refused if the server, queue or disk fails."""
-        parts, source = self._parts, self._parts.asking.source
+        parts, failure = self._parts, None
         if self._served is None:
             self._served = await fetch_capabilities(parts.asking)
         can, self._left_out = self._served, {}
         await parts.handing.look_back()
         came_back = await parts.patients.read()
         changed = await self._each(["_history"], lambda _: parts.deletions.follow(can))
-        if source.by == "export" or (source.by == "auto" and can.has_export):
-            changed += await parts.exporting.follow(source.types)
-        else:
-            if not can.types:
-                raise Refused("following.unsuited", "the server supports neither $export nor search")
-            changed += await self._each(can.types, parts.polling.poll, all_fail=True)
+        try:
+            changed += await self._changes(can)
+        except Refused as refusal:
+            if refusal.code != FAILED:
+                raise
+            failure = (
+                refusal  # The remaining steps do not depend on the export, and may find what it left out.
+            )
         changed += await self._merges()
         if came_back or wall_s() >= await asyncio.to_thread(parts.known.said, "again", 0.0):
             changed += await parts.again.unsettled()
@@ -103,8 +125,30 @@ class SyncLoop:
         changed += await self._each(
             due, lambda kind: parts.comparing.compare(kind, LATER_S if can.tells_deletions(kind) else SOON_S)
         )
+        if failure is not None:
+            raise failure
         await asyncio.to_thread(parts.status.whole, self._left_out)
         return changed
+
+    async def _changes(self, can: ServerCapabilities) -> int:
+        """Fetch the changes by export, or by searches if the server does not offer the export after all."""
+        parts, source = self._parts, self._parts.asking.source
+        if source.by == "export" or (source.by == "auto" and can.has_export):
+            try:
+                return await parts.exporting.follow(source.types)
+            except ExportUnavailable as refusal:
+                if source.by == "export":
+                    raise
+                if not can.types:
+                    advice = "" if source.group else "; if it exports only Groups, name one with --group"
+                    raise Refused(
+                        refusal.code, f"{refusal.detail}, and the server has no search{advice}"
+                    ) from None
+                _log.warning("following.searches_instead", detail=refusal.detail)
+                self._served = replace(can, has_export=False)
+        if not can.types:
+            raise Refused("following.unsuited", "the server supports neither $export nor search")
+        return await self._each(can.types, parts.polling.poll, all_fail=True)
 
     async def settle(self) -> None:
         """Wait until the ledger has recorded or rejected every submitted batch.

@@ -1,7 +1,6 @@
 """The tables of the FHIR connector's sync state.
 
-They hold the source server's ids and no ledger account, so the institution's key encrypts them. They outlive an
-erasure, because the connector would otherwise fetch the erased patient's resources again.
+The patient column names the key of the source server's patient (`erasure`). Lookup columns are keyed hashes.
 """
 
 from __future__ import annotations
@@ -10,27 +9,45 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema
+from consilium.database import StoreSchema, patient_column
 
 
 def _source() -> sa.Column[bytes]:
     return sa.Column("source", sa.LargeBinary, primary_key=True)
 
 
-SCHEMA: Final = StoreSchema("connector", legacy="consilium.gateway.connector.legacy_state")
+SCHEMA: Final = StoreSchema(
+    "connector", legacy="consilium.gateway.connector.legacy_state", after=("consilium.ingest.queue.tables",)
+)
 RESOURCES: Final = SCHEMA.table(
     "resources",
     _source(),
     sa.Column("name", sa.LargeBinary, primary_key=True),
     sa.Column("kind", sa.LargeBinary, nullable=False),
-    sa.Column("subject", sa.LargeBinary, nullable=False),
+    patient_column(nullable=True),
     sa.Column("status", sa.Integer, nullable=False),
     sa.Column("is_unsettled", sa.Boolean, nullable=False),
     sa.Column("is_submitted", sa.Boolean, nullable=False),
     sa.Column("state", sa.LargeBinary, nullable=False),
     sa.Index("ix_connector_resources_kind", "kind", "name"),
-    sa.Index("ix_connector_resources_subject", "subject", "name"),
+    sa.Index("ix_connector_resources_patient", "patient", "name"),
     sa.Index("ix_connector_resources_unsettled", "source", "is_unsettled", "name"),
+)
+ERASED_STATUS: Final = 5
+ERASED_ROW: Final = {
+    "patient": None,
+    "status": ERASED_STATUS,
+    "is_unsettled": False,
+    "is_submitted": False,
+    "state": b"",
+}
+"""What remains of an erased patient's resource, beside its keyed hashes."""
+SUBJECT_MARKS: Final = SCHEMA.table(
+    "subject_marks", sa.Column("mark", sa.LargeBinary, primary_key=True), patient_column(primary_key=True)
+)
+"""The hashes under which the ingestion queue knows each subject's reference and record numbers."""
+ERASED_SUBJECTS: Final = SCHEMA.table(
+    "erased_subjects", sa.Column("subject", sa.LargeBinary, primary_key=True), journaled=True
 )
 PRESENT: Final = SCHEMA.table(
     "present", _source(), sa.Column("name", sa.LargeBinary, primary_key=True), backed_up=False
@@ -40,6 +57,7 @@ BATCHES: Final = SCHEMA.table(
     "batches",
     _source(),
     sa.Column("key", sa.LargeBinary, primary_key=True),
+    patient_column(),
     sa.Column("names", sa.LargeBinary, nullable=False),
 )
 VALUES: Final = SCHEMA.table(

@@ -143,17 +143,26 @@ def _is_patient(name: str) -> bool:
     return name.startswith(f"{PATIENT}/")
 
 
+def is_json(raw: bytes) -> bool:
+    """Return whether bytes are one complete JSON value."""
+    try:
+        msgspec.json.decode(raw, type=msgspec.Raw)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return False
+    return True
+
+
 def newest(found: Iterable[Version]) -> dict[str, Version]:
     """Return the last version seen of each resource, by reference."""
     return {one.name: one for one in found}
 
 
-def readable(raws: Iterable[bytes], base: str) -> tuple[list[Version], int]:
-    """Parse resources. Return the valid ones and the number of invalid ones."""
-    found, unread = [], 0
+def readable(raws: Iterable[bytes], base: str) -> tuple[list[Version], list[bytes]]:
+    """Parse resources. Return the valid ones and the bytes of the invalid ones."""
+    found, unread = [], []
     for raw in raws:
         try:
             found.append(version_of(raw, base))
         except Refused:
-            unread += 1
+            unread.append(raw)
     return found, unread

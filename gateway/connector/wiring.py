@@ -11,6 +11,7 @@ from typing import Final
 import aiohttp
 
 from consilium.database import Database
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.connector.bulk_export import BulkExportClient
 from consilium.gateway.connector.deletions import Deletions
 from consilium.gateway.connector.http_client import SourceClient
@@ -20,9 +21,10 @@ from consilium.gateway.connector.polling import SearchPoller
 from consilium.gateway.connector.reconciliation import Comparing
 from consilium.gateway.connector.references import ReferenceCache
 from consilium.gateway.connector.refetch import ResourceRefetcher
+from consilium.gateway.connector.skipped import SkippedResources
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.state_store import SyncStateStore
-from consilium.gateway.connector.status import STATUS, StatusWriter
+from consilium.gateway.connector.status import StatusWriter
 from consilium.gateway.connector.submission import ChangeSubmitter, IngestionPort
 from consilium.gateway.connector.sync_loop import SyncComponents, SyncLoop
 from consilium.ledger.errors import Refused
@@ -43,6 +45,7 @@ async def open_connector(
     tls: ssl.SSLContext | None = None,
     is_once: bool = False,
     is_confirmed: bool = False,
+    audit: AuditTrail | None = None,
 ) -> AsyncIterator[SyncLoop]:
     """Open a connector for a source server, and yield its sync loop.
 
@@ -65,41 +68,26 @@ async def open_connector(
                 connector=aiohttp.TCPConnector(ssl=tls or True), cookie_jar=aiohttp.DummyCookieJar()
             )
         )
-        last = await asyncio.to_thread(known.said, STATUS, {})
-        yield _rounds(
-            session, source, road, known, secret, opted_out, is_once, is_confirmed, last.get("round_ms")
+        last = await asyncio.to_thread(known.status)
+        skipped = await asyncio.to_thread(SkippedResources, database, source.base)
+        login = None if source.key is None else Login(session, source, source.key)
+        asking = SourceClient(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
+        beside, patients = ReferenceCache(asking), Patients(asking, opted_out)
+        handing = ChangeSubmitter(road, known, beside, patients, source.base, secret, skipped, audit)
+        again = ResourceRefetcher(asking, known, handing)
+        status = StatusWriter(known, source.base, handing.told, last.get("round_ms"))
+        asking.waits = status.waits
+        yield SyncLoop(
+            SyncComponents(
+                asking,
+                known,
+                handing,
+                patients,
+                again,
+                SearchPoller(asking, known, handing),
+                BulkExportClient(asking, known, handing, again),
+                Deletions(asking, known, again),
+                Comparing(asking, known, handing, again, is_confirmed=is_confirmed),
+                status,
+            )
         )
-
-
-def _rounds(
-    session: aiohttp.ClientSession,
-    source: Source,
-    road: IngestionPort,
-    known: SyncStateStore,
-    secret: bytes,
-    opted_out: OptedOut,
-    is_once: bool,
-    is_confirmed: bool,
-    round_ms: int | None,
-) -> SyncLoop:
-    login = None if source.key is None else Login(session, source, source.key)
-    asking = SourceClient(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
-    beside, patients = ReferenceCache(asking), Patients(asking, opted_out)
-    handing = ChangeSubmitter(road, known, beside, patients, source.base, secret)
-    again = ResourceRefetcher(asking, known, handing)
-    status = StatusWriter(known, source.base, handing.told, round_ms)
-    asking.waits = status.waits
-    return SyncLoop(
-        SyncComponents(
-            asking,
-            known,
-            handing,
-            patients,
-            again,
-            SearchPoller(asking, known, handing),
-            BulkExportClient(asking, known, handing, again),
-            Deletions(asking, known, again),
-            Comparing(asking, known, handing, again, is_confirmed=is_confirmed),
-            status,
-        )
-    )

@@ -14,7 +14,6 @@ from consilium.ingest.review.tables import (
     ITEMS,
     LINKS,
     ORIGINALS,
-    RETIRED_KEYS,
     SCHEMA,
     account_mark,
     number_mark,
@@ -30,15 +29,8 @@ NOTICE: Final = (
 
 @SCHEMA.before_erasure
 def erase_items(transaction: DatabaseTransaction, identity: bytes) -> None:
-    """Delete every item that concerns a patient, and prevent new ones. It is idempotent.
-
-    An erasure calls this in two transactions. The second destroys the keys of the rows that the first deleted, so a
-    crash leaves no unreadable row.
-    """
+    """Delete every item that concerns a patient, and prevent new ones. It is idempotent."""
     database = transaction.database
-    for owner in transaction.execute(RETIRED_KEYS.select()).scalars().all():
-        database.keys.destroy(owner)
-    transaction.execute(RETIRED_KEYS.delete())
     marks = {account_mark(database, identity)}
     if database.keys.of_patient(database.patient_ref(identity)) is not None:
         known = IntakeJournal(database, is_prepared=True).known(identity)
@@ -55,7 +47,7 @@ def _erase(transaction: DatabaseTransaction, row: sa.Row[Any]) -> None:
         transaction.execute(table.delete().where(table.c.number == row.number))
     if row.patient != own_key(transaction.database, row.number, row.key):
         return
-    transaction.insert_new(RETIRED_KEYS, {"owner": row.patient})
+    transaction.retire_key(row.patient)
     try:
         was = transaction.unpack(row.description, Description)
     except Refused:  # An unreadable item must not prevent the erasure.

@@ -18,6 +18,8 @@ from consilium.ledger.errors import Refused
 
 ASSERTION: Final = "assertion"
 """The context key of a merge item, for `MergeAssertion.says`."""
+SIDES: Final = ("surviving_account", "other_account")
+"""The context keys for the accounts of a merge, in hexadecimal, if the source knows them."""
 
 
 def rejected(base: Finding, refusal: Refused) -> Finding:

@@ -30,7 +30,7 @@ from consilium.ingest.review.tables import (
     number_mark,
     own_key,
 )
-from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
@@ -99,7 +99,7 @@ class ReviewQueue:
             number = transaction.next_number("review")
             owner = database.patient_ref(accounts[0]) if is_certain else own_key(database, number, key)
             row = {"number": number, "key": key, "kind": finding.kind, "size": len(finding.original)}
-            row |= {"state": State.OPEN.value, "held_ms": wall_ms()}
+            row |= {"state": State.OPEN.value, "held_ms": wall_ms(), "source": self._source(finding.source)}
             _write(transaction, row, PatientRef(owner), _description(finding, accounts), ())
             _write_original(transaction, number, 0, PatientRef(owner), finding.original)
             transaction.insert(LINKS, [{"mark": one, "number": number, "patient": owner} for one in marks])
@@ -140,10 +140,11 @@ class ReviewQueue:
             found = transaction.execute(sa.select(ORIGINALS.c.content).where(which)).scalar()
             return b"" if found is None else transaction.decrypt(found)
 
-    def totals(self) -> Totals:
-        """Count the open items."""
+    def totals(self, source: str | None = None) -> Totals:
+        """Count the open items, of all sources or of one."""
+        query = _TOTALS if source is None else _TOTALS.where(ITEMS.c.source == self._source(source))
         with self.database.read() as transaction:
-            rows = transaction.execute(_TOTALS).all()
+            rows = transaction.execute(query).all()
         oldest_ms = min((row.oldest_ms for row in rows), default=None)
         return Totals({row.kind: row.total for row in rows}, sum(int(row.size) for row in rows), oldest_ms)
 
@@ -156,6 +157,7 @@ class ReviewQueue:
         assigned: bytes | None = None,
         edited: bytes | None = None,
         finding: Finding | None = None,
+        accounts: Iterable[bytes] = (),
     ) -> Item:
         """Durably add a decision to an item's history, together with its effects, and return the item.
 
@@ -166,6 +168,7 @@ class ReviewQueue:
             assigned: The account to which a replay sends its records.
             edited: A new revision of its original. The earlier ones are kept.
             finding: What is still wrong after a replay. It replaces the item's kind and its list of problems.
+            accounts: Accounts that the item has turned out to concern, whose erasure must delete it.
 
         Raises:
             Refused: `review.unknown_item` or `erasure.erased`.
@@ -173,10 +176,11 @@ class ReviewQueue:
         with self.database.write() as transaction:
             stored = _row(transaction, number)
             item, row, owner = _item(transaction, stored), stored._asdict(), stored.patient
-            description, marks = item.description, set[bytes]()
+            description, marks = item.description, {account_mark(self.database, one) for one in accounts}
             if finding is not None:
-                accounts, marks, _ = self._patients(finding)
-                description = _with_problems(description, _description(finding, accounts))
+                matched, more, _ = self._patients(finding)
+                marks |= more
+                description = _with_problems(description, _description(finding, matched))
                 row["kind"] = finding.kind
             if assigned is not None:
                 marks.add(account_mark(self.database, assigned))
@@ -197,11 +201,14 @@ class ReviewQueue:
     def _key(self, key: bytes) -> bytes:
         return self.database.lookup("review.key", key)
 
+    def _source(self, source: str) -> bytes:
+        return self.database.lookup("review.source", _short(source))
+
     def _patients(self, finding: Finding) -> tuple[list[bytes], set[bytes], bool]:
         """Return a finding's accounts, the marks that link it to patients, and whether it has one certain patient."""
         accounts, marks, unmatched = dict.fromkeys(finding.accounts), set[bytes](), 0
         for identifiers in finding.identifiers:
-            keys = says_who({"identifier": list(identifiers)}, None, self.systems).keys
+            keys = record_number_keys(identifiers, self.systems)
             matched = [one.identity for key in keys for one in self._journal.known_by(key) if one.identity]
             accounts.update(dict.fromkeys(matched))
             marks.update(number_mark(self.database, key) for key in keys)

@@ -18,6 +18,7 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("number", sa.BigInteger, primary_key=True),
     patient_column(nullable=True),
     sa.Column("key", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("source", sa.LargeBinary, nullable=False),
     sa.Column("kind", sa.Text, nullable=False),
     sa.Column("state", sa.Text, nullable=False),
     sa.Column("held_ms", sa.BigInteger, nullable=False),
@@ -25,7 +26,7 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("description", sa.LargeBinary, nullable=False),
     sa.Column("decisions", sa.LargeBinary, nullable=False),
     sa.Index("ix_review_items_state", "state", "number"),
-    sa.Index("ix_review_items_totals", "state", "kind", "held_ms", "size"),
+    sa.Index("ix_review_items_totals", "state", "kind", "held_ms", "size", "source"),
 )
 ORIGINALS: Final = SCHEMA.table(
     "originals",
@@ -44,8 +45,6 @@ LINKS: Final = SCHEMA.table(
 """The keyed hashes of the accounts and record numbers that each item concerns."""
 ERASED: Final = SCHEMA.table("erased", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)
 """The keyed hashes of erased patients' accounts and record numbers, about which nothing is held again."""
-RETIRED_KEYS: Final = SCHEMA.table("retired_keys", sa.Column("owner", sa.LargeBinary, primary_key=True))
-"""The keys of erased items, until they are destroyed."""
 
 # Without row ids, SQLite does not reveal which hashes were inserted together.
 ERASED.dialect_options["sqlite"]["with_rowid"] = False

@@ -15,6 +15,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, NewType
 
@@ -205,6 +206,15 @@ def says_who(
     address = LegacyKey(released_key({"id": patient.get("id")}, full_url), nobody=bool(counted or others))
     current, former = (tuple(found.values()) for found in numbers)
     return PatientIdentifiers(current, former, (*released, address))
+
+
+def record_number_keys(identifiers: object, systems: Iterable[str] = ()) -> list[PatientKey]:
+    """Return the keys of the record numbers among identifiers that have not been validated."""
+    keys: list[PatientKey] = []
+    for one in identifiers if isinstance(identifiers, (list, tuple)) else ():
+        with suppress(KeyError, TypeError, AttributeError, UnicodeError):
+            keys += says_who({"identifier": [one]}, None, systems).keys
+    return keys
 
 
 def released_key(patient: Mapping[str, Any], full_url: str | None = None) -> PatientKey:

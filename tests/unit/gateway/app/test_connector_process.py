@@ -15,17 +15,20 @@ from consilium.client.operations.consent import preferences
 from consilium.client.operations.network.history import records_of
 from consilium.database import open_database
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.database.registry import built_in_schemas
 from consilium.gateway.app import connector_process as command
 from consilium.gateway.app.connector_process import OptOutCheck
 from consilium.gateway.connector import submission
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.status import statuses
 from consilium.gateway.connector.sync_loop import SyncLoop
+from consilium.gateway.connector.tables import RESOURCES
 from consilium.gateway.connector.wiring import open_connector
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue import pipeline, wiring as receiving
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.queue.recorder import QueueRecorder
+from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from tests.databases import institution_config
@@ -145,6 +148,34 @@ async def test_two_patients_are_merged(tmp_path: Path) -> None:
         lines = [await records_of(care.north.rpc, one) for one in charts]
         # The one has herself and the record; the other two versions of himself, the record, and that it never was his.
         assert sorted(map(len, lines)) == [2, 4]
+        (item,) = ReviewQueue(database_in(tmp_path, care)).page()
+        assert (item.kind, sorted(item.description.accounts)) == ("merge", sorted(charts))
+
+
+async def test_an_erasure_destroys_the_stored_ids_and_the_patient_stays_out(tmp_path: Path) -> None:
+    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
+        hospital.put(ADA)
+        hospital.put(pulse("one", 61))
+        hospital.put(pulse("invalid", 61) | {"status": 7})
+        await rounds.run_once()
+        database = database_in(tmp_path, care)
+        (before,) = statuses(database)
+        assert (list(before["left_out"]), before["review"]) == (["Observation/invalid"], 1)
+        with database.read() as transaction:
+            copies = [row.state for row in transaction.execute(RESOURCES.select())]
+
+        database.erase(*accounts_in(tmp_path, care), built_in_schemas())
+
+        for copy in copies:
+            with database.read() as transaction, pytest.raises(Refused, match=r"database\.erased"):
+                transaction.decrypt(copy)
+        hospital.put(pulse("two", 62))
+        assert await rounds.run_once() == 0
+        hospital.asked.clear()
+        await rounds._parts.comparing.compare("Observation")
+        assert not [one for one in hospital.asked if "Observation/" in one]
+        (after,) = statuses(database)
+        assert (after["left_out"], after["review"], after["resources"]) == ({}, 0, {"erased": 4})
 
 
 async def test_what_belongs_to_records_comes_with_them(tmp_path: Path) -> None:

@@ -100,6 +100,11 @@ async def test_a_member_that_cannot_be_interpreted_stops_the_cycle(hospital, roa
         {"resourceType": "Group", "quantity": 2},
         {"resourceType": "Group", "member": {"entity": MEMBERS["relative"]}},
         {"resourceType": "Group", "meta": {"tag": [{"code": "SUBSETTED"}]}},
+        {"resourceType": "Group", "link": [{"relation": "next", "url": "Group/list?page=2"}]},
+        {"resourceType": "Group", "modifierExtension": [{"url": "urn:all-others"}]},
+        {"resourceType": "Group", "member": [{"entity": MEMBERS["relative"], "modifierExtension": [{}]}]},
+        {"resourceType": "Group", "entry": [{"item": MEMBERS["relative"]}]},
+        {"resourceType": "List", "mode": "changes"},
         {"resourceType": "List", "emptyReason": {"coding": [{"code": "withheld"}]}},
     ],
     ids=str,
@@ -107,6 +112,18 @@ async def test_a_member_that_cannot_be_interpreted_stops_the_cycle(hospital, roa
 async def test_an_incomplete_list_stops_the_cycle(hospital, road, follow, fields):
     hospital.faults.append(lambda request: web.json_response(fields) if "/list" in request.path else None)
     async with follow(opted_out=(f"{fields['resourceType']}/list",)) as rounds:
+        with pytest.raises(Refused, match=r"following\.bad_list"):
+            await rounds.once()
+    assert road.came == []
+
+
+@pytest.mark.parametrize("paging", [{"status": 206}, {"headers": {"Link": '<list?page=2>; rel="next"'}}])
+async def test_a_list_with_further_pages_stops_the_cycle(hospital, road, follow, paging):
+    first = {"resourceType": "Group", "member": [{"entity": MEMBERS["relative"]}]}
+    hospital.faults.append(
+        lambda request: web.json_response(first, **paging) if "/list" in request.path else None
+    )
+    async with follow(opted_out=("Group/list",)) as rounds:
         with pytest.raises(Refused, match=r"following\.bad_list"):
             await rounds.once()
     assert road.came == []

@@ -16,7 +16,9 @@ from consilium.runtime.net.ports import Reservation
 @pytest.mark.integration
 async def test_the_metrics_follow_the_status():
     stats = SubmissionStats()
-    status = StatusWriter(SimpleNamespace(say=lambda *_: None), "https://ehr.example/fhir", stats, round_ms=1)
+    status = StatusWriter(
+        SimpleNamespace(save_status=lambda *_: None), "https://ehr.example/fhir", stats, round_ms=1
+    )
 
     async def scrape():
         async with aiohttp.request("GET", f"http://127.0.0.1:{port}/metrics") as response:

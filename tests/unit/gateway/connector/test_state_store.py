@@ -12,6 +12,7 @@ from tests.unit.gateway.connector.conftest import allergy, patient
 from tests.unit.ingest.journals import plaintext_in
 
 BASE = "https://ehr.example/fhir"
+LIVE = [one for one in SyncStatus if one is not SyncStatus.ERASED]
 
 
 def paged(page):
@@ -24,7 +25,7 @@ def paged(page):
 
 def test_pages_and_counts_cover_one_server_and_nothing_is_in_plaintext(database):
     store, other = SyncStateStore.open(database, BASE), SyncStateStore.open(database, "https://other.example")
-    states = [ResourceState(f"Condition/{one.name}", "Patient/mrn-4711", b"v", one, 1) for one in SyncStatus]
+    states = [ResourceState(f"Condition/{one.name}", "Patient/mrn-4711", b"v", one, 1) for one in LIVE]
     store.note(states, b"batch")
     other.note([ResourceState("Condition/HELD", "Patient/mrn-4711", b"w", SyncStatus.HELD, 0)])
     store.say("export", f"{BASE}/status/secret")
@@ -35,7 +36,7 @@ def test_pages_and_counts_cover_one_server_and_nothing_is_in_plaintext(database)
     unsettled = ["Condition/HELD", "Condition/LEAVING", "Condition/REFUSED"]
     assert paged(store.unsettled) == paged(lambda *page: store.unmet_names("Condition", *page)) == unsettled
     assert paged(lambda *page: store.of("Patient/mrn-4711", *page)) == [*unsettled, "Condition/TAKEN"]
-    assert (store.unmet("Condition"), store.counts()) == ((3, 4), dict.fromkeys(SyncStatus, 1))
+    assert (store.unmet("Condition"), store.counts()) == ((3, 4), dict.fromkeys(LIVE, 1))
     store.meet_anew()
     assert store.unmet("Condition") == (4, 4)
     assert (store.said("export"), other.said("export")) == (f"{BASE}/status/secret", None)

@@ -1,0 +1,134 @@
+"""Keep what the connector skips in the review queue, and close those items once it has imported a later attempt."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from consilium.database import Database
+from consilium.gateway.connector.state_store import ResourceState
+from consilium.gateway.connector.versions import Version, is_json
+from consilium.ingest.queue.contents import QueueHasher
+from consilium.ingest.queue.inbox import Inbox
+from consilium.ingest.readers.reader import MergeAssertion
+from consilium.ingest.review import findings, items
+from consilium.ingest.review.bundles import encode_changes
+from consilium.ingest.review.items import Decision, Finding, State
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.validation.patient_identifiers import record_number_keys
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+
+ERASED: Final = "erasure.erased"
+CONNECTOR: Final = "the FHIR connector"
+
+
+class SkippedResources:
+    """One server's items in the review queue. Methods block, and raise Refused `review.full` or `database.*`."""
+
+    def __init__(self, database: Database, base: str) -> None:
+        self._queue = ReviewQueue(database)
+        self._inbox = Inbox(database, 0)
+        self._hasher = QueueHasher.of(database)
+        self._base = base
+
+    def open_items(self) -> int:
+        """Return the number of this server's open items."""
+        return self._queue.totals(self._base).open
+
+    def numbers(self, patient: Version) -> Sequence[str]:
+        """Return the patient keys of a Patient's record numbers. This does not block."""
+        return record_number_keys(patient.value.get("identifier"), self._queue.systems)
+
+    def hold(
+        self, state: ResourceState, versions: Sequence[Version], patient: Version | None, refusal: Refused
+    ) -> None:
+        """Hold a rejected resource. `versions` has it and what it refers to, or is empty for a deletion.
+
+        Raises Refused `erasure.erased` if the patient has been erased.
+        """
+        sent = {one.name: one.raw for one in (patient, *versions) if one is not None} if versions else {}
+        finding = Finding(
+            self._key(state.name, state.mark),
+            items.NOT_RECORDED,
+            self._base,
+            state.name,
+            items.CHANGES,
+            encode_changes(sent.items() or [(state.name, None)]),
+            accounts=self._accounts(state.patient),
+            identifiers=[_identifiers(patient)] if patient else (),
+        )
+        with self._queue.database.write():
+            item = self._queue.get(self._queue.hold(findings.rejected(finding, refusal)))
+            if item.state is not State.OPEN and item.decisions[-1].by == CONNECTOR:
+                decision = Decision("reopen", CONNECTOR, "The server has sent this version again.", wall_ms())
+                self._queue.decide(item.number, decision, state=State.OPEN)
+
+    def hold_unreadable(self, kind: str, entries: Iterable[bytes]) -> None:
+        """Hold entries that are not JSON, are too large, or lack a type or an id."""
+        for raw in entries:
+            is_readable = is_json(raw)
+            self._queue.hold(
+                Finding(
+                    self._key("", raw),
+                    items.UNKNOWN_CONTENT,
+                    self._base,
+                    f"an entry among the {kind} resources",
+                    items.CHANGES if is_readable else items.FILE,
+                    encode_changes([("", raw)]) if is_readable else raw,
+                    "following.bad_answer",
+                    "The entry is not a FHIR R4 resource with a type and an id, or it is too large.",
+                )
+            )
+
+    def hold_merge(self, merged: Version, survivor: Version | None) -> None:
+        """Hold the server's assertion that a Patient was replaced by another."""
+        sides = [self._accounts(name) for name in (merged.replaced_by, merged.name)]
+        base = Finding(
+            self._key(merged.name, merged.replaced_by.encode()),
+            items.MERGE,
+            self._base,
+            f"{merged.name} replaced by {merged.replaced_by}",
+            items.CHANGES,
+            encode_changes([(merged.name, merged.raw)]),
+            accounts=[one for side in sides for one in side],
+            context={name: side[0].hex() for name, side in zip(findings.SIDES, sides, strict=True) if side},
+        )
+        claim = MergeAssertion("one", _identifiers(survivor), _identifiers(merged))
+        try:
+            self._queue.hold(findings.merge(base, claim))
+        except Refused as refusal:
+            if refusal.code != ERASED:  # An erased account cannot be linked.
+                raise
+
+    def decided(self, states: Iterable[ResourceState]) -> dict[str, State]:
+        """Return the state of those rejected resources whose items a person has closed."""
+        found = {one.name: self._queue.find(self._key(one.name, one.mark)) for one in states}
+        return {
+            name: item.state
+            for name, item in found.items()
+            if item and item.state is not State.OPEN and item.decisions[-1].by != CONNECTOR
+        }
+
+    def close(self, states: Iterable[ResourceState], reason: str) -> None:
+        """Close the open items of resources that were rejected earlier."""
+        for state in states:
+            with self._queue.database.write():
+                item = self._queue.find(self._key(state.name, state.mark))
+                if item is not None and item.state is State.OPEN:
+                    decision = Decision("close", CONNECTOR, reason, wall_ms())
+                    accounts = self._accounts(state.patient)
+                    self._queue.decide(item.number, decision, state=State.RESOLVED, accounts=accounts)
+
+    def _accounts(self, patient: str) -> list[bytes]:
+        found = self._inbox.called([self._hasher.name(f"{self._base}/{patient}")])
+        return [known.identity for known, _ in found.values()]
+
+    def _key(self, name: str, mark: bytes) -> bytes:
+        return hashlib.sha256(f"{self._base}\0{name}\0".encode() + mark).digest()
+
+
+def _identifiers(patient: Version | None) -> tuple[Mapping[str, Any], ...]:
+    found = None if patient is None else patient.value.get("identifier")
+    return tuple(one for one in found if isinstance(one, dict)) if isinstance(found, list) else ()
