@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from consilium.client import wallet as wallets
 from consilium.client.events import wait_until_visible
@@ -22,8 +22,8 @@ from consilium.client.operations.consent import representation
 from consilium.client.operations.records import records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc import RpcClient
-from consilium.client.session import Session, new_id
-from consilium.client.transactions.outbox import Outbox, Outcome
+from consilium.client.session import Session
+from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
 from consilium.client.wallet.file import LOCAL_COST
@@ -33,14 +33,24 @@ from consilium.contracts.records import records
 from consilium.database.journal import wait_until_shipped
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
+from consilium.ingest.chart_writer import BundleOutbox, ChartWriter, Closing, Eraser, categories_of
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.managed_accounts import ManagedAccounts
-from consilium.ingest.matching.deduplication import RecordDeduplicator
+from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
+from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.patient_matching import Document, OperatorChoice, PatientMatcher
+from consilium.ingest.matching.patient_matching import (
+    Document,
+    MatchedPatient,
+    OperatorChoice,
+    PatientMatcher,
+)
+from consilium.ingest.matching.reconciliation import reconcile
+from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey
+from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.runtime import files
@@ -232,25 +242,27 @@ class ExternalAccount:
         return self.identity
 
 
-class _Closing(NamedTuple):
-    """An outbox entry: the transaction that completes a bundle."""
+@dataclass(frozen=True, slots=True)
+class QueuedRun:
+    """What the ingestion queue adds to an import.
 
-    transaction: bytes
+    Attributes:
+        deletions: The resources to withdraw, in the same bundle.
+        keep_same: Stores `FileImportResult.same` before any record is sent.
+        erase: Requests the erasure of records that were entered in error.
+        move: Queues deletions for the patient from whose chart a resource has moved.
+        recorded: The ids of entries that the ledger already has. They are classified with the others, but not sent.
+        resumed: The bundle that an earlier attempt left incomplete.
+        seed: Makes the ids of further records the same in every attempt.
+    """
 
-
-class _BundleOutbox(NamedTuple):
-    """The outbox store of one bundle, in the import journal."""
-
-    journal: IntakeJournal
-    bundle: bytes
-
-    async def save(self, entry: _Closing) -> None:
-        await asyncio.to_thread(self.journal.close, self.bundle, entry.transaction)
-
-    async def settle(self, entry: _Closing, outcome: Outcome) -> None:
-        await asyncio.to_thread(
-            self.journal.finish if outcome == "committed" else self.journal.abandon, self.bundle
-        )
+    deletions: Sequence[Deletion]
+    keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]]
+    erase: Eraser
+    move: Callable[[bytes, Sequence[Deletion]], Awaitable[None]]
+    recorded: Collection[bytes] = ()
+    resumed: bytes | None = None
+    seed: bytes = b""
 
 
 class Intake:
@@ -264,6 +276,7 @@ class Intake:
         table: The classification table. Defaults to the network's.
         recorder: The session of a practitioner who signs the records on the institution's behalf.
         welcomed: A cache of patients whose accounts are already set up, for long-running importers.
+        reconciled: A cache of patients whose records the journal is known to have.
     """
 
     def __init__(
@@ -281,19 +294,21 @@ class Intake:
         table: Table | None = None,
         recorder: Session | None = None,
         welcomed: dict[bytes, ClassMap] | None = None,
+        reconciled: set[bytes] | None = None,
     ) -> None:
         self._rpc = rpc
         self._genesis = genesis
         self._session = Session(rpc, genesis, institution)
-        self._recorder = recorder or self._session
+        self._reconciled = set() if reconciled is None else reconciled
         self._welcomed = welcomed
         self._accounts = accounts
         self._journal = journal
         self._others = dict(others or {})
-        self._vaults = tuple(vaults)
         self._whose = PatientMatcher(accounts, journal, systems, word)
         self._classing = ImportClassifier(self._session, journal, table)
-        self._recognising = RecordDeduplicator(self._session, journal)
+        self._writer = ChartWriter(
+            self._session, recorder or self._session, journal, self._classing.table, tuple(vaults)
+        )
 
     async def require_importable(self, file: ValidatedFile, *, again: bool = False) -> None:
         """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not
@@ -331,9 +346,9 @@ class Intake:
         """Resume the transaction that completes a bundle, if one was signed, and return whether it has committed."""
         if raw is None:
             return False
-        outbox = Outbox[_Closing](self._session, _BundleOutbox(self._journal, bundle))
+        outbox = Outbox[Closing](self._session, BundleOutbox(self._journal, bundle))
         try:
-            return await outbox.resume(_Closing(raw)) is not None
+            return await outbox.resume(Closing(raw)) is not None
         except Refused as refusal:
             if not refusal.code.startswith("chain."):
                 raise
@@ -352,21 +367,70 @@ class Intake:
         progress: Callable[[int, int], None] = lambda done, total: None,
         *,
         again: bool = False,
-        keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]] | None = None,
-        recorded: Collection[bytes] = (),
+        run: QueuedRun | None = None,
     ) -> FileImportResult:
-        """Import a file: enrol its patient if necessary, then classify, encrypt and anchor its new records.
+        """Import a file: match its patient, then classify, order, encrypt and anchor its new records.
 
-        New versions replace old ones, and `again` also imports duplicates. `keep_same` is awaited with `Taken.same`
-        before any record is sent, so that the caller can persist it. A retry after a failure creates a new bundle
-        and leaves the partial one unreferenced. `require_new` reports whether the failed import completed. Entries
-        whose ids are in `recorded` are classified with the others, but not sent.
+        New versions replace old ones, and `again` also imports duplicates. A retry after a failure creates a new
+        bundle and leaves the partial one unreferenced. `require_new` reports whether the failed import completed.
 
         Raises:
-            Refused: `records.other_custodian`, a ledger error, or as `Whose.owner`.
+            Refused: `records.other_custodian`, a ledger error, or as `PatientMatcher.owner`.
         """
         owner = await asyncio.to_thread(self._whose.owner, file)
-        key = owner.known.person
+        patient, wallet = await self._account(owner)
+        corrected = await self._writer.correct(patient)
+        index = await self._index(patient, wallet)
+        prepared = await self._classing.prepare(file.bundle, patient, index.birth_date)
+        found = await asyncio.to_thread(
+            self._deduplicator(patient, index, run.seed if run else b"").sort,
+            prepared.payloads,
+            file.bundle.entries,
+            run.deletions if run else (),
+            again=again,
+            recorded=run.recorded if run else (),
+        )
+        class_map, notes = None, owner.notes
+        if wallet is not None:
+            class_map = await self._prepare_account(wallet, file, owner.known.person)
+        else:
+            await enrolment.require_custody(self._session, patient)
+            await asyncio.to_thread(self._whose.opened, file, patient)
+        await self._follow_moves(patient, found, run.move if run else self._withdraw)
+        await self._writer.resolve(patient, found, class_map, run.erase if run else None)
+        if wallet is None:
+            notes += await self._delivery_notes(patient, found.payloads)
+        result = partial(FileImportResult, file.path, known=found.known, same=found.same)
+        if not found.payloads:
+            await asyncio.to_thread(self._writer.observe, patient, found)
+            return result(await self._empty_import(patient), 0, (), notes + found.notes, corrected=corrected)
+        if run is not None:
+            await run.keep_same(found.same)
+        await self._classing.note(file.bundle, patient, prepared)
+        await self._classing.note_served_ids(patient, found)
+        imported, linked = await self._writer.anchor(
+            patient, file.sha256, found, class_map, progress, run.resumed if run else None
+        )
+        accounts = self._accounts
+        return result(
+            imported=imported,
+            sensitive=_sensitive(found.payloads),
+            unserved=()
+            if wallet is None
+            else await enrolment.unserved(self._session, imported, self._others),
+            notes=notes + found.notes + (() if linked else _unlinked_notes(found)),
+            corrected=corrected + linked,
+            wallet=accounts.path(owner.known.person)
+            if isinstance(accounts, FolderAccounts | ManagedAccounts)
+            else None,
+        )
+
+    async def correct(self, patient: bytes) -> int:
+        """Apply the version replacements that an interrupted import left pending, and return their number."""
+        return await self._writer.correct(patient)
+
+    async def _account(self, owner: MatchedPatient) -> tuple[bytes, Wallet | None]:
+        """Return a matched patient's account, and their wallet if it is available. A new patient gets one."""
         if not owner.known.identity:
             await asyncio.to_thread(self._journal.require_enrolment_open)
         if isinstance(self._accounts, ExternalAccount):
@@ -374,82 +438,65 @@ class Intake:
             if (await self._session.identity_of(patient)).kind != identity.PATIENT:
                 raise Refused("records.not_a_patient", patient.hex())
         else:
-            wallet = await asyncio.to_thread(self._accounts.patient, key)
+            wallet = await asyncio.to_thread(self._accounts.patient, owner.known.person)
             patient = wallet.identity
-        await asyncio.to_thread(self._journal.require_same_person, patient, key)
-        prepared = await self._classing.prepare(file.bundle, patient)
-        conditions = [entry.condition for entry in file.bundle.entries]
-        found = await self._recognising.sort(patient, prepared.payloads, conditions, again=again)
-        found.drop(recorded)
-        class_map, notes = None, owner.notes
-        if wallet is not None:
-            class_map = await self._prepare_account(wallet, file, key)
+        await asyncio.to_thread(self._journal.require_same_person, patient, owner.known.person)
+        return patient, wallet
+
+    async def _index(self, patient: bytes, wallet: Wallet | None) -> RecordIndex:
+        """Return the index of the institution's records in a chart, including those that the journal lacked."""
+        if patient not in self._reconciled:
+            if found := await reconcile(self._session, self._journal, patient):
+                general, _, _ = await recording.general_compartment(self._session, patient)
+                class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
+                await self._classing.note_found(
+                    patient,
+                    [
+                        (one, categories_of(line, class_map))
+                        for line, one in found
+                        if line.compartment != general
+                    ],
+                )
+                await asyncio.to_thread(
+                    self._journal.note_recorded, patient, b"", [one for _, one in found], {}
+                )
+            self._reconciled.add(patient)
+        return await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
+
+    def _deduplicator(self, patient: bytes, index: RecordIndex, seed: bytes = b"") -> RecordDeduplicator:
+        return RecordDeduplicator(Fingerprinter(self._session.wallet.root, patient), index, seed)
+
+    async def _follow_moves(
+        self,
+        patient: bytes,
+        found: DeduplicationResult,
+        withdraw: Callable[[bytes, Sequence[Deletion]], Awaitable[None]],
+    ) -> None:
+        """Withdraw resources from the charts of their earlier subjects, and skip those that have moved on since."""
+        if not found.about_patient:
+            return
+        elsewhere = await asyncio.to_thread(self._journal.place, patient, found.about_patient)
+        outdated = {one.url for one in elsewhere if one.updated_ms > found.about_patient[one.url]}
+        found.older += found.drop({one.record for one in found.noted if one.reference in outdated})
+        arriving = {one.reference: one for one in found.noted}
+        deletions: dict[bytes, list[Deletion]] = {}
+        for one in elsewhere:
+            if (new := arriving.get(one.url)) is not None and one.updated_ms < new.updated_ms:
+                version = SourceVersion(sent_ms=new.updated_ms)
+                deletions.setdefault(one.identity, []).append(Deletion(new.kind, one.url, b"", version, True))
+                found.moved += 1
+        for other, theirs in deletions.items():
+            await withdraw(other, theirs)
+
+    async def _withdraw(self, patient: bytes, deletions: Sequence[Deletion]) -> None:
+        """Withdraw resources from a chart whose wallet may not be at hand."""
+        index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
+        found = self._deduplicator(patient, index).sort((), (), deletions)
+        await self._writer.resolve(patient, found, None, None)
+        if found.payloads:
+            await self._writer.anchor(patient, secrets.token_bytes(32), found, None)
         else:
-            await enrolment.require_custody(self._session, patient)
-            await asyncio.to_thread(self._whose.opened, file, patient)
-            notes += await self._delivery_notes(patient, found.payloads)
-        notes += found.notes
-        if not found.payloads:
-            corrected = await self._recognising.correct(patient)
-            return FileImportResult(
-                file.path,
-                await self._empty_import(patient),
-                0,
-                (),
-                notes,
-                known=found.known,
-                corrected=corrected,
-                same=found.same,
-            )
-        if keep_same is not None:
-            await keep_same(found.same)
-        bundle = new_id()
-        await asyncio.to_thread(self._journal.begin, file.sha256, patient, bundle)
-        await asyncio.to_thread(self._journal.note_recorded, patient, bundle, found.noted, found.corrected)
-        await self._classing.note(file.bundle, patient, prepared)
-        await self._classing.note_served_ids(patient, found)
-
-        outbox = Outbox[_Closing](self._recorder, _BundleOutbox(self._journal, bundle))
-        imported = await outbox.run(
-            lambda keep: recording.import_records(
-                self._recorder,
-                patient,
-                found.payloads,
-                progress,
-                class_map=class_map,
-                vaults=self._vaults,
-                bundle=bundle,
-                keep_last=keep,
-                unsorted=class_map is None,
-            ),
-            _Closing,
-        )
-        await outbox.complete()
-        corrected = await self._recognising.correct(patient)
-        if found.corrected and not corrected:
-            notes += (
-                f"new versions of earlier records: {len(found.corrected)}. Both versions stay visible until "
-                "the network runs protocol version 4 and this patient is imported again",
-            )
-        unserved = () if wallet is None else await enrolment.unserved(self._session, imported, self._others)
-        kept = (
-            self._accounts.path(key) if isinstance(self._accounts, FolderAccounts | ManagedAccounts) else None
-        )
-        return FileImportResult(
-            file.path,
-            imported,
-            _sensitive(found.payloads),
-            unserved,
-            notes,
-            known=found.known,
-            corrected=corrected,
-            wallet=kept,
-            same=found.same,
-        )
-
-    async def correct(self, patient: bytes) -> int:
-        """Apply the version replacements that an interrupted import left pending, and return their number."""
-        return await self._recognising.correct(patient)
+            await asyncio.to_thread(self._writer.observe, patient, found)
 
     async def _empty_import(self, patient: bytes) -> Imported:
         """Return an empty result for a file that contained only duplicates."""
@@ -511,6 +558,15 @@ class Intake:
     def _save(self, key: PatientKey, wallet: Wallet) -> None:
         if not isinstance(self._accounts, ExternalAccount):
             self._accounts.save(key, wallet)
+
+
+def _unlinked_notes(found: DeduplicationResult) -> tuple[str, ...]:
+    """Return the warning for new versions on a network that has no corrections."""
+    note = (
+        f"new versions of earlier records: {len(found.corrected)}. Both versions stay visible until the network "
+        "runs protocol version 4 and this patient is imported again"
+    )
+    return (note,) if found.corrected else ()
 
 
 def _sensitive(payloads: Sequence[Payload]) -> int:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Iterable
 
 from consilium.client.session import Session
 from consilium.ingest.classification.classifier import Author
-from consilium.ingest.classification.links import SourcedResource, links_of, named_classes
+from consilium.ingest.classification.links import SourcedResource, links_of, named_classes, plain_reference
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.earlier_records import EarlierClasses
+from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.validation.bundle import Bundle
@@ -28,10 +30,13 @@ class ImportClassifier:
         self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
         self._last: tuple[Bundle, list[SourcedResource]] | None = None
 
-    async def prepare(self, bundle: Bundle, patient: bytes) -> Prepared:
-        """Classify a bundle's entries. `patient` is the account id or a placeholder for it."""
+    async def prepare(self, bundle: Bundle, patient: bytes, birth_date: str = "") -> Prepared:
+        """Classify a bundle's entries. `patient` is the account id or a placeholder for it.
+
+        `birth_date` is the one in the patient's chart. It applies if the bundle's Patient has none.
+        """
         author = await self._programs.author_of(bundle)
-        return await asyncio.to_thread(self._prepare, bundle, patient, author)
+        return await asyncio.to_thread(self._prepare, bundle, patient, author, birth_date)
 
     async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
@@ -48,16 +53,26 @@ class ImportClassifier:
 
     def _note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
         # The endpoint serves a resource under the id of its oldest readable version.
-        versions: dict[bytes, list[bytes]] = {}
-        for one in self._journal.recorded(patient) if recorded.corrected else ():
-            versions.setdefault(one.name, []).append(one.record)
         classes = {
             f"{payload.header.resource_type}/{record.hex()}": payload.classes
             for payload, new in zip(recorded.payloads, recorded.noted, strict=True)
             if payload.header.resource_type not in self.table.no_links_to
-            for record in (new.record, *versions.get(new.name, ()))
+            for record in (new.record, *(one.record for one in recorded.history.get(new.record, ())))
         }
         self._earlier.note(patient, classes)
+
+    async def note_found(
+        self, patient: bytes, found: Iterable[tuple[RecordFingerprint, tuple[int, ...]]]
+    ) -> None:
+        """Durably store the categories of sensitive records that the journal did not know, under all their names."""
+        classes = {
+            name: codes
+            for one, codes in found
+            if one.kind not in self.table.no_links_to
+            for name in (f"{one.kind}/{one.record.hex()}", one.reference, plain_reference(one.reference))
+            if name
+        }
+        await asyncio.to_thread(self._earlier.note, patient, classes)
 
     def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
         """Remember a bundle's categories for later files of this run, and return them by reference name."""
@@ -67,13 +82,17 @@ class ImportClassifier:
         self._met.setdefault(patient, {}).update(named)
         return named
 
-    def _prepare(self, bundle: Bundle, patient: bytes, author: Author) -> Prepared:
+    def _prepare(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
         references = {
             one for sourced in self._sourced(bundle) for one in links_of(sourced.resource, self.table)
         }
         known = self._earlier.known(patient, references) | self._met.get(patient, {})
         resources = [sourced.resource for sourced in self._sourced(bundle)]
-        return prepare(bundle, self.table, author, known, resources=resources, obeys=True)
+        if bundle.beside is not None:
+            birth_date = json.loads(bundle.beside.raw).get("birthDate", birth_date)
+        return prepare(
+            bundle, self.table, author, known, resources=resources, obeys=True, birth_date=birth_date
+        )
 
     def _sourced(self, bundle: Bundle) -> list[SourcedResource]:
         """Return the bundle's parsed entries. The last bundle is cached because it is needed several times."""

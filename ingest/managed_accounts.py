@@ -20,12 +20,20 @@ class ManagedAccounts:
         folder: The institution's wallet folder, under which commands find them.
         passphrase: An operator's private passphrase, which also protects new wallets.
         only: The account to use for every patient key.
+        reads_folder: Whether to try the folder's passphrase on a wallet that a private passphrase protects.
     """
 
     def __init__(
-        self, store: ManagedWallets, folder: Path, passphrase: str | None = None, only: bytes | None = None
+        self,
+        store: ManagedWallets,
+        folder: Path,
+        passphrase: str | None = None,
+        only: bytes | None = None,
+        *,
+        reads_folder: bool = False,
     ) -> None:
         self._store, self._folder, self._passphrase, self._only = store, folder, passphrase, only
+        self._reads_folder = reads_folder
         self._opened: tuple[StoredWallet, Wallet] | None = None
         """The wallet that was last returned or saved, from which `save` computes the changes."""
 
@@ -75,6 +83,12 @@ class ManagedAccounts:
         return self._store.of_person(key) if self._only is None else self._store.of_account(self._only)
 
     def _ask(self) -> str:
+        if (
+            self._passphrase is None
+            and self._reads_folder
+            and (kept := wallet_folder.folder_passphrase(self._folder))
+        ):
+            return kept
         if self._passphrase is None:
             raise Refused("wallet.wrong_passphrase", "an operator's private passphrase protects this wallet")
         return self._passphrase

@@ -49,11 +49,13 @@ def prepare(
     *,
     resources: Sequence[Mapping[str, Any]] | None = None,
     obeys: bool = False,
+    birth_date: str = "",
 ) -> Prepared:
     """Classify a bundle and build the payloads for `client.operations.records.records.import_records`.
 
-    `author` and `known` are as for `classify`. `resources` are the parsed entries, if available. Set `obeys` if the
-    caller checks the entries' conditions against the journal. This is CPU-heavy, so run it off the event loop.
+    `author`, `known` and `birth_date` are as for `classify`. `resources` are the parsed entries, if available. Set
+    `obeys` if the caller checks the entries' conditions against the journal. This is CPU-heavy, so run it off the event
+    loop.
 
     Raises:
         Refused: `bundle.condition_failed` for a condition without `obeys`, or `bundle.oversized`.
@@ -75,6 +77,7 @@ def prepare(
         table,
         author,
         known,
+        birth_date,
     )
     names = _names(bundle.entries)
     entries = list(zip(bundle.entries, resources, classified, strict=True))

@@ -130,15 +130,19 @@ def classify(
     table: Table | None = None,
     author: Author = NOT_PART2,
     known: Mapping[str, tuple[int, ...]] | None = None,
+    birth_date: str = "",
 ) -> list[Classified]:
-    """Classify one patient's resources together. `known` maps earlier resources' references to their categories."""
+    """Classify one patient's resources together.
+
+    `known` maps earlier resources' references to their categories. `birth_date` applies if no Patient gives one.
+    """
     table = table or network_table()
     found = [_Evidence() for _ in resources]
     for one, sourced in zip(found, resources, strict=True):
         _by_content(one, sourced.resource, table)
         _by_author(one, sourced.resource, table, author)
     _follow_links(found, resources, table, known or {})
-    born = _birth(resources)
+    born = _birth(resources, birth_date)
     for one, sourced in zip(found, resources, strict=True):
         _minor(one, sourced.resource, table, born)
         _free_text(one, sourced.resource, table)
@@ -319,15 +323,13 @@ def _inherit(found: _Evidence, other: _Evidence, reference: str) -> bool:
     return bool(firm or guessed)
 
 
-def _birth(resources: Sequence[SourcedResource]) -> int | None:
-    for sourced in resources:
-        born = sourced.resource.get("birthDate")
-        if sourced.resource.get("resourceType") == "Patient" and isinstance(born, str):
-            try:
-                return moment(born).start_ms
-            except ValueError:
-                return None
-    return None
+def _birth(resources: Sequence[SourcedResource], known: str) -> int | None:
+    patients = (one.resource for one in resources if one.resource.get("resourceType") == "Patient")
+    born = next((one["birthDate"] for one in patients if isinstance(one.get("birthDate"), str)), known)
+    try:
+        return moment(born).start_ms if born else None
+    except ValueError:
+        return None
 
 
 def _minor(found: _Evidence, resource: Mapping[str, Any], table: Table, born_ms: int | None) -> None:

@@ -1,356 +1,470 @@
-"""Detect records that this institution has already imported, from any file.
+"""Decide what a patient's incoming resources and deletions change in the chart, whatever their source.
 
 An EHR exports the whole chart each time. A record with known content is skipped, and new content under a known name
-becomes a new version. Key order, whitespace, `meta.versionId` and `meta.lastUpdated` are ignored.
+becomes a new version, unless `ordering` finds that it is older. A report or list that arrives completely withdraws the
+members that it lacks.
 
-A name identifies a record only if it is a URL or an id of at least LASTING_ID_CHARS. Two systems may both have an
-`Observation/7`, so both records are kept and the operator is warned. An older export never replaces a newer version
-or restores an erased record.
-
-The journal stores only hashes keyed with a wallet secret, so the file alone does not allow guessing.
+A name identifies a record only if it is a sender's key, a URL or an id of at least LASTING_ID_CHARS. Two systems may
+both have an `Observation/7`, so both records are kept and the operator is warned.
 """
 
 from __future__ import annotations
 
-import asyncio
 import json
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.charts import moving
-from consilium.client.operations.network.history import in_parts
-from consilium.client.operations.records import corrections
-from consilium.client.operations.records.copies import as_written, in_one_form
 from consilium.client.operations.records.records import Payload
-from consilium.client.session import Session, new_id
-from consilium.contracts.records import records
-from consilium.ingest.matching.journal import IntakeJournal, RecordFingerprint
+from consilium.client.session import new_id
+from consilium.ingest.matching.conversions import overlap, pair_conversions
+from consilium.ingest.matching.fingerprints import (
+    Fingerprinter,
+    RecordFingerprint,
+    Stage,
+    Withdrawal,
+    derived_references,
+    is_address,
+    parse,
+)
+from consilium.ingest.matching.ordering import is_deleted_by, supersedes
+from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
+from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.conditions import Condition
-from consilium.ingest.validation.periods import moment
-from consilium.ledger.crypto import Tag
+from consilium.ingest.validation.sender_addresses import base_in
+from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
-from consilium.ledger.state import StateReader
 
 LASTING_ID_CHARS: Final = 20
-MARK_BYTES: Final = 16
-FATES: Final = ("corrections.has_versions", "corrections.outdated", "corrections.too_many", "erasure.erased")
-"""Errors that mean that the old record can no longer be replaced. The new record is then kept separately."""
 
-_SECRET: Final = Tag("consilium/intake-records/1")
-_MARK: Final = Tag("consilium/intake-record/1")
-_OF_SERVERS: Final = ("lastUpdated", "versionId")
-_JUST_RECORD: Final = Condition()
+_UNCONDITIONAL: Final = Condition()
+_UNVERSIONED: Final = SourceVersion()
+_REFERENCE: Final = re.compile(rb'("reference"\s*:\s*)("[^"\\]*")')
+
+
+class Deletion(NamedTuple):
+    """The deletion of a resource, which is identified by its sender's key, its ledger id or its reference.
+
+    `is_error` means that the source says that the resource was entered in error.
+    """
+
+    kind: str
+    reference: str
+    record: bytes = b""
+    version: SourceVersion | None = None
+    is_error: bool = False
 
 
 @dataclass(slots=True)
 class DeduplicationResult:
-    """The result of deduplication: the payloads to record, and counts of those skipped.
+    """The changes to make in a chart, and counts of what was skipped.
 
-    `corrected` maps each new version to the record that it replaces. `same` maps a skipped payload's id to the
-    existing record.
+    Attributes:
+        payloads: The records to write.
+        noted: The fingerprint of each payload.
+        withdrawn: The fingerprints of the final versions that must be written for withdrawn resources.
+        observed: Fingerprints that need no record: later times of known versions, and replaced groups.
+        to_erase: Records that were withdrawn before, and that their source now says were entered in error.
+        corrected: Maps each new version to the record that it replaces.
+        history: The earlier versions of each new version.
+        same: Maps a skipped payload's id to the existing record.
+        about_patient: The URLs of the resources that name their patient, with their `meta.lastUpdated`.
+        moved: The number of resources that were withdrawn from another patient's chart.
+        unwithdrawn: The number of resources that only an erasure can withdraw, and that stay in the chart.
     """
 
-    payloads: list[Payload]
-    noted: list[RecordFingerprint]
-    corrected: dict[bytes, bytes]
+    payloads: list[Payload] = field(default_factory=list)
+    noted: list[RecordFingerprint] = field(default_factory=list)
+    withdrawn: list[RecordFingerprint] = field(default_factory=list)
+    observed: list[RecordFingerprint] = field(default_factory=list)
+    to_erase: list[bytes] = field(default_factory=list)
+    corrected: dict[bytes, bytes] = field(default_factory=dict)
+    history: dict[bytes, Versions] = field(default_factory=dict)
+    same: dict[bytes, bytes] = field(default_factory=dict)
+    about_patient: dict[str, int] = field(default_factory=dict)
     known: int = 0
     older: int = 0
     erased: int = 0
     alike: int = 0
-    same: dict[bytes, bytes] = field(default_factory=dict)
+    moved: int = 0
+    unwithdrawn: int = 0
 
-    def leave_out(self, payload: Payload, known: RecordFingerprint) -> None:
-        """Skip a payload as a duplicate of `known`."""
-        self.known += 1
-        self.stands_as(payload, known)
-
-    def stands_as(self, payload: Payload, known: RecordFingerprint) -> None:
-        """Map the payload's id to the existing record."""
-        if payload.record is not None:
-            self.same[payload.record] = known.record
-
-    def drop(self, identifiers: Collection[bytes]) -> None:
-        """Skip the payloads with these ids, because the ledger already has them."""
-        remaining = [one for one in self.payloads if one.record not in identifiers]
-        self.known += len(self.payloads) - len(remaining)
-        self.payloads = remaining
+    def drop(self, identifiers: Collection[bytes]) -> int:
+        """Remove the payloads and withdrawals with these ids, and return the number of those payloads."""
+        count = len(self.payloads)
+        self.payloads = [one for one in self.payloads if one.record not in identifiers]
         self.noted = [one for one in self.noted if one.record not in identifiers]
+        self.withdrawn = [one for one in self.withdrawn if one.record not in identifiers]
         self.corrected = {new: old for new, old in self.corrected.items() if new not in identifiers}
+        return count - len(self.payloads)
 
     @property
     def notes(self) -> tuple[str, ...]:
         """Warnings for the operator."""
-        told = []
-        if self.older:
-            told.append(f"records skipped because a newer version was already imported: {self.older}")
-        if self.erased:
-            told.append(
-                f"records skipped because they were erased after an earlier import: {self.erased}. Use "
-                "--again to import them anyway"
-            )
-        if self.alike:
-            told.append(
-                f"records with the id of an earlier record but different content: {self.alike}. The ids may "
-                "come from different systems, so both were kept. If one corrects the other, run `consilium "
-                "records correct`"
-            )
-        return tuple(told)
+        notes = (
+            (self.older, "records skipped because a newer version was already imported: {}"),
+            (
+                self.erased,
+                "records skipped because they were erased after an earlier import: {}. Use --again to import "
+                "them anyway",
+            ),
+            (
+                self.alike,
+                "records with the id of an earlier record but different content: {}. The ids may come from "
+                "different systems, so both were kept. If one corrects the other, run `consilium records correct`",
+            ),
+            (
+                self.moved,
+                "records that their source has moved from another patient: {}. They were withdrawn from that "
+                "chart, and `consilium erasure request` removes them from its history",
+            ),
+            (
+                self.unwithdrawn,
+                "records that their source has withdrawn, but whose type has no entered-in-error status: {}. "
+                "They stay visible until `consilium erasure request` removes them",
+            ),
+        )
+        return tuple(text.format(count) for count, text in notes if count)
+
+
+class _Incoming(NamedTuple):
+    """A payload with its fingerprint and what its sender stated."""
+
+    payload: Payload
+    new: RecordFingerprint
+    resource: Mapping[str, Any]
+    condition: Condition
+    version: SourceVersion
 
 
 class RecordDeduplicator:
-    """Deduplicates one institution's imports. Raises Refused `database.*`."""
+    """Compares one batch with a patient's chart, and adds its changes to `index`. This is CPU-heavy and does no I/O.
 
-    def __init__(self, session: Session, journal: IntakeJournal) -> None:
-        self._session = session
-        self._journal = journal
+    If `seed` is given, the ids that it assigns are the same whenever the batch is retried.
+    """
 
-    async def sort(
+    def __init__(self, marks: Fingerprinter, index: RecordIndex, seed: bytes = b"") -> None:
+        self._marks = marks
+        self._index = index
+        self._seed = seed
+        self._found = DeduplicationResult()
+        self._added: set[bytes] = set()
+        self._current: set[int] = set()
+        """The resources that this batch contains, by the identity of their list of versions."""
+        self._renamed: dict[str, str] = {}
+        """Maps the reference of each skipped conversion to that of the record in the chart."""
+        self._identified: dict[bytes, dict[int, Versions]] = {}
+
+    def sort(
         self,
-        patient: bytes,
         payloads: Sequence[Payload],
-        conditions: Sequence[Condition | None] = (),
+        entries: Sequence[Entry] = (),
+        deletions: Sequence[Deletion] = (),
         *,
         again: bool = False,
+        recorded: Collection[bytes] = (),
     ) -> DeduplicationResult:
-        """Select the payloads to record, or all of them if `again` is set. Raises Refused `bundle.condition_failed`.
+        """Select the payloads to record, or all of them if `again` is set, and the resources to withdraw.
 
-        `conditions` apply to the first payloads, in order.
+        `entries` belong to the first payloads, in order. The ledger already has the payloads with ids in `recorded`.
+
+        Raises:
+            Refused: `bundle.condition_failed`.
         """
-        sorted_ = await asyncio.to_thread(self._sort, patient, payloads, conditions, again)
-        pairs = list(sorted_.corrected.items())
-        fates = await in_parts(pairs, lambda pair: self._standing(patient, pair[1]))
-        for (new, _), standing in zip(pairs, fates, strict=True):
-            if standing is not None:
-                sorted_.corrected[new] = standing
-                continue
-            del sorted_.corrected[new]
-            sorted_.payloads = [one for one in sorted_.payloads if one.record != new]
-            sorted_.noted = [one for one in sorted_.noted if one.record != new]
-            sorted_.erased += 1
-        return sorted_
-
-    async def correct(self, patient: bytes) -> int:
-        """Apply the patient's pending version replacements, also from earlier runs, and return their number."""
-        waiting = await asyncio.to_thread(self._journal.corrections, patient)
-        if not waiting or not await corrections.can_correct(self._session):
-            return 0
-        try:
-            await corrections.correct(self._session, waiting)
-            done = len(waiting)
-        except Refused as refusal:
-            if refusal.code not in FATES:
-                raise
-            done = sum([await self._one(new, old) for new, old in waiting.items()])
-        for new in waiting:
-            await asyncio.to_thread(self._journal.corrected, new)
-        return done
-
-    async def _one(self, new: bytes, old: bytes) -> bool:
-        """Replace one record. Return False if either has been erased or corrected manually meanwhile."""
-        try:
-            await corrections.correct(self._session, {new: old})
-        except Refused as refusal:
-            if refusal.code not in FATES:
-                raise
-            return False
-        return True
-
-    # --- internals ----------------------------------------------------------------------------------------------------
-
-    def _sort(
-        self, patient: bytes, payloads: Sequence[Payload], conditions: Sequence[Condition | None], again: bool
-    ) -> DeduplicationResult:
-        before = self._journal.recorded(patient)
-        by_name: dict[bytes, list[RecordFingerprint]] = {}
-        by_identifier: dict[bytes, dict[bytes, RecordFingerprint]] = {}
-        contents = {one.content: one for one in before}
-        for one in before:
-            by_name.setdefault(one.name, []).append(one)
-            for mark in one.identifiers:
-                by_identifier.setdefault(mark, {})[one.name] = one
-        secret = _SECRET.digest(self._session.wallet.root, patient)
-        found = DeduplicationResult([], [], {})
-        beside: dict[bytes, RecordFingerprint] = {}
-        for place, payload in enumerate(payloads):
-            asked = (conditions[place] if place < len(conditions) else None) or _JUST_RECORD
-            kind, resource = payload.header.resource_type, _value(payload.raw)
-            new = RecordFingerprint(
-                payload.record or new_id(),
-                _mark(secret, b"name", _name(payload, resource)),
-                _mark(secret, b"content", _content(resource)),
-                _version(secret, resource),
-                _updated_ms(resource),
-                b"".join(_mark(secret, b"identifier", f"{kind} {one}") for one in _identifiers(resource)),
-            )
-            if not again:
-                if asked.unless:
-                    sought = _mark(secret, b"identifier", f"{kind} {asked.unless}")
-                    same = by_identifier.get(sought)
-                    if (known := list(same.values())[-1] if same else beside.get(sought)) is not None:
-                        found.leave_out(payload, known)
-                        continue
-                if asked.record:
-                    new = new._replace(name=_name_here(before, asked.record) or new.name)
-                versions = by_name.get(new.name, [])
-                if asked.instead:
-                    same = by_identifier.get(_mark(secret, b"identifier", f"{kind} {asked.instead}"), {})
-                    if len(same) > 1:
-                        raise _failed(f"{asked.instead} names {len(same)} records")
-                    versions = list(same.values())
-                if asked.version and (
-                    not versions or versions[-1].version != _mark(secret, b"version", asked.version)
-                ):
-                    raise _failed(f"the newest {kind} recorded here is not version {asked.version}")
-                is_lasting = asked.is_update or _is_lasting(payload)
-                has_id = isinstance(resource.get("id"), str)
-                is_next = bool(asked.record)
-                if not self._is_new(
-                    payload,
-                    new,
-                    versions,
-                    contents,
-                    found,
-                    is_lasting=is_lasting,
-                    has_id=has_id,
-                    is_next=is_next,
-                ):
-                    continue
-                if asked.record and not versions:
-                    found.corrected[new.record] = asked.record
-            found.payloads.append(replace(payload, record=new.record))
-            found.noted.append(new)
-            beside |= dict.fromkeys(new.identifiers, new)
+        found, incoming = self._found, self._fingerprinted(payloads, entries)
+        if again:
+            found.payloads, found.noted = [one.payload for one in incoming], [one.new for one in incoming]
+            return found
+        if any(one.condition.unless or one.condition.instead for one in incoming):
+            for versions in self._index.resources:
+                self._identify(versions)
+        replaced = self._replace_groups(
+            [*(one.version for one in incoming), *(one.version for one in deletions)]
+        )
+        pairs = self._paired(incoming)
+        for position, one in enumerate(incoming):
+            if one.new.record in recorded:
+                found.known += 1
+                self._current.add(id(self._index.find(one.new.record)))
+            else:
+                self._take(one, pairs.get(position))
+        for deletion in deletions:
+            self._delete(deletion)
+        for versions in self._index.resources if replaced else ():
+            if versions and versions[-1].group in replaced and id(versions) not in self._current:
+                sent_ms, sequence = replaced[versions[-1].group]
+                self._withdraw(_bare(sent_ms=sent_ms, sequence=sequence), versions)
+        if self._renamed:
+            pending = zip(found.payloads, found.noted, strict=True)
+            found.payloads = [self._relinked(one) if new.essence else one for one, new in pending]
         return found
 
-    def _is_new(
-        self,
-        payload: Payload,
-        new: RecordFingerprint,
-        versions: Sequence[RecordFingerprint],
-        contents: Mapping[bytes, RecordFingerprint],
-        found: DeduplicationResult,
-        *,
-        is_lasting: bool,
-        has_id: bool,
-        is_next: bool,
-    ) -> bool:
-        """Return whether to record a payload, and note if it replaces a version.
+    # --- resources ----------------------------------------------------------------------------------------------------
 
-        `is_next` means that the sender saw the current version, so the payload is newer even if it repeats old
-        content.
-        """
-        if not versions:
-            if not (has_id and new.content in contents):
-                return True
-            found.leave_out(
-                payload, contents[new.content]
-            )  # A search identifies a resource by URL, and a bulk export by id.
-            return False
+    def _fingerprinted(self, payloads: Sequence[Payload], entries: Sequence[Entry]) -> list[_Incoming]:
+        incoming = []
+        for position, payload in enumerate(payloads):
+            entry = entries[position] if position < len(entries) else None
+            resource, record = parse(payload.raw), payload.record or self._new_id(str(position))
+            condition, version = (None, None) if entry is None else (entry.condition, entry.version)
+            new = self._marks.of(record, payload.header, resource, version)
+            incoming.append(
+                _Incoming(
+                    replace(payload, record=record),
+                    new,
+                    resource,
+                    condition or _UNCONDITIONAL,
+                    version or _UNVERSIONED,
+                )
+            )
+        sources = {
+            reference: one.new.source
+            for one in incoming
+            if one.new.is_original
+            for reference in derived_references(one.resource)
+        }
+        for position, one in enumerate(incoming):
+            if source := sources.get(one.new.reference):
+                new = self._marks.converted(one.new, one.resource, source)
+                incoming[position] = one._replace(new=new)
+        return incoming
+
+    def _paired(self, incoming: Sequence[_Incoming]) -> dict[int, tuple[Versions, RecordFingerprint]]:
+        """Pair the converted resources whose names are unknown with records that this batch does not name."""
+        named = [self._index.find(one.new.key, one.new.name) for one in incoming]
+        unnamed = {
+            position: one.new
+            for position, one in enumerate(incoming)
+            if one.new.source and not one.new.is_original and not named[position]
+        }
+        if not unnamed:
+            return {}
+        claimed = set(map(id, named))
+        return pair_conversions(unnamed, [one for one in self._index.resources if id(one) not in claimed])
+
+    def _take(self, one: _Incoming, pair: tuple[Versions, RecordFingerprint] | None) -> None:
+        """Record a resource, or skip it as a duplicate or an older version."""
+        new, condition = one.new, one.condition
+        if condition.unless and (matches := self._with_identifier(new.kind, condition.unless)):
+            return self._skip(one, matches[-1][-1])
+        if new.is_original and (stored := self._index.originals.get(new.source)) is not None:
+            return self._skip(one, stored)
+        versions = self._versions_of(one) if pair is None else pair[0]
+        expected = self._marks.mark("version", condition.version)
+        if expected and (not versions or versions[-1].version != expected):
+            raise _failed(f"the newest {new.kind} recorded here is not version {condition.version}")
+        if new.updated_ms and _names_its_patient(one):
+            self._found.about_patient[new.reference] = new.updated_ms
+        if condition.record:
+            # The sender saw the current version, so this one follows it even if it repeats old content.
+            updated_ms = max([new.updated_ms, *(old.updated_ms for old in versions[-1:])])
+            return self._add(one._replace(new=new._replace(updated_ms=updated_ms)), versions)
+        if new.sent_ms and (new.sent_ms, new.sequence) < self._index.replaced.get(new.group, (0, 0)):
+            return self._skip(one, last_record(versions), is_older=True)
+        if pair is not None and pair[1] is not versions[-1] and new.source == pair[1].source:
+            return self._skip(one, last_record(versions), is_older=True)
+        return self._compare(one, versions, is_paired=pair is not None)
+
+    def _compare(self, one: _Incoming, versions: Versions, *, is_paired: bool) -> None:
+        new, found = one.new, self._found
+        is_lasting = bool(new.key or is_paired) or one.condition.is_update or _is_lasting(one.payload)
+        if not versions or not is_lasting:
+            # A search identifies a resource by URL, and a bulk export by id.
+            known = self._index.contents.get(new.content) if versions or "id" in one.resource else None
+            if known is not None and known.record not in self._added and not new.key:
+                return self._skip(one, known)
+            found.alike += any(old.record not in self._added for old in versions)
+            return self._add(one, [])
         newest = versions[-1]
-        if new.content == newest.content or (not is_lasting and new.content in contents):
-            found.leave_out(payload, newest if new.content == newest.content else contents[new.content])
-            return False
-        if not is_lasting:
-            found.alike += 1
-            return True
-        is_later = is_next or new.updated_ms > newest.updated_ms
-        is_earlier = 0 < new.updated_ms < newest.updated_ms
-        if not is_later and (is_earlier or any(new.content == one.content for one in versions)):
-            found.older += 1
-            found.stands_as(payload, newest)
-            return False
-        found.corrected[new.record] = newest.record
-        return True
+        is_newer = (is_paired and new.source == newest.source) or supersedes(new, versions)
+        is_same = new.content == newest.content or (
+            bool(new.essence) and new.essence == newest.essence and new.name != newest.name
+        )
+        if is_same and not newest.withdrawal:
+            self._current.add(id(versions))
+            if new.key or new.updated_ms > newest.updated_ms:
+                self._observe(_restated(newest, new) if is_newer or not new.key else newest, versions)
+            return self._skip(one, newest)
+        if not is_newer:
+            return self._skip(one, last_record(versions), is_older=True)
+        return self._add(one, versions)
 
-    async def _standing(self, patient: bytes, record: bytes) -> bytes | None:
-        """Return a record's current id, following moves within the chart, or None if it was erased."""
-        state = CertifiedState(self._session.rpc)
-        while (erased := await state.judge(partial(_is_erased, patient, record))) is not None:
-            if not erased:
-                return record
-            record, _ = moving.made_of(self._session.wallet, record)
-        return None
+    def _versions_of(self, one: _Incoming) -> Versions:
+        """Return the known versions of an incoming resource."""
+        new, condition = one.new, one.condition
+        if condition.instead:
+            matches = self._with_identifier(new.kind, condition.instead)
+            if len(matches) > 1:
+                raise _failed(f"{condition.instead} names {len(matches)} records")
+            return matches[0] if matches else []
+        if versions := self._index.find(condition.record, new.key, new.name):
+            return versions
+        versions = self._index.find(self._marks.mark("name", one.version.former))
+        # An earlier release gave serial results one name, so only the result of the same time continues its record.
+        is_free = bool(versions) and not versions[-1].key
+        is_timed = new.kind in ("Observation", "DiagnosticReport")
+        return versions if is_free and (not is_timed or overlap(new, versions[-1])) else []
+
+    def _add(self, one: _Incoming, versions: Versions) -> None:
+        found, new = self._found, one.new
+        while versions and versions[-1].record in self._added:
+            # The batch has two versions of this resource, and only the newer one is recorded.
+            older = versions.pop().record
+            found.older += found.drop({older})
+            found.same[older] = new.record
+        before = last_record(versions)
+        outdated = one.condition.record if before is None else before.record
+        new = new._replace(earlier=b"" if before is None else before.record)
+        if before is not None and one.condition.record:
+            new = new._replace(key=before.key, group=before.group, sent_ms=before.sent_ms)
+        # A pending erasure covers all later versions, so a resource that returns starts anew.
+        if outdated and (before is None or before.withdrawal is not Withdrawal.ERASED):
+            found.corrected[new.record] = outdated
+            found.history[new.record] = [old for old in versions if old.record]
+        found.payloads.append(one.payload)
+        found.noted.append(new)
+        self._added.add(new.record)
+        self._index.add(new, versions)
+        self._current.add(id(self._index.find(new.record)))
+        self._identify(self._index.find(new.record))
+
+    def _skip(self, one: _Incoming, known: RecordFingerprint | None, *, is_older: bool = False) -> None:
+        self._found.older += is_older
+        self._found.known += not is_older
+        if known is not None:
+            self._found.same[one.new.record] = known.record
+            if one.new.essence and known.reference not in ("", one.new.reference):
+                self._renamed[one.new.reference] = known.reference
+
+    def _relinked(self, payload: Payload) -> Payload:
+        """Make a converted resource's references to skipped resources point to the records in the chart."""
+
+        def relink(match: re.Match[bytes]) -> bytes:
+            name = self._renamed.get(match[2][1:-1].decode())
+            return match[0] if name is None else match[1] + json.dumps(name).encode()
+
+        return replace(payload, raw=_REFERENCE.sub(relink, payload.raw))
+
+    # --- withdrawals --------------------------------------------------------------------------------------------------
+
+    def _replace_groups(self, stated: Sequence[SourceVersion | None]) -> dict[bytes, tuple[int, int]]:
+        """Note the groups that the batch carries completely, and return the time of each."""
+        replaced: dict[bytes, tuple[int, int]] = {}
+        for version in filter(None, stated):
+            for group in (self._marks.mark("group", name) for name in version.replaces):
+                replaced[group] = max(replaced.get(group, (0, 0)), (version.sent_ms, version.message_ms))
+        for group, (sent_ms, sequence) in replaced.items():
+            if (sent_ms, sequence) > self._index.replaced.get(group, (0, 0)):
+                self._observe(_bare(group=group, sent_ms=sent_ms, sequence=sequence))
+        return replaced
+
+    def _delete(self, deletion: Deletion) -> None:
+        version = deletion.version or _UNVERSIONED
+        name, key = self._marks.mark("name", deletion.reference), self._marks.mark("key", version.key)
+        if not name and not key:
+            return  # The change only replaces groups.
+        gone = _bare(
+            name=name or key,
+            kind=deletion.kind,
+            reference=deletion.reference,
+            key=key,
+            group=self._marks.mark("group", version.group),
+            sent_ms=version.sent_ms,
+            sequence=version.message_ms,
+            stage=Stage.RETRACTED if deletion.is_error else Stage.FINAL,
+            withdrawal=Withdrawal.ERASED if deletion.is_error else Withdrawal.WITHDRAWN,
+        )
+        former = self._index.find(self._marks.mark("name", version.former))
+        versions = self._index.find(key, deletion.record, name) or (
+            [] if former and former[-1].key else former
+        )
+        if versions:
+            self._withdraw(gone, versions)
+        elif deletion.record:
+            self._withdraw(gone, [gone._replace(record=deletion.record, withdrawal=Withdrawal.NONE)])
+        elif gone.sent_ms:
+            self._observe(gone._replace(updated_ms=gone.sent_ms))
+
+    def _withdraw(self, gone: RecordFingerprint, versions: Versions) -> None:
+        """Withdraw a resource, unless it is newer than the deletion."""
+        newest = versions[-1]
+        if not is_deleted_by(gone, newest):
+            return
+        is_error = gone.stage is Stage.RETRACTED
+        final = _bare(
+            name=newest.name,
+            updated_ms=newest.updated_ms if newest.key else max(newest.updated_ms, gone.sent_ms),
+            kind=newest.kind or gone.kind,
+            reference=gone.reference if base_in(gone.reference) else newest.reference or gone.reference,
+            earlier=newest.record,
+            key=newest.key or gone.key,
+            group=newest.group or gone.group,
+            sent_ms=gone.sent_ms or newest.sent_ms,
+            sequence=gone.sequence if gone.sent_ms else newest.sequence,
+            stage=Stage.RETRACTED if is_error else min(newest.stage, Stage.FINAL),
+            withdrawal=max(gone.withdrawal, newest.withdrawal, Withdrawal.WITHDRAWN),
+        )
+        if newest.record in self._added:
+            self._found.drop({versions.pop().record})
+            if versions:
+                self._withdraw(gone, versions)
+        elif newest.withdrawal:
+            stage = max(final.stage, newest.stage)
+            self._observe(final._replace(record=newest.record, earlier=newest.earlier, stage=stage), versions)
+            if newest.record and final.withdrawal is not newest.withdrawal:
+                self._found.to_erase.append(newest.record)
+        else:
+            final = final._replace(record=self._new_id(newest.record.hex()))
+            self._found.withdrawn.append(final)
+            self._found.corrected[final.record] = newest.record
+            self._found.history[final.record] = [one for one in versions if one.record]
+            self._index.add(final, versions)
+
+    # --- lookups ------------------------------------------------------------------------------------------------------
+
+    def _observe(self, one: RecordFingerprint, versions: Versions | None = None) -> None:
+        if not versions or one != versions[-1]:
+            self._found.observed.append(one)
+            self._index.add(one, versions)
+
+    def _identify(self, versions: Versions) -> None:
+        for mark in versions[-1].identifiers:
+            self._identified.setdefault(mark, {})[id(versions)] = versions
+
+    def _with_identifier(self, kind: str, token: str) -> list[Versions]:
+        mark = self._marks.mark("identifier", f"{kind} {token}")
+        return [one for one in self._identified.get(mark, {}).values() if one and not one[-1].withdrawal]
+
+    def _new_id(self, purpose: str) -> bytes:
+        return self._marks.mark("record", f"{self._seed.hex()} {purpose}") if self._seed else new_id()
 
 
-def _is_erased(patient: bytes, record: bytes, state: StateReader) -> bool | None:
-    """Return whether a record is erased, or None if it is not the patient's."""
-    known = records.RECORDS.get(state, record)
-    if known is None or records.patient_of(state, known) != patient:
-        return None
-    return records.is_erased(state, known)
+def _bare(**fields: Any) -> RecordFingerprint:
+    """Return a fingerprint without content."""
+    return RecordFingerprint(b"", b"", b"", b"", 0, b"")._replace(**fields)
 
 
-def _name_here(before: Sequence[RecordFingerprint], record: bytes) -> bytes | None:
-    """Return the hashed name of the record with this ledger id, or None."""
-    return next((one.name for one in before if one.record == record), None)
+def _restated(known: RecordFingerprint, new: RecordFingerprint) -> RecordFingerprint:
+    """Return a known version with the later time at which its sender repeated it, which a late version must exceed."""
+    return known._replace(
+        updated_ms=known.updated_ms if new.key else new.updated_ms,
+        key=new.key or known.key,
+        group=new.group or known.group,
+        sent_ms=new.sent_ms,
+        sequence=new.sequence,
+    )
+
+
+def _names_its_patient(one: _Incoming) -> bool:
+    """Return whether a resource on a source server has a subject. The FHIR endpoint moves its own resources."""
+    url = one.new.reference
+    return is_address(url) and base_in(url) is None and not {"subject", "patient"}.isdisjoint(one.resource)
+
+
+def _is_lasting(payload: Payload) -> bool:
+    return is_address(payload.header.full_url) or len(payload.header.resource_id) >= LASTING_ID_CHARS
 
 
 def _failed(why: str) -> Refused:
     return Refused("bundle.condition_failed", why)
-
-
-def _mark(secret: bytes, what: bytes, said: str) -> bytes:
-    return _MARK.digest(secret, what, said.encode("utf-8", "surrogatepass"))[:MARK_BYTES]
-
-
-def _value(raw: bytes) -> Mapping[str, Any]:
-    value = json.loads(raw, parse_float=as_written)
-    return value if isinstance(value, dict) else {"": value}
-
-
-def _meta(resource: Mapping[str, Any]) -> Mapping[str, Any]:
-    meta = resource.get("meta")
-    return meta if isinstance(meta, dict) else {}
-
-
-def _content(resource: Mapping[str, Any]) -> str:
-    """Return a resource's canonical JSON without the `meta` fields that servers update."""
-    meta = {name: part for name, part in _meta(resource).items() if name not in _OF_SERVERS}
-    kept = {name: part for name, part in resource.items() if name != "meta"}
-    return in_one_form({**kept, "meta": meta} if meta else kept)
-
-
-def _is_address(url: str) -> bool:
-    return url.startswith(("http://", "https://"))
-
-
-def _name(payload: Payload, resource: Mapping[str, Any]) -> str:
-    """Return a resource's URL or `Type/id`, or else its content."""
-    header = payload.header
-    if _is_address(header.full_url):
-        return header.full_url
-    if isinstance(resource.get("id"), str):
-        return f"{header.resource_type}/{resource['id']}"
-    return _content(resource)
-
-
-def _is_lasting(payload: Payload) -> bool:
-    return _is_address(payload.header.full_url) or len(payload.header.resource_id) >= LASTING_ID_CHARS
-
-
-def _version(secret: bytes, resource: Mapping[str, Any]) -> bytes:
-    said = _meta(resource).get("versionId")
-    return _mark(secret, b"version", said) if isinstance(said, str) else b""
-
-
-def _updated_ms(resource: Mapping[str, Any]) -> int:
-    """Return `meta.lastUpdated` in milliseconds, or 0 if it is missing or invalid."""
-    said = _meta(resource).get("lastUpdated")
-    try:
-        return max(0, moment(said).start_ms or 0) if isinstance(said, str) else 0
-    except (ValueError, OverflowError):
-        return 0
-
-
-def _identifiers(resource: Mapping[str, Any]) -> list[str]:
-    """Return a resource's identifiers as search tokens: both `system|value` and the value alone."""
-    said = resource.get("identifier")
-    found: dict[str, None] = {}
-    for one in said if isinstance(said, list) else [said]:
-        if isinstance(one, dict) and isinstance(one.get("value"), str):
-            found[f"{one.get('system', '')}|{one['value']}"] = None
-            found[one["value"]] = None
-    return list(found)

@@ -14,6 +14,7 @@ import sqlalchemy as sa
 from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
+from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
 from consilium.ingest.matching.tables import (
     ACCOUNTS,
     CATEGORIES,
@@ -23,11 +24,14 @@ from consilium.ingest.matching.tables import (
     FINGERPRINTS,
     IMPORTS,
     NUMBERS,
+    PLACEMENTS,
     SCHEMA,
 )
 from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 from consilium.ledger.errors import Refused
+
+NAMES_PER_STATEMENT: Final = 500
 
 _PATIENT: Final = sa.bindparam("of", type_=sa.LargeBinary)
 _PERSON: Final = sa.select(ACCOUNTS.c.person).where(ACCOUNTS.c.patient == _PATIENT)
@@ -39,8 +43,8 @@ _PEOPLE_BY_NUMBER: Final = (
 _MARKS: Final = sa.select(CATEGORIES.c.mark).where(CATEGORIES.c.patient == _PATIENT)
 _FINISHED_FINGERPRINTS, _FINISHED_CORRECTIONS = (
     sa.select(column)
-    .join(IMPORTS, IMPORTS.c.bundle == column.table.c.bundle)
-    .where(column.table.c.patient == _PATIENT, IMPORTS.c.is_done)
+    .outerjoin(IMPORTS, IMPORTS.c.bundle == column.table.c.bundle)
+    .where(column.table.c.patient == _PATIENT, IMPORTS.c.is_done | (column.table.c.bundle == b""))
     .order_by(column.table.c.position)
     for column in (FINGERPRINTS.c.fingerprints, CORRECTIONS.c.ids)
 )
@@ -61,23 +65,12 @@ class StartedImport(NamedTuple):
     closing: bytes | None = None
 
 
-class RecordFingerprint(NamedTuple):
-    """A record's fingerprint for deduplication: keyed hashes of its name, content, version and identifiers.
+class Placement(NamedTuple):
+    """The latest time at which a source said that the resource at a URL belongs to an account."""
 
-    `marks` concatenates the identifier hashes. `updated_ms` is 0 if the source gave no time.
-    """
-
-    record: bytes
-    name: bytes
-    content: bytes
-    version: bytes
+    url: str
+    identity: bytes
     updated_ms: int
-    marks: bytes
-
-    @property
-    def identifiers(self) -> list[bytes]:
-        """The hashes of the record's identifiers."""
-        return [self.marks[start : start + 16] for start in range(0, len(self.marks), 16)]
 
 
 class KnownPerson(NamedTuple):
@@ -223,10 +216,10 @@ class IntakeJournal:
     ) -> None:
         """Durably store a bundle's fingerprints and version replacements.
 
-        They take effect when the import finishes.
+        They take effect when the import finishes, or at once if `bundle` is empty.
         """
         patient = self.database.patient_ref(identity)
-        common = {"patient": patient, "bundle": self._bundle(bundle)}
+        common = {"patient": patient, "bundle": bundle and self._bundle(bundle)}
         with self.database.write() as transaction:
             self._fence(transaction, patient)
             if fingerprints := list(noted):
@@ -253,10 +246,40 @@ class IntakeJournal:
             rows = transaction.execute(_FINISHED_CORRECTIONS, {"of": self.database.patient_ref(identity)})
             return dict(transaction.unpack(one, tuple[bytes, bytes]) for one in rows.scalars().all())
 
-    def corrected(self, record: bytes) -> None:
-        """Durably mark a version replacement as done."""
+    def corrected(self, *records: bytes) -> None:
+        """Durably mark the replacements by these new versions as done."""
         with self.database.write() as transaction:
-            transaction.execute(CORRECTIONS.delete().where(CORRECTIONS.c.record == self._record(record)))
+            done = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
+            transaction.execute(done, [{"of": self._record(one)} for one in records])
+
+    def place(self, identity: bytes, updated: Mapping[str, int]) -> list[Placement]:
+        """Durably note that the resources at these URLs belonged to an account at these times.
+
+        Return where else their source has placed them.
+        """
+        patient = self.database.patient_ref(identity)
+        urls = {self.database.lookup("intake.url", url): url for url in updated}
+        marks, newest, elsewhere = list(urls), dict(updated), []
+        with self.database.write() as transaction:
+            self._fence(transaction, patient)
+            for start in range(0, len(marks), NAMES_PER_STATEMENT):
+                some = PLACEMENTS.c.url.in_(marks[start : start + NAMES_PER_STATEMENT])
+                for row in transaction.execute(PLACEMENTS.select().where(some)).all():
+                    found = Placement(urls[row.url], *transaction.unpack(row.placement, tuple[bytes, int]))
+                    if found.identity == identity:
+                        newest[found.url] = max(newest[found.url], found.updated_ms)
+                    else:
+                        elsewhere.append(found)
+            rows = [
+                {
+                    "url": mark,
+                    "patient": patient,
+                    "placement": transaction.pack(patient, (identity, newest[url])),
+                }
+                for mark, url in urls.items()
+            ]
+            transaction.upsert(PLACEMENTS, rows)
+        return elsewhere
 
     # --- imports ------------------------------------------------------------------------------------------------------
 
@@ -284,7 +307,7 @@ class IntakeJournal:
         with self.database.write() as transaction:
             self._fence(transaction, ref)
             row = {"bundle": self._bundle(bundle), "file": self._file(file), "patient": ref, "is_done": False}
-            transaction.insert(IMPORTS, {**row, "ids": transaction.pack(ref, (bundle, patient))})
+            transaction.upsert(IMPORTS, {**row, "ids": transaction.pack(ref, (bundle, patient))})
 
     def close(self, bundle: bytes, raw: bytes) -> None:
         """Durably save the signed transaction that completes a bundle, before it is sent.
@@ -303,12 +326,11 @@ class IntakeJournal:
         with self.database.write() as transaction:
             transaction.execute(_UPDATE_IMPORT, {"of": self._bundle(bundle), "closing": None})
 
-    def finish(self, bundle: bytes) -> None:
-        """Durably mark an import as finished."""
+    def finish(self, *bundles: bytes) -> None:
+        """Durably mark imports as finished."""
         with self.database.write() as transaction:
-            transaction.execute(
-                _UPDATE_IMPORT, {"of": self._bundle(bundle), "closing": None, "is_done": True}
-            )
+            rows = [{"of": self._bundle(one), "closing": None, "is_done": True} for one in bundles]
+            transaction.execute(_UPDATE_IMPORT, rows)
 
     def _number(self, key: PatientKey) -> bytes:
         return self.database.lookup("intake.number", key)

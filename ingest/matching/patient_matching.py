@@ -2,8 +2,8 @@
 
 A false match exposes one patient's chart to another, and a missed match splits a chart. Matching therefore requires
 a unique medical record number (`ingest/validation/patient_identifiers.py`), checked against birth date, sex and
-name. One difference gives a warning, because names change. Two require the operator's confirmation. Demographics
-alone never match.
+name. One difference gives a warning, because names change. Two, or an entirely different name, require the operator's
+confirmation. Demographics alone never match.
 
 Files are also compared with earlier files of the run, so all are matched before any is imported. Messages name the
 differing elements, never their values.
@@ -15,7 +15,7 @@ import json
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, Protocol
+from typing import Any, Final, Literal, Protocol
 
 from consilium.ingest.matching.journal import Confirmation, IntakeJournal, KnownPerson
 from consilium.ingest.validation.bundle import Bundle
@@ -24,6 +24,7 @@ from consilium.ingest.validation.demographics import (
     Traits,
     agree,
     differences,
+    is_another_name,
     joined,
     read_traits,
     something_agrees,
@@ -71,11 +72,15 @@ class Wallets(Protocol):
 class OperatorChoice:
     """The operator's instruction: use this account (16 bytes), create a new patient, or accept differences for
     `reason`.
+
+    `basis` says who chose the account. A source's `reference` to it is checked like a record number, and a match
+    that the ingestion queue has `verified` is not checked again.
     """
 
     patient: bytes | None = None
     new: bool = False
     reason: str = ""
+    basis: Literal["operator", "reference", "verified"] = "operator"
 
     def __post_init__(self) -> None:
         if len(self.reason) > REASON_CHARS_MAX:
@@ -187,13 +192,16 @@ class PatientMatcher:
                 f"no wallet was found for account {identity.hex()}: give --patient-wallet or the folder that "
                 "has it, or omit --patients to record without the wallet",
             )
+        if self._word.basis == "verified":
+            return MatchedPatient(known)
         told = asked.traits(known.traits)
         if known.traits is None:
             # Release 499cb9f stored only the patient key.
             same = known.person in (*asked.said.keys, *(one.key for one in asked.said.released))
             return self._accept(asked, known, () if same else (NUMBER,), refused=not same, named=True)
         differing = differences(known.traits, told)
-        refused = len(differing) > DIFFERENCES_MAX
+        is_conflict = self._word.basis == "reference" and is_another_name(known.traits, told)
+        refused = len(differing) > DIFFERENCES_MAX or is_conflict
         if differing and not {number.key for number in known.numbers} & set(asked.said.keys):
             # No record number matches, so at least the name or birth date must agree.
             refused = refused or not something_agrees(known.traits, told)
@@ -242,8 +250,12 @@ class PatientMatcher:
                 "choose the account with --patient ID",
             )
         (known,) = here
-        differing = () if known.traits is None else differences(known.traits, asked.traits(known.traits))
-        return self._accept(asked, known, differing, refused=len(differing) > DIFFERENCES_MAX)
+        if known.traits is None:
+            return self._accept(asked, known, (), refused=False)
+        told = asked.traits(known.traits)
+        differing = differences(known.traits, told)
+        refused = len(differing) > DIFFERENCES_MAX or is_another_name(known.traits, told)
+        return self._accept(asked, known, differing, refused=refused)
 
     def _released(self, asked: _Candidate) -> MatchedPatient:
         """Match an account that release 499cb9f keyed by a non-unique identifier, or else create a new patient.

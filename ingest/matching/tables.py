@@ -60,6 +60,13 @@ CORRECTIONS: Final = SCHEMA.table(
     sa.Column("bundle", sa.LargeBinary, nullable=False),
     sa.Column("ids", sa.LargeBinary, nullable=False),
 )
+PLACEMENTS: Final = SCHEMA.table(
+    "placements",
+    sa.Column("url", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("placement", sa.LargeBinary, nullable=False),
+)
+"""The charts in which each source resource has been filed, by which a change of its subject is detected."""
 
 
 @SCHEMA.after_restore

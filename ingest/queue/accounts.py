@@ -44,4 +44,4 @@ class Accounts:
         """Return the wallet source for an account, managed or external."""
         if self._folder is None or self._wallets.of_account(identity) is None:
             return ExternalAccount(identity)
-        return ManagedAccounts(self._wallets, self._folder, only=identity)
+        return ManagedAccounts(self._wallets, self._folder, only=identity, reads_folder=True)

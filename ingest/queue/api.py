@@ -1,9 +1,9 @@
 """The interface of the ingestion pipeline, which all automatic sources use.
 
-A source submits a *delivery* (a batch of changes) and may acknowledge it once `IngestionQueue.take` returns.
-By then it has
-been validated as in `consilium records import`, and stored encrypted on disk. It is recorded on the ledger later,
-in order for each patient. Submission is idempotent, so senders can retry safely.
+A source submits a batch of changes, and may acknowledge it once `IngestionQueue.take` returns. By then it has been
+validated as in `consilium records import`, and stored encrypted on disk. It is recorded on the ledger later, in order
+for each patient, or else held in the review queue. Submission is idempotent, so senders can retry safely. A batch that
+could not be recorded is accepted again, with the same ids.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from enum import StrEnum
 from typing import Final, Protocol
 
 from consilium.client.session import Session
+from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.source_versions import SourceVersion
 
@@ -54,12 +55,16 @@ class IngestionBatch:
         key: The idempotency key (32 bytes).
         source: The sender's name. If it is a FHIR base URL, references are resolved against it.
         recorder: The recording practitioner's session, or None if the institution records.
+        choice: A person's decision about whose records these are, which applies to the batch's Patient resources.
+        is_retry: Whether the changes are held in the review queue. Their item is closed once they are recorded.
     """
 
     key: bytes
     source: str
     changes: tuple[Change, ...]
     recorder: Session | None = None
+    choice: OperatorChoice | None = None
+    is_retry: bool = False
 
 
 class QueuedBatchStatus(StrEnum):

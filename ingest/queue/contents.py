@@ -20,7 +20,10 @@ _MARK: Final = Tag("consilium/receiving-name/1")
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True):
-    """A change to one patient's chart. `record` is the new record's id, or the deleted one's if `raw` is None."""
+    """A change to one patient's chart.
+
+    `record` is the new record's id. If `raw` is None, it is the id of the record to delete, or empty if unknown.
+    """
 
     record: bytes
     kind: str
@@ -30,6 +33,11 @@ class Item(msgspec.Struct, frozen=True, array_like=True):
     condition: Condition | None = None
     is_error: bool = False
     version: SourceVersion | None = None
+
+    @property
+    def reference(self) -> str:
+        """The source's name for the resource, or an empty text."""
+        return self.full_url or (f"{self.kind}/{self.id}" if self.id else "")
 
     def meaning(self, stands: Callable[[bytes], bytes]) -> Item:
         """Return the item with its target record id mapped through `stands`, which resolves duplicates."""
@@ -52,6 +60,7 @@ class Share(msgspec.Struct, frozen=True, array_like=True):
     patient_url: str | None
     items: list[Item]
     recorder: bytes = b""
+    is_retry: bool = False
 
 
 class Person(msgspec.Struct, frozen=True, array_like=True):
@@ -81,6 +90,10 @@ class QueueHasher:
     def number(self, key: str) -> bytes:
         """Return the keyed hash of a patient key (`ingest.validation.patient_identifiers`)."""
         return self.mark("number", key)
+
+    def record(self, batch: bytes, position: int, identity: bytes) -> bytes:
+        """Return the ledger id of a change's record in a chart. It is the same if the batch is sent again."""
+        return self.mark("record", f"{batch.hex()} {position} {identity.hex()}")
 
     def name(self, reference: str) -> bytes:
         """Return the keyed hash of a reference that includes its source."""

@@ -159,13 +159,17 @@ class Inbox:
         self.leases = Leases(database)
         self._bytes_max = bytes_max
         insert = database.backend.insert(RECORDS)
-        kept = {"earlier": sa.func.coalesce(RECORDS.c.earlier, insert.excluded.earlier)}
+        kept = {
+            "earlier": sa.func.coalesce(RECORDS.c.earlier, insert.excluded.earlier),
+            "batch": insert.excluded.batch,
+            "ledger_id": insert.excluded.ledger_id,
+        }
         self._insert_records = insert.on_conflict_do_update(index_elements=["record"], set_=kept)
 
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
     def keep(self, rows: Sequence[Row]) -> list[State | None]:
-        """Store batches in one durable transaction, skipping those whose key is already known.
+        """Store batches in one durable transaction, skipping those whose key is known and has not failed.
 
         Return each batch's status, or None if it was not stored because one of its patients has just been erased.
 
@@ -176,6 +180,8 @@ class Inbox:
         with database.write() as transaction:
             stored = _select(transaction, _BATCHES, [batch_key(database, row.key) for row in rows])
             states = {state.key: state for state in (_state(transaction, one) for one in stored)}
+            if failed := [key for key, state in states.items() if state.code and not state.waiting]:
+                delete_batches(transaction, [batch_key(database, states.pop(key).key) for key in failed])
             accounts = [account_key(database, one.identity) for row in rows for one in row.people]
             erased = {one.account for one in _select(transaction, _ERASED, accounts)}
             new = []

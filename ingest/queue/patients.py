@@ -87,7 +87,7 @@ class PatientResolver:
         for name in wanted - people.keys():
             account = _ACCOUNT.fullmatch(name)
             if account is not None and await self._is_patient(bytes.fromhex(account["id"])):
-                people[name] = _nameless(bytes.fromhex(account["id"]))
+                people[name] = nameless(bytes.fromhex(account["id"]))
         return people
 
     def at_hand(self, source: str, named: Iterable[str]) -> dict[str, ResolvedPatient]:
@@ -107,7 +107,7 @@ class PatientResolver:
                     self._sound.discard(identity)
                     raise Refused("erasure.erased", "the patient")
                 if identity in self._sound:
-                    people[name] = _nameless(identity)
+                    people[name] = nameless(identity)
         return people
 
     async def _is_patient(self, identity: bytes) -> bool:
@@ -125,27 +125,34 @@ class PatientResolver:
         return True
 
     async def met(
-        self, person: Person, before: ResolvedPatient | None, marks: Sequence[bytes]
+        self,
+        person: Person,
+        before: ResolvedPatient | None,
+        marks: Sequence[bytes],
+        choice: OperatorChoice | None = None,
     ) -> ResolvedPatient:
         """Match a Patient resource to an account, creating one if needed.
 
         `before` is its earlier match, if any, and `marks` are the keyed hashes of the source's references to it.
+        A person's `choice` overrides the earlier match.
 
         Raises:
             Refused: `erasure.erased`, or as `PatientMatcher.owner` and `Accounts.admit`.
         """
-        if before is not None and before.person == person:
+        if before is not None and before.person == person and choice is None:
             return before
-        return ResolvedPatient(await asyncio.to_thread(self._met, person, before, marks), person)
+        choice = choice or OperatorChoice()
+        if before is not None and choice.patient is None and not choice.new:
+            choice = OperatorChoice(before.identity, reason=choice.reason, basis="reference")
+        return ResolvedPatient(await asyncio.to_thread(self._met, person, choice, marks), person)
 
-    def _met(self, person: Person, before: ResolvedPatient | None, marks: Sequence[bytes]) -> bytes:
+    def _met(self, person: Person, word: OperatorChoice, marks: Sequence[bytes]) -> bytes:
         # One transaction matches and enrols, so that concurrent processes give a patient only one account.
         with self._inbox.database.write():
-            return self._owner(person, before, marks)
+            return self._owner(person, word, marks)
 
-    def _owner(self, person: Person, before: ResolvedPatient | None, marks: Sequence[bytes]) -> bytes:
-        wallets = self._accounts if before is None else _Named(before.identity)
-        word = OperatorChoice(None if before is None else before.identity)
+    def _owner(self, person: Person, word: OperatorChoice, marks: Sequence[bytes]) -> bytes:
+        wallets = self._accounts if word.patient is None else _Named(word.patient)
         whose, told = PatientMatcher(wallets, self._journal, self._systems, word), document(person)
         owner = whose.owner(told)
         numbers = map(self._hasher.number, owner.known.keys)
@@ -156,10 +163,22 @@ class PatientResolver:
         return identity
 
 
-def _nameless(identity: bytes) -> ResolvedPatient:
+def nameless(identity: bytes) -> ResolvedPatient:
     """Return a patient with a minimal Patient resource that has only the account id."""
     said = json.dumps({"resourceType": "Patient", "id": identity.hex()}).encode()
     return ResolvedPatient(identity, Person(said, None))
+
+
+def as_referenced(whose: ResolvedPatient, source: str, name: str) -> Person:
+    """Return the Patient resource that a source's reference stands for.
+
+    The queue stores one Patient for each account, and it may be another source's, with another id.
+    """
+    url, identifier = address(source, name), (reference_names.tail(name) or "").partition("/")[2]
+    if whose.person.full_url == url and json.loads(whose.person.raw).get("id", "") == identifier:
+        return whose.person
+    minimal = {"resourceType": "Patient", **({"id": identifier} if identifier else {})}
+    return Person(json.dumps(minimal).encode(), url)
 
 
 class _Named:

@@ -23,6 +23,7 @@ from consilium.client.session import Session
 from consilium.database import PatientRef, errors as database_errors
 from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.contents import Share, decode_share
+from consilium.ingest.queue.held_parts import HeldParts
 from consilium.ingest.queue.inbox import Inbox, Row, State
 from consilium.ingest.queue.leases import RENEW_EVERY_S
 from consilium.ingest.queue.recorder import QueueRecorder, RecordingProgress
@@ -46,6 +47,9 @@ RECORDERS_MAX: Final = 1_000
 _LATER: Final = frozenset(
     {
         "transaction.expired",
+        # Another process has written to the chart in the meantime, and the retry takes that into account.
+        "corrections.outdated",
+        "records.epoch_ended",
         "store.full",
         "store.io_error",
         "receiving.full",
@@ -111,7 +115,9 @@ class IngestionPipeline:
         recording: QueueRecorder,
         withdrawing: RecordWithdrawer,
         recorders: Recorders,
+        held: HeldParts,
     ) -> None:
+        self._held = held
         self._inbox = inbox
         self._sorting = sorting
         self._recording = recording
@@ -150,11 +156,12 @@ class IngestionPipeline:
     async def _take(self, delivery: IngestionBatch) -> AcceptedBatch:
         if delivery.recorder is not None:
             self._recorders.note(delivery.recorder)
-        row = await asyncio.to_thread(self._sorting.sort_at_hand, delivery)
-        if row is None:
-            if (known := await self.standing(delivery.key)) is not None:
-                return known
-            row = await self._sorting.sort(delivery)
+        known, row = await asyncio.to_thread(self._known_or_sorted, delivery)
+        if known is not None and not known.code:
+            return _taken(known)
+        row = row or await self._sorting.sort(
+            replace(delivery, is_retry=delivery.is_retry or known is not None)
+        )
         kept: asyncio.Future[State | None] = asyncio.get_running_loop().create_future()
         self._arriving.append((row, kept))
         if self._writing is None:
@@ -162,6 +169,11 @@ class IngestionPipeline:
         if (state := await kept) is None:
             raise Refused("erasure.erased", "the patient")
         return replace(_taken(state), patients=tuple(one.identity for one in row.people))
+
+    def _known_or_sorted(self, delivery: IngestionBatch) -> tuple[State | None, Row | None]:
+        """Return the status of a known batch, or else the row for a new one if local data suffice to split it."""
+        known = self._inbox.state(delivery.key)
+        return known, self._sorting.sort_at_hand(delivery) if known is None else None
 
     async def _write(self) -> None:
         """Commit arriving batches in groups until none is left."""
@@ -263,7 +275,17 @@ class IngestionPipeline:
         if monotonic_s() - self._swept_s > SWEEP_EVERY_S:
             self._swept_s = monotonic_s()
             await asyncio.to_thread(self._inbox.sweep)
+            await self._retry_held()
             await self._withdrawing.carry_out()
+
+    async def _retry_held(self) -> None:
+        """Queue the held parts again whose cause an operator may have repaired."""
+        batches = self._held.to_retry()
+        while (batch := await asyncio.to_thread(next, batches, None)) is not None:
+            try:
+                await self._take(batch)
+            except Refused as refusal:  # The item stays open.
+                self._log_delay("receiving.put_off", refusal)
 
     async def _begin(self, group: asyncio.TaskGroup) -> None:
         """Start tasks for patients with pending records, up to AT_ONCE_MAX."""
@@ -309,7 +331,7 @@ class IngestionPipeline:
         arrived = RecordingProgress()
         try:
             await self._recording.record(person, batch, shares, arrived, is_again=is_again)
-            await self._settle(person, numbers, arrived)
+            await self._settle(person, numbers, shares, arrived)
         except Refused as refusal:
             if is_transient_error(refusal) or refusal.code in _LATER:
                 raise
@@ -334,31 +356,41 @@ class IngestionPipeline:
         arrived: RecordingProgress,
         refusal: Refused,
     ) -> None:
-        """Handle a rejection: fail a single part, or split the group so that the remaining parts are retried
+        """Handle a rejection: hold a single part for review, or split the group so that the remaining parts are retried
         separately.
         """
         if len(shares) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=shares[0].source)
-            await self._settle(person, numbers, RecordingProgress(same=arrived.same), refusal.code)
+            await self._settle(person, numbers, shares, RecordingProgress(same=arrived.same), refusal)
             return
         whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
         # Split from the end, so that after a crash the remaining group keeps its import numbers.
         for number in reversed(numbers[whole:]):
             await asyncio.to_thread(self._inbox.leave, person, secrets.token_bytes(BATCH_BYTES), [number])
         if whole:
-            await self._settle(person, numbers[:whole], arrived)
+            await self._settle(person, numbers[:whole], shares[:whole], arrived)
 
     async def _settle(
-        self, person: bytes, numbers: Sequence[int], arrived: RecordingProgress, code: str = ""
+        self,
+        person: bytes,
+        numbers: Sequence[int],
+        shares: Sequence[Share],
+        arrived: RecordingProgress,
+        refusal: Refused | None = None,
     ) -> None:
-        await asyncio.to_thread(
-            self._inbox.arrived,
-            person,
-            numbers,
-            height=arrived.height,
-            code=code,
-            same=arrived.same,
-        )
+        """Remove finished parts from the queue. The same transaction moves a rejected one to the review queue."""
+
+        def settle() -> None:
+            with self._inbox.database.write():
+                code = "" if refusal is None else refusal.code
+                self._inbox.arrived(person, numbers, height=arrived.height, code=code, same=arrived.same)
+                for share in shares:
+                    if refusal is None and share.is_retry:
+                        self._held.resolve(person, share)
+                    elif refusal is not None and not self._inbox.is_erased(person, ()):
+                        self._held.hold(person, share, refusal)
+
+        await asyncio.to_thread(settle)
         self._decided.set()
         self._decided = asyncio.Event()
 

@@ -1,15 +1,18 @@
 """Record one patient's queued changes on the ledger, using the file importer.
 
 Independent changes form one *run*, which is one bundle and if possible one transaction. Dependent changes, such as
-two versions of a resource, go into consecutive runs. An interrupted run is recognised by its digest.
+two versions of a resource, go into consecutive runs. A batch's part is divided only if it has such changes itself or
+is very large, so that readers see all of a correction at once. An interrupted run is recognised by its digest.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
+import itertools
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -22,23 +25,28 @@ from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records, tombstones
 from consilium.ingest.classification.table import Table
-from consilium.ingest.intake import Intake
+from consilium.ingest.intake import Intake, QueuedRun
+from consilium.ingest.matching.deduplication import Deletion
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.accounts import Accounts
-from consilium.ingest.queue.contents import Item, Person, Share
-from consilium.ingest.queue.inbox import Inbox, Run
-from consilium.ingest.queue.patients import document
+from consilium.ingest.queue.contents import Item, Person, Share, encode
+from consilium.ingest.queue.inbox import Inbox, QueuedPatient, Row, Run
+from consilium.ingest.queue.patients import document, nameless
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 
 RUN_ITEMS_MAX: Final = 1_000
+JOINED_ITEMS_MAX: Final = 100
+"""Parts are joined into one run up to this size, at which one transaction still holds its records and their links."""
 RUN_BYTES_MAX: Final = 32 * 1024 * 1024
 WELCOMED_S: Final = 300.0
 """How long an account's completed set-up is cached."""
 _BEFORE: Final = "records.imported_before"
+_FIRST, _RESUME, _AFRESH = range(3)
+"""The attempts at a run: without looking at the ledger, continuing what it has, and abandoning that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +65,15 @@ class RecordingProgress:
     height: int = 0
     items: int = 0
     same: dict[bytes, bytes] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class _EarlierAttempt:
+    """What the ledger has of a run: ids that are `recorded` or `unusable`, and a `bundle` to resume."""
+
+    recorded: set[bytes] = field(default_factory=set)
+    unusable: set[bytes] = field(default_factory=set)
+    bundle: bytes | None = None
 
 
 class QueueRecorder:
@@ -88,6 +105,7 @@ class QueueRecorder:
         self._systems = tuple(systems)
         self._table = table
         self._welcomed: dict[bytes, ClassMap] = {}
+        self._reconciled: set[bytes] = set()
         self._since_s = monotonic_s()
 
     async def catch_up(self) -> None:
@@ -113,32 +131,29 @@ class QueueRecorder:
         """
         for number, (share, promised) in enumerate(runs(shares)):
             items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
-            if items[0].raw is None:
-                await self._withdrawing.erase(identity, items)
-                items = await self._withdrawing.last_versions(identity, items)
-            if items:
-                digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
-                await self._one(identity, share, items, digest, arrived, is_again=is_again)
+            digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
+            if not (is_again and await self._arrived_before(identity, share, items, digest, arrived)):
+                await self._run(identity, share, items, digest, arrived, _RESUME if is_again else _FIRST)
             arrived.items += len(promised)
 
-    async def _one(
+    async def _run(
         self,
         identity: bytes,
         share: Share,
         items: Sequence[Item],
         digest: bytes,
         arrived: RecordingProgress,
-        *,
-        is_again: bool,
+        attempt: int,
     ) -> None:
-        if is_again and await self._arrived_before(identity, share, items, digest, arrived):
-            return
-        recorded = await self._recorded(items) if is_again else set()
-        # A retry uses new ids, because the ledger may hold some records under the first ones.
+        """Record a run. A record keeps its promised id, unless the ledger has an unusable record under it."""
+        earlier = _EarlierAttempt()
+        if attempt != _FIRST:
+            self._reconciled.discard(identity)
+            earlier = await self._earlier_attempt(items, may_resume=attempt == _RESUME)
         ids = {
-            one.record: new_id() if is_again and one.record not in recorded else one.record for one in items
+            one.record: new_id() if one.record in earlier.unusable else one.record for one in items if one.raw
         }
-        renamed = [msgspec.structs.replace(one, record=ids[one.record]) for one in items]
+        renamed = [msgspec.structs.replace(one, record=ids[one.record]) for one in items if one.raw]
 
         def meant(known: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
             stand = {promised: known.get(sent, sent) for promised, sent in ids.items()}
@@ -148,16 +163,26 @@ class QueueRecorder:
             if same := meant(known):
                 await asyncio.to_thread(self._inbox.note_run, identity, digest, Run(same, is_done=False))
 
+        run = QueuedRun(
+            [_deletion(one) for one in items if one.raw is None],
+            keep,
+            self._withdrawing.erase,
+            partial(self._queue_deletions, share.source, digest),
+            earlier.recorded,
+            earlier.bundle,
+            b"" if attempt == _AFRESH else digest,
+        )
         try:
             intake = await self._intake(share, identity)
-            taken = await intake.take(self._file(share, renamed, digest), keep_same=keep, recorded=recorded)
+            taken = await intake.take(self._file(share, renamed, digest), run=run)
         except Refused as refusal:
             self._welcomed.pop(identity, None)  # The patient's compartments may have changed.
-            if is_again or refusal.code != "records.id_taken":
+            if attempt == _AFRESH or refusal.code != "records.id_taken":
                 raise
-            # The queue has been restored from a backup, and the run was recorded after that backup.
+            # The run was recorded after the backup that the queue was restored from, or an earlier attempt's
+            # transaction was still on its way.
             await self.catch_up()
-            await self._one(identity, share, items, digest, arrived, is_again=True)
+            await self._run(identity, share, items, digest, arrived, attempt + 1)
             return
         if not taken.imported.records:
             # The journal has no entry for this run, and repeating it would undo later runs.
@@ -167,21 +192,27 @@ class QueueRecorder:
         arrived.height = max(arrived.height, taken.imported.height)
         arrived.same |= meant(taken.same)
 
-    async def _recorded(self, items: Sequence[Item]) -> set[bytes]:
-        """Return the ids of the items that the ledger has, although a restored import journal does not know them."""
-        found = await in_parts(items, lambda item: self._is_recorded(item.record))
-        return {item.record for item, is_recorded in zip(items, found, strict=True) if is_recorded}
+    async def _earlier_attempt(self, items: Sequence[Item], *, may_resume: bool) -> _EarlierAttempt:
+        """Return what the ledger has under the items' ids."""
+        identifiers = [one.record for one in items if one.raw]
+        known = zip(identifiers, await self._session.states(records.RECORDS, identifiers), strict=True)
+        taken = {identifier: record for identifier, record in known if record is not None}
+        own = {one.bundle for one in taken.values() if one.author == self._session.identity}
+        bundles = {
+            one: await self._session.state(records.BUNDLES, self._session.identity, one) for one in own
+        }
+        complete = {one for one, bundle in bundles.items() if bundle is not None and bundle.complete}
+        found = _EarlierAttempt(bundle=min(own - complete, default=None) if may_resume else None)
+        finished = [one for one, record in taken.items() if record.bundle in complete]
+        is_kept = await in_parts(finished, lambda one: self._is_kept(taken[one]))
+        found.recorded = set(itertools.compress(finished, is_kept))
+        found.unusable = {one for one in taken.keys() - found.recorded if taken[one].bundle != found.bundle}
+        return found
 
-    async def _is_recorded(self, identifier: bytes) -> bool:
+    async def _is_kept(self, record: records.Record) -> bool:
         """Return whether a record is readable or erased. If its envelope is lost, the queue has the only copy."""
-        record = await self._session.state(records.RECORDS, identifier)
-        if record is None or record.author != self._session.identity:
-            return False
         if record.envelope == tombstones.BLANK:
             return True
-        bundle = await self._session.state(records.BUNDLES, record.author, record.bundle)
-        if bundle is None or not bundle.complete:
-            return False
         try:
             await self._session.rpc.get_envelope(record.envelope)
         except Refused as refusal:
@@ -189,6 +220,22 @@ class QueueRecorder:
                 raise
             return refusal.code != "vault.unknown"
         return True
+
+    async def _queue_deletions(
+        self, source: str, digest: bytes, identity: bytes, deletions: Sequence[Deletion]
+    ) -> None:
+        """Queue deletions for another patient, whose chart only the holder of their lease may change."""
+        person = nameless(identity).person
+        items = [
+            Item(b"", one.kind, None, one.reference, None, None, one.is_error, one.version)
+            for one in deletions
+        ]
+        share = encode(Share(source, person.raw, None, items))
+        key = hashlib.sha256(digest + identity).digest()
+        row = Row(
+            key, [None] * len(items), [(identity, share)], [QueuedPatient(identity, encode(person))], []
+        )
+        await asyncio.to_thread(self._inbox.keep, [row])
 
     async def _arrived_before(
         self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: RecordingProgress
@@ -210,6 +257,7 @@ class QueueRecorder:
         others = await self._custodians()
         if monotonic_s() - self._since_s > WELCOMED_S:
             self._welcomed.clear()
+            self._reconciled.clear()
             self._since_s = monotonic_s()
         return Intake(
             self._session.rpc,
@@ -219,10 +267,11 @@ class QueueRecorder:
             self._journal,
             others=others,
             systems=self._systems,
-            word=OperatorChoice(identity),
+            word=OperatorChoice(identity, basis="verified"),
             table=self._table,
             recorder=self._recorder(share.recorder) if share.recorder else None,
             welcomed=self._welcomed,
+            reconciled=self._reconciled,
         )
 
     def _file(self, share: Share, items: Sequence[Item], digest: bytes) -> QueuedBundle:
@@ -243,39 +292,85 @@ async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
 def runs(shares: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]]:
     """Split batch parts into runs of independent changes, preserving order."""
     run: list[Item] = []
-    first: Share | None = None
     named: set[str] = set()
-    size = 0
+    last, size = None, 0
     for share in shares:
-        for item in share.items:
-            called = {item.full_url, f"{item.kind}/{item.id}" if item.id else None, item.record.hex()} - {
-                None
-            }
-            if item.condition is not None and item.condition.record:
-                called.add(item.condition.record.hex())
-            length = len(item.raw or b"")
-            if first is not None and (
-                share.recorder != first.recorder
-                or (item.raw is None) is not (run[0].raw is None)
-                or not named.isdisjoint(called)
-                or len(run) == RUN_ITEMS_MAX
+        for items in _independent(share.items):
+            names = {name for item in items for name in (*_names(item), *_groups(item))}
+            length = sum(len(item.raw or b"") for item in items)
+            if last is not None and (
+                share.recorder != last.recorder
+                or not named.isdisjoint(names)
+                or len(run) + len(items) > JOINED_ITEMS_MAX
                 or size + length > RUN_BYTES_MAX
             ):
-                yield first, run
-                run, first, named, size = [], None, set(), 0
-            first = share
-            run.append(item)
-            named |= called  # type: ignore[arg-type]
+                yield last, run
+                run, named, size = [], set(), 0
+            last = share
+            run += items
+            named |= names
             size += length
-    if first is not None:
-        yield first, run
+    if last is not None:
+        yield last, run
+
+
+def _independent(items: Sequence[Item]) -> Iterator[list[Item]]:
+    """Divide one part's items where a resource occurs again, or where they exceed a run's limits."""
+    some: list[Item] = []
+    named: set[str] = set()
+    size = 0
+    for item in items:
+        names, length = _names(item), len(item.raw or b"")
+        if some and (
+            not named.isdisjoint(names) or len(some) == RUN_ITEMS_MAX or size + length > RUN_BYTES_MAX
+        ):
+            yield some
+            some, named, size = [], set(), 0
+        some.append(item)
+        named |= names
+        size += length
+    if some:
+        yield some
+
+
+def _names(item: Item) -> set[str]:
+    """Return every name of the resource that an item changes."""
+    names = (
+        item.full_url,
+        f"{item.kind}/{item.id}" if item.id else None,
+        item.record.hex(),
+        item.condition and item.condition.record.hex(),
+        item.version and item.version.key,
+    )
+    return {one for one in names if one}
+
+
+def _groups(item: Item) -> set[str]:
+    return set() if item.version is None else {item.version.group, *item.version.replaces} - {""}
+
+
+def _deletion(item: Item) -> Deletion:
+    return Deletion(item.kind, item.reference, item.record, item.version, item.is_error)
 
 
 def _entries(items: Sequence[Item]) -> list[Entry]:
-    entries, start = [], 0
-    for index, one in enumerate(items):
-        raw = one.raw or b""
-        span = (start, start + len(raw))
-        entries.append(Entry(index, one.full_url, one.kind, one.id, span, raw, one.condition, one.record))
-        start = span[1]
+    entries: list[Entry] = []
+    start = 0
+    for one in items:
+        if one.raw is not None:
+            span = (start, start + len(one.raw))
+            entries.append(
+                Entry(
+                    len(entries),
+                    one.full_url,
+                    one.kind,
+                    one.id,
+                    span,
+                    one.raw,
+                    one.condition,
+                    one.record,
+                    one.version,
+                )
+            )
+            start = span[1]
     return entries

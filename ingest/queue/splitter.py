@@ -6,16 +6,15 @@ Unlike a file import, there is no partial mode: one invalid resource rejects the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Mapping, Set
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from consilium.client.session import new_id
 from consilium.ingest.queue.api import IngestionBatch
-from consilium.ingest.queue.contents import Item, Person, Share, decode_person, encode
+from consilium.ingest.queue.contents import Item, Person, QueueHasher, Share, decode_person, encode
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
-from consilium.ingest.queue.patients import PatientResolver, ResolvedPatient, address
+from consilium.ingest.queue.patients import PatientResolver, ResolvedPatient, address, as_referenced
 from consilium.ingest.readers import reference_names as names
 from consilium.ingest.readers.charts import Assembly, Chart, GroupingResult
 from consilium.ingest.readers.reader import Resource
@@ -47,7 +46,8 @@ class _Shares:
 class BatchSplitter:
     """Validates batches and converts them to queue rows."""
 
-    def __init__(self, people: PatientResolver, inbox: Inbox) -> None:
+    def __init__(self, people: PatientResolver, inbox: Inbox, hasher: QueueHasher) -> None:
+        self._hasher = hasher
         self._people = people
         self._inbox = inbox
 
@@ -63,7 +63,7 @@ class BatchSplitter:
         known = self._people.at_hand(delivery.source, about)
         if any(one.kind == "Patient" for one in checked.values()) or not about or known.keys() != about:
             return None
-        assembly = _Assembled(checked, list({whose.identity: whose for whose in known.values()}.values()))
+        assembly = _Assembled(checked, delivery.source, known)
         shares = _Shares([None] * len(delivery.changes))
         with closing(assembly.spool):
             for chart in assembly.settle().charts:
@@ -95,18 +95,21 @@ class BatchSplitter:
         about = {name for one in checked.values() if one.kind != "Patient" for name in one.about}
         known = await self._people.called(source, own | about)
         _require_known(checked, own | known.keys())
-        beside = {whose.identity: whose for name, whose in known.items() if name not in own}
-        assembly = _Assembled(checked, list(beside.values()))
+        assembly = _Assembled(checked, source, {name: one for name, one in known.items() if name not in own})
         with closing(assembly.spool):
             found = await asyncio.to_thread(assembly.settle)
             for chart in found.charts:
-                whose = await self._whose(source, chart, assembly, known)
+                whose = await self._whose(delivery, chart, assembly, known)
                 for place in chart.places:
                     if place in assembly.changes:
                         self._take(delivery, assembly, place, whose, shares)
 
     async def _whose(
-        self, source: str, chart: Chart, assembly: _Assembled, known: Mapping[str, ResolvedPatient]
+        self,
+        delivery: IngestionBatch,
+        chart: Chart,
+        assembly: _Assembled,
+        known: Mapping[str, ResolvedPatient],
     ) -> ResolvedPatient:
         person = chart.person
         if person is None and not chart.called:
@@ -118,8 +121,8 @@ class BatchSplitter:
         if not came:
             return assembly.beside[person.places[0]]
         kept = assembly.spool.get(came[-1])
-        marks = [self._people.mark(source, name) for name in person.names]
-        return await self._people.met(Person(kept.raw, kept.full_url), before, marks)
+        marks = [self._people.mark(delivery.source, name) for name in person.names]
+        return await self._people.met(Person(kept.raw, kept.full_url), before, marks, delivery.choice)
 
     def _take(
         self,
@@ -133,8 +136,12 @@ class BatchSplitter:
         change = delivery.changes[number]
         # A shared resource becomes a separate record in each chart.
         is_first = shares.records[number] is None
-        record = (change.record if is_first else None) or new_id()
-        item = Item(record, kept.kind, kept.raw, kept.full_url, kept.id, change.condition)
+        record = (change.record if is_first else None) or self._hasher.record(
+            delivery.key, number, whose.identity
+        )
+        item = Item(
+            record, kept.kind, kept.raw, kept.full_url, kept.id, change.condition, version=change.version
+        )
         shares.add(whose, number, item)
         if is_first:
             shares.records[number] = record
@@ -142,22 +149,47 @@ class BatchSplitter:
             shares.names.append(ReferenceMapping(name, whose.identity, record))
 
     async def _gone(self, delivery: IngestionBatch, shares: _Shares) -> None:
-        """Add each deletion to the patient for whom the source sent that resource. Unknown resources are ignored."""
+        """Add each deletion to its patient's items. If the patient is unknown, there is nothing to delete."""
         gone = {place: one for place, one in enumerate(delivery.changes) if one.resource is None}
+        if not gone:
+            return
         marks = {place: self._people.mark(delivery.source, one.reference) for place, one in gone.items()}
-        found = await asyncio.to_thread(self._inbox.called, marks.values()) if gone else {}
-        for place, mark in marks.items():
-            if mark not in found:
+        found = await asyncio.to_thread(self._inbox.called, marks.values())
+        people = await self._named_patients(delivery.source, {one.patient for one in gone.values()}, shares)
+        for place, change in gone.items():
+            whose, record = people.get(change.patient), b""
+            if marks[place] in found:
+                known, named = found[marks[place]]
+                if whose is None and known.resource:  # Without the resource, the patient is already erased.
+                    whose = ResolvedPatient(known.identity, decode_person(known.resource))
+                record = named if whose is not None and whose.identity == known.identity else b""
+            if whose is None:
                 continue
-            known, record = found[mark]
-            if not known.resource:
-                continue  # The patient's records are already erased.
-            change = gone[place]
-            *_, kind, identifier = change.reference.split("/")
-            url = address(delivery.source, change.reference)
-            item = Item(record, kind, None, url, identifier, is_error=change.is_error)
-            shares.add(ResolvedPatient(known.identity, decode_person(known.resource)), place, item)
-            shares.records[place] = record
+            record = (change.condition.record if change.condition else b"") or record
+            *_, kind, identifier = f"/{change.reference}".split("/")
+            url = address(delivery.source, change.reference) if change.reference else None
+            item = Item(
+                record, kind, None, url, identifier, change.condition, change.is_error, change.version
+            )
+            shares.add(shares.people.get(whose.identity, whose), place, item)
+            shares.records[place] = record or None
+
+    async def _named_patients(
+        self, source: str, named: Set[str], shares: _Shares
+    ) -> dict[str, ResolvedPatient]:
+        """Resolve the patient references of deletions, also to Patients in the same batch. Erased ones are omitted."""
+        in_batch = {one.mark: one.person for one in shares.names}
+        people: dict[str, ResolvedPatient] = {}
+        for name in named - {""}:
+            if (identity := in_batch.get(self._people.mark(source, name))) is not None:
+                people[name] = shares.people[identity]
+                continue
+            try:
+                people |= await self._people.called(source, [name])
+            except Refused as refusal:
+                if refusal.code != "erasure.erased":
+                    raise
+        return people
 
     def _row(self, delivery: IngestionBatch, shares: _Shares) -> Row:
         recorder = b"" if delivery.recorder is None else delivery.recorder.identity
@@ -165,7 +197,7 @@ class BatchSplitter:
         for identity, items in shares.items.items():
             person = shares.people[identity].person
             ordered = [item for _, item in sorted(items, key=lambda one: one[0])]
-            share = Share(delivery.source, person.raw, person.full_url, ordered, recorder)
+            share = Share(delivery.source, person.raw, person.full_url, ordered, recorder, delivery.is_retry)
             kept.append((identity, encode(share)))
         people = [QueuedPatient(one.identity, encode(one.person)) for one in shares.people.values()]
         return Row(delivery.key, shares.records, kept, people, shares.names, has_session=bool(recorder))
@@ -174,20 +206,22 @@ class BatchSplitter:
 class _Assembled:
     """A batch's resources together with the Patients that its source sent earlier."""
 
-    def __init__(self, checked: Mapping[int, ValidatedResource], beside: Sequence[ResolvedPatient]) -> None:
+    def __init__(
+        self, checked: Mapping[int, ValidatedResource], source: str, known: Mapping[str, ResolvedPatient]
+    ) -> None:
         self.spool = Spool()
         self.checked = checked
         self.changes: dict[int, int] = {}
         """Maps each spool position to its change's index."""
         self.beside: dict[int, ResolvedPatient] = {}
-        self._known = beside
+        self._known = {as_referenced(whose, source, name): whose for name, whose in known.items()}
 
     def settle(self) -> GroupingResult:
         """Group the resources by patient. Raises Refused `bundle.*` if any cannot be assigned."""
         assembly = Assembly(self.spool)
-        for whose in self._known:
+        for person, whose in self._known.items():
             self.beside[self.spool.end] = whose
-            assembly.add(Resource(whose.person.raw, "Patient", whose.person.full_url))
+            assembly.add(Resource(person.raw, "Patient", person.full_url))
         for number, one in self.checked.items():
             self.changes[self.spool.end] = number
             assembly.add(replace(one.resource, checked=one))

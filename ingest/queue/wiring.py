@@ -18,12 +18,14 @@ from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import QueueHasher
+from consilium.ingest.queue.held_parts import HeldParts
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.queue.patients import PatientResolver
 from consilium.ingest.queue.pipeline import IngestionPipeline, Recorders, StoredSessions
 from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
+from consilium.ingest.review.store import ReviewQueue
 from consilium.runtime.clock import monotonic_s
 
 KNOWN_S: Final = 60.0
@@ -56,10 +58,10 @@ async def open_pipeline(
     accounts = Accounts(folder, ManagedWallets(database), journal)
     # The recorder's writes succeed only while this process has the patient's lease.
     fenced_journal = IntakeJournal(database, inbox.leases.require)
-    withdrawing = RecordWithdrawer(session, inbox, hasher, journal, table)
+    withdrawing = RecordWithdrawer(session, inbox, hasher)
     return IngestionPipeline(
         inbox,
-        BatchSplitter(PatientResolver(session, inbox, hasher, accounts, journal, systems), inbox),
+        BatchSplitter(PatientResolver(session, inbox, hasher, accounts, journal, systems), inbox, hasher),
         QueueRecorder(
             session,
             Accounts(folder, ManagedWallets(database, inbox.leases.require), fenced_journal),
@@ -73,6 +75,7 @@ async def open_pipeline(
         ),
         withdrawing,
         recorders,
+        HeldParts(await asyncio.to_thread(ReviewQueue, database)),
     )
 
 

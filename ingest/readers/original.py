@@ -17,6 +17,8 @@ from consilium.ingest.validation.problems import Problem
 
 ORIGINAL_BYTES_MAX: Final = 12 * 1024**2
 """Base64 adds a third, and the result must fit the resource size limit."""
+ORIGINAL_TITLE: Final = "The original of records that were made from it"
+"""The attachment title by which the importer recognises an original, also one from an earlier release."""
 
 
 def original_document(
@@ -36,7 +38,7 @@ def original_document(
         "data": base64.b64encode(raw).decode(),
         "size": len(raw),
         "hash": base64.b64encode(hashlib.sha1(raw, usedforsecurity=False).digest()).decode(),
-        "title": "The original of records that were made from it",
+        "title": ORIGINAL_TITLE,
     }
     value = {
         "resourceType": "DocumentReference",

@@ -118,6 +118,18 @@ def differences(known: Traits, told: Traits) -> tuple[str, ...]:
     return tuple(found)
 
 
+def is_another_name(known: Traits, told: Traits, *, by_given_name: bool = False) -> bool:
+    """Return whether the names share no word, which suggests another person rather than a changed name.
+
+    With `by_given_name`, only the first given name counts, so that twins differ too.
+    """
+    if NAME not in differences(known, told):
+        return False
+    words = {word.whole for name in known.names for word in name.words if not word.single}
+    compared = (word for name in told.names for word in (name.words[:1] if by_given_name else name.words))
+    return all(word.whole not in words for word in compared)
+
+
 def agree(known: Traits, told: Traits) -> bool:
     """Return whether name and full birth date are both known and match, and nothing conflicts."""
     days = len(known.born) == len(told.born) == 3

@@ -54,6 +54,35 @@ async def correct(session: Session, outdated: Mapping[bytes, bytes]) -> dict[byt
         return {}
     if not await can_correct(session):
         raise Refused("rules.missing", f"corrections require protocol version {SHARED_VERSION_MIN}")
+    readers = await _readers(session, outdated)
+    for part in slices(_all_operations(outdated, readers)):
+        await session.submit(part)
+    return readers
+
+
+async def correction_operations(session: Session, outdated: Mapping[bytes, bytes]) -> list[Operation]:
+    """Build the operations that `correct` submits, for the transaction that also completes the new records' bundle.
+
+    Args:
+        outdated: Maps each new record's id to the id that it replaces, all for one patient.
+
+    Returns:
+        The operations. Those that link the versions come before those that only notify further readers.
+
+    Raises:
+        Refused: `corrections.unknown_record`.
+    """
+    return _all_operations(outdated, await _readers(session, outdated)) if outdated else []
+
+
+def _all_operations(
+    outdated: Mapping[bytes, bytes], readers: Mapping[bytes, Sequence[ReadBy]]
+) -> list[Operation]:
+    each = [_operations(new, old, readers[old]) for new, old in outdated.items()]
+    return [*(first for first, *_ in each), *(one for _, *further in each for one in further)]
+
+
+async def _readers(session: Session, outdated: Mapping[bytes, bytes]) -> dict[bytes, tuple[ReadBy, ...]]:
     known: dict[bytes, records.Record] = {}
     for old in outdated.values():
         record = await session.state(records.RECORDS, old)
@@ -63,10 +92,7 @@ async def correct(session: Session, outdated: Mapping[bytes, bytes]) -> dict[byt
     state = CertifiedState(session.rpc)
     first = next(iter(known.values()))
     patient = await state.judge(lambda reader: records.patient_of(reader, first))
-    readers = await readers_of(session, patient, known)
-    for part in slices([one for new, old in outdated.items() for one in _operations(new, old, readers[old])]):
-        await session.submit(part)
-    return readers
+    return await readers_of(session, patient, known)
 
 
 async def newest(session: Session, named: Sequence[bytes]) -> list[bytes]:

@@ -323,6 +323,8 @@ async def import_records(
     bundle: bytes | None = None,
     keep_last: Callable[[Verified[Transaction]], Awaitable[None]] | None = None,
     unsorted: bool = False,
+    closing: Callable[[], Awaitable[Sequence[Operation]]] | None = None,
+    anchored: Collection[bytes] = (),
 ) -> Imported:
     """Encrypt payloads to their compartments, store the envelopes, and anchor them as one bundle.
 
@@ -337,6 +339,9 @@ async def import_records(
         bundle: The bundle's id, for looking it up after a lost response. None generates one.
         keep_last: Awaited with the signed transaction that completes the bundle, before it is submitted.
         unsorted: Whether to file sensitive payloads under all sensitive categories, as in `deliver`.
+        closing: Returns operations, such as corrections, for the transaction that completes the bundle. They take
+            effect together with the records. Those that do not fit follow in further transactions.
+        anchored: The ids of the payloads that an interrupted call has anchored, at the same positions of `bundle`.
 
     Returns:
         The ids of the new records, bundle and transactions.
@@ -370,10 +375,17 @@ async def import_records(
             ),
         )
         for position, ((identifier, record), payload) in enumerate(zip(sealed, payloads, strict=True))
+        if identifier not in anchored
     ]
     *most, last = _transactions(operations, heavy=unsorted)
     committed_ = await _anchored(session, most, lambda done: progress(len(payloads) + done, total))
+    further = [] if closing is None else await closing()
+    if len(last) > 1 and len(slices([*last, *further])) > 1:
+        committed_.append(await session.submit(last[:-1]))
+        last = last[-1:]
+    last, *following = slices([*last, *further])
     committed_.append(await session.submit(last, keep=keep_last))
+    committed_ += [await session.submit(part) for part in following]
     progress(total, total)
     general, _, _ = await general_compartment(session, patient)
     return Imported(

@@ -17,6 +17,8 @@ from consilium.ingest.classification.table import extended_table
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.earlier_records import EarlierClasses
+from consilium.ingest.matching.fingerprints import Fingerprinter
+from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.tables import SCHEMA
 from consilium.ingest.validation.bundle import Bundle, parse_bundle
 from consilium.ledger.errors import Refused
@@ -190,9 +192,10 @@ def test_a_bad_table_is_refused_with_its_place_and_the_way_out(
 
 async def test_a_link_by_the_endpoints_id_passes_on_the_category(care: MemoryNetwork, tmp_path: Path) -> None:
     journal = journal_at(tmp_path / "journal")
-    classifier, deduplicator = ImportClassifier(care.north, journal), RecordDeduplicator(care.north, journal)
+    classifier = ImportClassifier(care.north, journal)
+    deduplicator = RecordDeduplicator(Fingerprinter(care.north.wallet.root, PETRA), RecordIndex())
     prepared = await classifier.prepare(bundle(order("75622-1", "hiv-7"), order("718-7", "blood-7")), PETRA)
-    recorded = await deduplicator.sort(PETRA, prepared.payloads)
+    recorded = deduplicator.sort(prepared.payloads)
     await classifier.note_served_ids(PETRA, recorded)
     results = [
         observation(basedOn=[{"reference": f"ServiceRequest/{one.record.hex()}"}])

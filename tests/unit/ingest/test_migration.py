@@ -50,8 +50,8 @@ def test_the_journal(database):
         "import (bundle, file, identity, done)": [(BUNDLE, FILE, ADA, 1), (GROUP, FILE, ADA, 0)],
         "closing (bundle, raw)": [(GROUP, b"signed")],
         "recorded (record, name, content, version, updated_ms, identifiers, identity, bundle)": [
-            *((*one, ADA, BUNDLE) for one in fingerprints),
-            (SAME, *fingerprints[0][1:], ADA, GROUP),
+            *((*one[:6], ADA, BUNDLE) for one in fingerprints),
+            (SAME, *fingerprints[0][1:6], ADA, GROUP),
         ],
         "correction (record, outdated, identity, bundle)": [(NEW, OLD, ADA, BUNDLE)],
     }

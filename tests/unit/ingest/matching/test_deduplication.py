@@ -15,7 +15,7 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import erasure
 from consilium.client.wallet import Wallet
 from consilium.ingest.intake import BundleFile, FileImportResult, Intake
-from consilium.ingest.matching.deduplication import _content, _value
+from consilium.ingest.matching.fingerprints import canonical_content, parse
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
@@ -120,7 +120,7 @@ async def test_a_search_and_a_bulk_export_of_one_chart_are_the_same(desk: Desk) 
 
 def test_how_exact_a_number_is_counts() -> None:
     raw = json.dumps(potassium(4.5))
-    exact, other = (_content(_value(one.encode())) for one in (raw, raw.replace("4.5", "4.50")))
+    exact, other = (canonical_content(parse(one.encode())) for one in (raw, raw.replace("4.5", "4.50")))
     assert exact != other
 
 
@@ -150,7 +150,7 @@ async def test_a_correction_that_was_cut_off_is_made_by_the_next_import(
     await desk.take(potassium(7))
     with monkeypatch.context() as patched:
         patched.setattr(
-            "consilium.ingest.matching.deduplication.corrections.can_correct",
+            "consilium.ingest.chart_writer.corrections.can_correct",
             lambda session: asyncio.sleep(0, False),
         )
         waiting = await desk.take(potassium(4))

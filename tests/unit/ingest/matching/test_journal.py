@@ -100,6 +100,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     journal.mark(ACCOUNT, [b"m" * 16])
     recorded = fingerprint(b"a record's own id")
     journal.note_recorded(ACCOUNT, BUNDLE, [recorded], {recorded.record: b"what was before it"})
+    journal.place(ACCOUNT, {"https://ehr.example/Observation/7": 1})
     assert journal.known(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
     assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.known(ACCOUNT)]
     assert (journal.confirmations(ACCOUNT), journal.marks(ACCOUNT)) == ([confirmed], {b"m" * 16})
@@ -110,6 +111,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
         *NORTHFIELD.born,
         b"a system's mark",
         b"somebody typed",
+        b"ehr.example",
         b"what was before it",
     ]
     assert plaintext_in(database, personal) == []

@@ -211,9 +211,14 @@ def test_files_of_one_run_are_compared_before_the_first_is_imported(hospital: Ho
 
 def test_a_small_difference_does_not_grow(hospital: Hospital) -> None:
     hospital.account(chart(ADA, number("A-1001")))
-    name, born, sex = BOB[0], ADA[1], ADA[2]
+    name, born, sex = {**ADA[0], "family": "Married"}, ADA[1], ADA[2]
     assert hospital.notes(chart((name, born, sex), number("A-1001")))
     hospital.refused("bundle.person_differs", chart((name, BOB[1], sex), number("A-1001")))
+
+
+def test_an_entirely_different_name_is_a_conflict(hospital: Hospital) -> None:
+    hospital.account(chart(ADA, number("A-1001")))
+    hospital.refused("bundle.person_differs", chart((BOB[0], *ADA[1:]), number("A-1001")))
 
 
 def test_a_newborn_gets_a_name(hospital: Hospital) -> None:

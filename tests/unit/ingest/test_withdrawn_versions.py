@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from consilium.ingest.queue.withdrawals import withdrawn
+from consilium.ingest.withdrawn_versions import withdrawn
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,76 @@
+"""Pair converted resources with earlier conversions of the same facts, although they have no common name.
+
+A converter derives ids from the whole document, so a new export of a chart has new ids. A better converter also gives
+other resources for the same document. Each earlier record is paired at most once, by the strongest evidence first.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+
+from consilium.ingest.matching.fingerprints import RecordFingerprint
+from consilium.ingest.matching.record_index import Versions
+
+Evidence = Callable[[RecordFingerprint], Iterable[Hashable]]
+
+
+def pair_conversions(
+    new: Mapping[int, RecordFingerprint], resources: Sequence[Versions]
+) -> dict[int, tuple[Versions, RecordFingerprint]]:
+    """Return, by the position of each paired new fingerprint, the earlier resource and its matching version."""
+    earlier = [
+        (versions, one)
+        for versions in resources
+        if not versions[-1].key
+        for one in reversed(versions)
+        if one.source and not one.is_original
+    ]
+    if not earlier:
+        return {}
+    # Some systems give many entries the same identifier, which then identifies nothing.
+    uses = Counter(mark for one in new.values() for mark in one.identifiers)
+    earlier_uses = Counter(mark for versions in resources for mark in versions[-1].identifiers)
+
+    def unique(one: RecordFingerprint) -> list[bytes]:
+        return [mark for mark in one.identifiers[::2] if uses[mark] == 1 == earlier_uses[mark]]
+
+    rules: list[tuple[Evidence, bool]] = [
+        (lambda one: [(one.source, one.essence)], False),
+        (lambda one: [(one.source, mark) for mark in unique(one)], False),
+        (lambda one: [(one.source, one.kind, one.concept)] if one.concept else [], False),
+        (lambda one: [one.essence], False),
+        (unique, True),
+        (lambda one: [(one.source, one.kind)], True),
+    ]
+    pairs: dict[int, tuple[Versions, RecordFingerprint]] = {}
+    taken: set[int] = set()
+    for evidence, must_resemble in rules:
+        candidates: dict[Hashable, deque[tuple[Versions, RecordFingerprint]]] = {}
+        for versions, old in earlier:
+            for value in () if id(versions) in taken else evidence(old):
+                candidates.setdefault(value, deque()).append((versions, old))
+        for position, one in new.items():
+            for waiting in (candidates.get(value) for value in evidence(one)):
+                while waiting and id(waiting[0][0]) in taken:
+                    waiting.popleft()
+                if waiting and position not in pairs:
+                    free = (pair for pair in waiting if id(pair[0]) not in taken)
+                    found = next(
+                        (pair for pair in free if not must_resemble or _resembles(one, pair[1])), None
+                    )
+                    if found is not None:
+                        pairs[position] = found
+                        taken.add(id(found[0]))
+    return pairs
+
+
+def overlap(one: RecordFingerprint, other: RecordFingerprint) -> bool:
+    """Return whether two resources may be about the same time."""
+    bounds = ((one.period[0], other.period[1]), (other.period[0], one.period[1]))
+    return all(start is None or end is None or start < end for start, end in bounds)
+
+
+def _resembles(new: RecordFingerprint, old: RecordFingerprint) -> bool:
+    """Return whether neither the code nor the time contradicts a pairing. An earlier converter may have lost both."""
+    return old.concept in (b"", new.concept) and (new.source == old.source or overlap(new, old))

@@ -1,0 +1,261 @@
+"""Fingerprints of records, by which the importer recognises duplicates and versions without reading the chart.
+
+Names and contents are hashed under a secret of the institution and the patient. Key order, whitespace,
+`meta.versionId` and `meta.lastUpdated` are ignored.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterable, Mapping
+from enum import IntEnum
+from typing import Any, Final, NamedTuple
+
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.records.copies import as_written, in_one_form
+from consilium.formats.fhir import values
+from consilium.ingest.readers.original import ORIGINAL_TITLE
+from consilium.ingest.validation.periods import moment
+from consilium.ingest.validation.sender_addresses import base_in
+from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ledger.crypto import Tag
+
+MARK_BYTES: Final = 16
+VERSION_DIGITS_MAX: Final = 15
+
+_SECRET: Final = Tag("consilium/intake-records/1")
+_MARK: Final = Tag("consilium/intake-record/1")
+_OF_SERVERS: Final = ("lastUpdated", "versionId")
+_CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode")
+
+
+class Stage(IntEnum):
+    """How far a version's status has advanced."""
+
+    PRELIMINARY = 0
+    FINAL = 1
+    CORRECTED = 2
+    RETRACTED = 3
+
+
+class Withdrawal(IntEnum):
+    """Whether a version only withdraws its resource. If the resource is `ERASED`, a later version starts anew."""
+
+    NONE = 0
+    WITHDRAWN = 1
+    ERASED = 2
+
+
+_STAGES: Final = {
+    **dict.fromkeys(("registered", "partial", "preliminary"), Stage.PRELIMINARY),
+    **dict.fromkeys(("amended", "appended", "corrected"), Stage.CORRECTED),
+    "entered-in-error": Stage.RETRACTED,
+}
+
+
+class RecordFingerprint(NamedTuple):
+    """What the importer remembers about one version. Earlier releases stored only the first six fields.
+
+    Attributes:
+        record: The ledger id. It is empty for the deletion of a resource that has not arrived, and for a note that
+            the `group` was replaced, which has no name either.
+        name: The hash of the resource's URL or id.
+        updated_ms: `meta.lastUpdated`, or 0.
+        marks: The concatenated hashes of the identifiers.
+        kind: The resource type.
+        reference: The name by which the source's other resources reference this one.
+        earlier: The ledger id of the previous version.
+        key: The hash of `SourceVersion.key`.
+        group: The hash of `SourceVersion.group`.
+        sent_ms: `SourceVersion.sent_ms`, or else the resource's `issued`.
+        sequence: `SourceVersion.message_ms`, or else the number in `meta.versionId`.
+        source: The hash of the original that the resource was converted from, or that it holds.
+        essence: The hash of a converted resource's content without ids and references, which differ by route.
+        concept: The hash of a converted resource's main code.
+        period: The start and end of the time that the resource is about.
+        birth_date: A Patient's birth date, which the classification of later records needs.
+    """
+
+    record: bytes
+    name: bytes
+    content: bytes
+    version: bytes
+    updated_ms: int
+    marks: bytes
+    kind: str = ""
+    reference: str = ""
+    earlier: bytes = b""
+    key: bytes = b""
+    group: bytes = b""
+    sent_ms: int = 0
+    sequence: int = 0
+    stage: Stage = Stage.FINAL
+    withdrawal: Withdrawal = Withdrawal.NONE
+    source: bytes = b""
+    essence: bytes = b""
+    concept: bytes = b""
+    period: tuple[int | None, int | None] = (None, None)
+    birth_date: str = ""
+
+    @property
+    def identifiers(self) -> list[bytes]:
+        """The hashes of the record's identifiers."""
+        return [self.marks[start : start + MARK_BYTES] for start in range(0, len(self.marks), MARK_BYTES)]
+
+    @property
+    def is_original(self) -> bool:
+        """Whether the record holds the original of converted resources."""
+        return bool(self.source) and self.source == self.essence
+
+
+class Fingerprinter:
+    """Computes the fingerprints of one patient's records. `root` is the root secret of the institution's wallet."""
+
+    def __init__(self, root: bytes, patient: bytes) -> None:
+        self._secret = _SECRET.digest(root, patient)
+
+    def mark(self, namespace: str, text: str) -> bytes:
+        """Return the keyed hash of a text, or empty bytes for an empty text."""
+        encoded = text.encode("utf-8", "surrogatepass")
+        return encoded and _MARK.digest(self._secret, namespace.encode(), encoded)[:MARK_BYTES]
+
+    def of(
+        self,
+        record: bytes,
+        header: HeaderFields,
+        resource: Mapping[str, Any],
+        version: SourceVersion | None = None,
+    ) -> RecordFingerprint:
+        """Return a resource's fingerprint, without what depends on the chart or on the resource's original."""
+        kind, meta, content = header.resource_type, _meta(resource), canonical_content(resource)
+        local = f"{kind}/{resource['id']}" if isinstance(resource.get("id"), str) else ""
+        number = meta["versionId"] if isinstance(meta.get("versionId"), str) else ""
+        is_number = number.isascii() and number.isdigit() and len(number) <= VERSION_DIGITS_MAX
+        version = version or SourceVersion(
+            sent_ms=time_ms(resource.get("issued")), message_ms=int(number) if is_number else 0
+        )
+        key = self.mark("key", version.key)
+        name = self.mark("name", header.full_url if is_address(header.full_url) else local)
+        found = RecordFingerprint(
+            record,
+            name or key or self.mark("name", content),
+            # Two senders at the FHIR endpoint may use the same id for resources that look alike.
+            self.mark("content", (base_in(header.full_url) or "") + content),
+            self.mark("version", number),
+            time_ms(meta.get("lastUpdated")),
+            b"".join(self.mark("identifier", f"{kind} {one}") for one in _identifiers(resource)),
+            kind=kind,
+            reference=header.full_url or local,
+            key=key,
+            group=self.mark("group", version.group),
+            sent_ms=version.sent_ms,
+            sequence=version.message_ms,
+            stage=stage_of(resource),
+            period=(header.period_start_ms, header.period_end_ms),
+            birth_date=str(resource.get("birthDate", "")) if kind == "Patient" else "",
+        )
+        if original := self.mark("original", _original_text(resource)):
+            return found._replace(source=original, essence=original)
+        return self.converted(found, resource, b"") if key else found
+
+    def converted(
+        self, one: RecordFingerprint, resource: Mapping[str, Any], source: bytes
+    ) -> RecordFingerprint:
+        """Return a fingerprint with the fields by which other conversions of the same resource are recognised."""
+        if one.is_original:
+            return one
+        return one._replace(
+            source=source,
+            essence=one.essence or self.mark("essence", canonical_content(_without_names(resource))),
+            concept=self.mark("concept", _concept(resource)),
+        )
+
+
+def parse(raw: bytes) -> Mapping[str, Any]:
+    """Parse a resource, keeping the digits of its decimals."""
+    value = json.loads(raw, parse_float=as_written)
+    return value if isinstance(value, dict) else {"": value}
+
+
+def canonical_content(resource: Mapping[str, Any]) -> str:
+    """Return a resource's canonical JSON without the `meta` fields that servers update."""
+    meta = {name: part for name, part in _meta(resource).items() if name not in _OF_SERVERS}
+    kept = {name: part for name, part in resource.items() if name != "meta"}
+    return in_one_form({**kept, "meta": meta} if meta else kept)
+
+
+def derived_references(original: Mapping[str, Any]) -> list[str]:
+    """Return the references of the resources that were converted from an original, including its patient."""
+    contexts = values.parts(original.get("context"))
+    related = [one for context in contexts for one in values.parts(context.get("related"))]
+    named = (one.get("reference") for one in (*related, *values.parts(original.get("subject"))))
+    return [one for one in named if isinstance(one, str)]
+
+
+def is_address(url: str) -> bool:
+    """Return whether a URL names a resource on a server."""
+    return url.startswith(("http://", "https://"))
+
+
+def stage_of(resource: Mapping[str, Any]) -> Stage:
+    """Return the stage of a resource's status."""
+    codes = [resource.get(name) for name in ("status", "docStatus")]
+    codes += [one.get("code") for one in _codings(resource.get("verificationStatus"))]
+    stages = (_STAGES[one] for one in codes if isinstance(one, str) and one in _STAGES)
+    return max(stages, default=Stage.FINAL)
+
+
+def time_ms(text: Any) -> int:
+    """Return a FHIR instant in milliseconds, or 0 if it is missing or invalid."""
+    try:
+        return max(0, moment(text).start_ms or 0) if isinstance(text, str) else 0
+    except (ValueError, OverflowError):
+        return 0
+
+
+def _meta(resource: Mapping[str, Any]) -> Mapping[str, Any]:
+    meta = resource.get("meta")
+    return meta if isinstance(meta, dict) else {}
+
+
+def _codings(concept: Any) -> Iterable[Mapping[str, Any]]:
+    return values.parts(concept.get("coding")) if isinstance(concept, dict) else ()
+
+
+def _concept(resource: Mapping[str, Any]) -> str:
+    codes = (one.get("code") for name in _CONCEPTS for one in _codings(resource.get(name)))
+    return next((one for one in codes if isinstance(one, str)), "")
+
+
+def _without_names(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_without_names(one) for one in value]
+    if not isinstance(value, dict):
+        return value
+    return {name: _without_names(part) for name, part in value.items() if name not in ("id", "reference")}
+
+
+def _original_text(resource: Mapping[str, Any]) -> str:
+    """Return the original that a resource holds, without its line ends and framing, or an empty text."""
+    contents = resource.get("content") if resource.get("resourceType") == "DocumentReference" else None
+    for attachment in (
+        one for part in values.parts(contents) for one in values.parts(part.get("attachment"))
+    ):
+        if attachment.get("title") == ORIGINAL_TITLE and isinstance(attachment.get("data"), str):
+            try:
+                lines = base64.b64decode(attachment["data"]).strip(b"\x0b\x1c\r\n").splitlines()
+            except ValueError:
+                return ""
+            return b"\n".join(filter(None, lines)).decode("latin-1")
+    return ""
+
+
+def _identifiers(resource: Mapping[str, Any]) -> list[str]:
+    """Return a resource's identifiers as search tokens: both `system|value` and the value alone."""
+    found: dict[str, None] = {}
+    for one in values.parts(resource.get("identifier")):
+        if isinstance(one.get("value"), str):
+            found[f"{one.get('system', '')}|{one['value']}"] = None
+            found[one["value"]] = None
+    return list(found)

@@ -1,0 +1,158 @@
+"""Bring the import journal up to date with the records that the institution has written to a patient's chart.
+
+The journal lacks the records that the SDK or release 499cb9f wrote, and those from after the backup that it was
+restored from. Release ef180154 stored too little about each record to order its versions. The institution can decrypt
+its own records, so it fingerprints such records once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts.moving import open_own
+from consilium.client.operations.network.history import RecordLine, in_parts, records_of
+from consilium.client.session import Session
+from consilium.contracts.records import records
+from consilium.ingest.matching.fingerprints import (
+    Fingerprinter,
+    RecordFingerprint,
+    Stage,
+    Withdrawal,
+    derived_references,
+    parse,
+)
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ledger.errors import Refused
+
+READ_AT_ONCE_MAX: Final = 16
+"""The number of records that are decrypted together, which bounds the memory."""
+_UNREADABLE: Final = ("vault.unknown", "vault.deleted", "vault.oversized", "sealing.", "erasure.")
+_FHIR_JSON: Final = "application/fhir+json"
+
+
+class OwnRecord(NamedTuple):
+    """A decrypted record of the institution. `resource` is empty if it is not a FHIR resource."""
+
+    header: HeaderFields
+    resource: Mapping[str, Any]
+
+
+async def read_own_record(session: Session, identifier: bytes) -> OwnRecord | None:
+    """Decrypt one of the institution's records, or return None if it cannot be read. Raises Refused `rpc.*`."""
+    record = await session.state(records.RECORDS, identifier)
+    if record is None:
+        return None
+    try:
+        opened = await open_own(session, identifier, record)
+    except Refused as refusal:
+        if refusal.code.startswith(_UNREADABLE):
+            return None
+        raise
+    header = opened.header.fields
+    try:
+        return OwnRecord(header, parse(opened.payload) if header.media_type == _FHIR_JSON else {})
+    except (ValueError, RecursionError):
+        return OwnRecord(header, {})
+
+
+async def reconcile(
+    session: Session, journal: IntakeJournal, patient: bytes
+) -> list[tuple[RecordLine, RecordFingerprint]]:
+    """Fingerprint the institution's records in a chart that the journal does not fully know, and return them.
+
+    The caller stores the fingerprints. Raises Refused `rpc.*` or `database.*`.
+    """
+    lines = [
+        one
+        for one in await records_of(session.rpc, patient)
+        if one.visible and one.author == session.identity
+    ]
+    if not lines:
+        return []
+    known = await asyncio.to_thread(_by_record, journal, patient)
+    if bundles := {one.bundle for one in lines if one.record not in known}:
+        # An import may have completed without learning so, and its own fingerprints are the better ones.
+        await asyncio.to_thread(journal.finish, *bundles)
+        known = await asyncio.to_thread(_by_record, journal, patient)
+    missing = [one for one in _oldest_first(lines) if one.record not in known or not known[one.record].kind]
+    marks, found, sources = Fingerprinter(session.wallet.root, patient), {}, {}
+    for start in range(0, len(missing), READ_AT_ONCE_MAX):
+        some = [one.record for one in missing[start : start + READ_AT_ONCE_MAX]]
+        for record, own in zip(
+            some, await in_parts(some, lambda one: read_own_record(session, one)), strict=True
+        ):
+            if own is not None:
+                found[record] = one = await asyncio.to_thread(_fingerprint, marks, record, own)
+                if one.is_original:
+                    sources[record] = derived_references(own.resource)
+    return await asyncio.to_thread(_completed, lines, missing, known, found, sources)
+
+
+def _by_record(journal: IntakeJournal, patient: bytes) -> dict[bytes, RecordFingerprint]:
+    return {one.record: one for one in journal.recorded(patient) if one.record}
+
+
+def _oldest_first(lines: Sequence[RecordLine]) -> list[RecordLine]:
+    """Sort records by their time of recording, with every version after the one that it replaces."""
+    by_id, later = {one.record: one for one in lines}, {one.later for one in lines}
+    ordered = []
+    for first in sorted(lines, key=lambda one: one.anchored_ms):
+        line = None if first.record in later else first
+        while line is not None:
+            ordered.append(line)
+            line = by_id.get(line.later or b"")
+    return ordered
+
+
+def _fingerprint(marks: Fingerprinter, record: bytes, own: OwnRecord) -> RecordFingerprint:
+    if not own.resource:
+        return RecordFingerprint(record, record, record, b"", 0, b"", own.header.resource_type)
+    one = marks.converted(marks.of(record, own.header, own.resource), own.resource, b"")
+    is_final = one.stage is Stage.RETRACTED and "id" not in own.resource
+    # Whether an erasure is pending is unknown, so a resource that returns must start anew.
+    return one._replace(withdrawal=Withdrawal.ERASED) if is_final else one
+
+
+def _completed(
+    lines: Sequence[RecordLine],
+    missing: Sequence[RecordLine],
+    known: Mapping[bytes, RecordFingerprint],
+    found: Mapping[bytes, RecordFingerprint],
+    derived: Mapping[bytes, Sequence[str]],
+) -> list[tuple[RecordLine, RecordFingerprint]]:
+    """Add to the new fingerprints their previous versions and their originals."""
+    earlier = {one.later: one.record for one in lines if one.later}
+    sources: dict[tuple[bytes, str], bytes] = {}
+    for line in missing:
+        for reference in derived.get(line.record, ()):
+            for bundle in (line.bundle, b""):  # A large file is recorded in several bundles.
+                sources.setdefault((bundle, reference), found[line.record].source)
+    index, completed = RecordIndex(known.values()), []
+    for line in missing:
+        if (one := found.get(line.record)) is None:
+            continue
+        if not one.is_original:
+            source = sources.get((line.bundle, one.reference)) or sources.get((b"", one.reference), b"")
+            one = one._replace(source=source) if source else one._replace(essence=b"", concept=b"")
+        if one.source:
+            one = one._replace(
+                sent_ms=0
+            )  # The resource does not say which time its sender would be ordered by.
+        if (stored := known.get(line.record)) is not None:
+            one = one._replace(name=stored.name, content=stored.content, updated_ms=stored.updated_ms)
+        elif versions := index.find(earlier.get(line.record, b"")):
+            before = versions[-1]
+            one = one._replace(
+                earlier=before.record,
+                updated_ms=max(one.updated_ms, before.updated_ms),
+                key=before.key,
+                group=before.group,
+                sent_ms=max(one.sent_ms, before.sent_ms),
+            )
+        index.add(one)
+        completed.append((line, one))
+    return completed
