@@ -20,10 +20,11 @@ from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds, with_referenc
 from consilium.ingest.queue.api import Change
 from consilium.ingest.readers.converted import Json, valid_resources
 from consilium.ingest.readers.hl7v2 import patients
+from consilium.ingest.readers.hl7v2.builder import ResourceBuilder
 from consilium.ingest.readers.hl7v2.framing import Message
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
-from consilium.ingest.readers.hl7v2.messages import ParsedMessage, ResourceBuilder, read
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.hl7v2.reader import MEDIA_TYPE
 from consilium.ingest.readers.original import original_document
@@ -99,7 +100,7 @@ class MessageConverter:
         if key is None:
             raise Refused("mllp.nobodys")
         name = self._names.name("Patient", *key)
-        told = patients.patient(persons[0], numbers)
+        told = found.patient(numbers)
         if is_placeholder_number(key[1]) and not self._is_described(name, told):
             raise Refused("mllp.nobodys")
         traits, is_same = self._described(name, told)

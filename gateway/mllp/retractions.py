@@ -27,7 +27,7 @@ def retracted_topics(found: ParsedMessage) -> dict[KeyParts, bool]:
     """
     if found.kind == "ADT" and found.event == _VISIT_DELETED:
         stay = _stay(found)
-        return dict.fromkeys((stay, ("diagnoses", *stay), ("measured", *stay)), True)
+        return dict.fromkeys((stay, identity.diagnoses(stay, found.application), ("measured", *stay)), True)
     topics: dict[KeyParts, bool] = {}
     for txa in found.all("TXA")[:1] if found.kind == "MDM" else []:
         said = txa.text(19).upper()
@@ -51,14 +51,18 @@ def lists(found: ParsedMessage) -> dict[KeyParts, ResourceKey]:
     if found.kind != "ADT":
         return {}
     stay = _stay(found)
-    each = [identity.in_a_list(one, stay) for name in _LISTS for one in found.all(name)]
+    each = [identity.in_a_list(one, stay, found.application) for name in _LISTS for one in found.all(name)]
     return {about.topic: about for about in each}
 
 
 def deleted_diagnoses(found: ParsedMessage) -> set[ResourceKey]:
     """Return the diagnoses that the message marks for deletion."""
     stay = _stay(found)
-    return {identity.in_a_list(one, stay) for one in found.all("DG1") if one.text(21).upper() == "D"}
+    return {
+        identity.in_a_list(one, stay, found.application)
+        for one in found.all("DG1")
+        if one.text(21).upper() == "D"
+    }
 
 
 def _stay(found: ParsedMessage) -> KeyParts:

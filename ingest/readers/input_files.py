@@ -102,7 +102,7 @@ class Reader:
         is_preview: bool = False,
     ) -> None:
         self._is_preview = is_preview
-        self._formats = format_readers(senders)
+        self._formats = format_readers(senders, is_preview=is_preview)
         self._same = dict(same or {})
         self._spool = Spool()
         self._exports: dict[Path, Assembly] = {}

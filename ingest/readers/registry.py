@@ -12,12 +12,14 @@ from consilium.ingest.readers.ndjson import Ndjson
 from consilium.ingest.readers.reader import FormatReader
 
 
-def format_readers(senders: SenderProfiles = NO_PROFILES) -> tuple[FormatReader, ...]:
+def format_readers(
+    senders: SenderProfiles = NO_PROFILES, *, is_preview: bool = False
+) -> tuple[FormatReader, ...]:
     """Return a reader for each format. `senders` are the profiles of the institution's HL7 v2 senders."""
     return (
         Ndjson(),
         FhirJson(),
         FhirXml(),
         ClinicalDocuments(time_zone_of(senders.time_zone)),
-        Hl7v2(senders),
+        Hl7v2(senders, is_preview=is_preview),
     )

@@ -1,5 +1,6 @@
-"""The reader for HL7 v2 messages (ADT, ORU, MDM, VXU and others).
+"""The reader for HL7 v2 messages.
 
-`framing` splits a file into messages, `fields` parses them with the `hl7` library, and `messages` converts them to
-FHIR. Each original message is stored with its converted resources.
+`framing` splits a file into messages, and `messages` parses one with the `syntax` package. `builder` converts it with
+the mappings in `resources`, and `leftovers` lists every value that they did not use. Each original message is stored
+with its converted resources.
 """

@@ -1,12 +1,13 @@
-"""Decode a message with the character set in MSH-18 (HL7 table 0211)."""
+"""Choose a message's character set, by its sender's profile or by MSH-18 (HL7 table 0211)."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
+from consilium.ingest.readers.hl7v2.syntax.parser import malformed
 from consilium.ingest.validation.problems import shown
-from consilium.ledger.errors import Refused
 
 _UNICODE: Final = "utf-8"
 _FALLBACK: Final = "cp1252"
@@ -32,28 +33,32 @@ _NAMED: Final = {
     "BIG5": "big5",
     "CNS116431992": "big5",
 }
+_ERROR: Final = "bundle.not_utf8"
 _ISO: Final = re.compile(r"(?:ISO)?8859(1[0-6]|[1-9])")
 
 
-def decoded(raw: bytes, named: str) -> tuple[str, bool]:
-    """Decode a message. Also return whether the encoding was guessed, because none is declared and it is not UTF-8.
+def codec_of(segments: Sequence[bytes], named: str, configured: str) -> tuple[str, bool]:
+    """Return the codec that decodes a message, and whether it was guessed because the message is not UTF-8.
+
+    `named` is MSH-18, and `configured` is the codec in the sender's profile, which takes priority.
 
     Raises:
-        Refused: `bundle.not_utf8` if the declared character set is unknown or does not match the text.
+        Refused: `bundle.not_utf8` if the character set is unknown or does not match the text.
     """
     plain = re.sub(r"[^A-Z0-9]", "", named.upper())
     iso = _ISO.fullmatch(plain)
-    encoding = f"iso8859-{iso[1]}" if iso else _NAMED.get(plain)
-    if encoding is None:
-        if raw.isascii() and b"\x1b" not in raw:
-            return raw.decode("ascii"), False  # Plain ASCII is the same in every character set.
-        raise Refused("bundle.not_utf8", f"MSH-18 names an unknown character set: {shown(named)}")
+    codec = configured or (f"iso8859-{iso[1]}" if iso and iso[1] != "12" else _NAMED.get(plain))
+    if codec is None:
+        if all(one.isascii() and b"\x1b" not in one for one in segments):
+            return "ascii", False  # Plain ASCII is the same in every character set.
+        raise malformed("MSH-18", f"it names an unknown character set: {shown(named)}", _ERROR)
     try:
-        return raw.decode(encoding), False
+        for one in segments:
+            one.decode(codec)
     except UnicodeError:
-        if plain:
-            raise Refused(
-                "bundle.not_utf8",
-                f"MSH-18 declares {shown(named)}, but the text is not in that character set",
-            ) from None
-        return raw.decode(_FALLBACK, "replace"), True
+        if not (plain or configured):
+            return _FALLBACK, True
+        source = "the sender's profile" if configured else "it"
+        reason = f"{source} declares {shown(configured or named)}, but the text is not in that character set"
+        raise malformed("MSH-18", reason, _ERROR) from None
+    return codec, False

@@ -1,87 +1,166 @@
-"""Derive stable keys for visits, results, allergies and documents across a sender's messages.
+"""Derive stable keys for a sender's visits, orders, results, list entries and documents.
 
-HL7 v2 has no resource ids, but a corrected result must be matched to its earlier version. The keys use the sender's
-order, visit and document numbers, and the codes in repeated lists.
+HL7 v2 has no resource ids, but a correction must be matched to its earlier version. The keys use the sender's order,
+visit and document numbers, and the codes in repeated lists. Stored records are named after them, so a key that changes
+must keep its earlier form in `ResourceKey.former`.
 
-Sources: HL7 v2.5.1 chapters 3 (PV1-19), 4 (ORC-2, ORC-3), 6 (DG1-20), 7 (OBR-2, OBR-3, OBR-26, OBX-3, OBX-4), 9
-(TXA-12).
+Sources: HL7 v2.5.1 chapters 3 (PV1-19, IAM-7), 4 (ORC-2, ORC-3), 6 (DG1-20), 7 (OBR-2, OBR-3, OBR-26, OBX-3, OBX-4),
+9 (TXA-12), 10 (SCH-1, SCH-2) and 12 (PRB-4).
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 
-from consilium.ingest.readers.hl7v2.fields import Segment
+from consilium.ingest.readers.hl7v2.syntax.groups import Order
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.hl7v2.syntax.times import minute_of
 
 KeyParts = tuple[str, ...]
 
 
-class ResourceKey(NamedTuple):
-    """A resource's key: its `topic` (an order, visit or list) and its `name` within the topic.
+@dataclass(frozen=True, slots=True)
+class ResourceKey:
+    """A resource's key: its `topic` (a report, order, visit or list) and its `name` within the topic.
 
-    `is_list` means that each message carries the whole topic, so omitted items are retracted.
+    Attributes:
+        is_list: Whether the message carries the whole topic, so that omitted members are retracted.
+        version_ms: When the sender issued this version, if the message says so.
+        former: The key under which release ef180154 stored the resource, if it differs.
     """
 
     topic: KeyParts
     name: KeyParts = ()
     is_list: bool = False
+    version_ms: int | None = field(default=None, compare=False)
+    former: ResourceKey | None = field(default=None, compare=False)
 
 
-def visit(segments: list[Segment]) -> KeyParts:
+def visit(segments: Sequence[Segment]) -> KeyParts:
     """Return a visit's key: its number, or else its start time, or else the message's key."""
     for one in segments:
         if one.name == "PV1":
-            if one.text(19):
-                return ("visit", one.text(19))
-            if one.text(44):
-                return ("visit from", one.text(44))
+            if _value(one, 19):
+                return ("visit", _value(one, 19))
+            if _value(one, 44):
+                return ("visit from", _value(one, 44))
     return ("visit of", *message(segments[0]))
 
 
 def message(header: Segment) -> KeyParts:
     """Return a message's key: its control ID and timestamp."""
-    return (header.text(10), header.text(7))
+    return (_value(header, 10), _value(header, 7))
 
 
-def order(header: Segment, common: Segment | None, detail: Segment | None) -> KeyParts:
-    """Return the key of an order and test, preferring the filler's number to the placer's.
+def report(header: Segment, order: Order) -> ResourceKey:
+    """Return the key of an order's report, preferring the filler's number to the placer's.
 
-    The key includes the date, because small laboratories restart their numbering daily.
+    The key includes the collection time, because one order may cover a series of measurements, and because small
+    laboratories restart their numbering daily.
     """
-    examined = (
-        ("", "", "")
-        if detail is None
-        else (detail.text(4) or detail.text(4, 2), detail.whole(26), detail.text(7)[:8])
+    former = _numbered(header, order)
+    times = (
+        _value(one, place) for one, place in ((order.request, 7), *((one, 17) for one in order.specimens))
     )
-    for field in (3, 2):
-        for one in (detail, common):
-            if one is not None and one.text(field):
-                return (f"order {field}", one.text(field), one.text(field, 2), *examined)
-    if detail is not None and detail.text(7):
-        return ("taken", detail.text(7), *examined)
-    return ("results of", *message(header), *examined)
+    collected = next(filter(None, times), "")
+    if not collected:
+        return ResourceKey(former)
+    return ResourceKey((*former, minute_of(collected)), former=ResourceKey(former))
 
 
-def in_a_list(one: Segment, stay: KeyParts) -> ResourceKey:
-    """Return the key of a diagnosis or allergy, which ADT messages send as complete lists."""
+def result(obx: Segment, owner: ResourceKey) -> ResourceKey:
+    """Return a result's key within its report."""
+    name = (_code(obx, 3), _value(obx, 4))
+    former = owner.former and ResourceKey(owner.former.topic, name)
+    return ResourceKey(owner.topic, name, owner.is_list, owner.version_ms, former)
+
+
+def measurement(obx: Segment, stay: KeyParts) -> ResourceKey:
+    """Return the key of an observation that belongs to a visit instead of an order."""
+    former = result(obx, ResourceKey(("measured", *stay)))
+    if not _value(obx, 14):
+        return former
+    return ResourceKey(former.topic, (*former.name, minute_of(_value(obx, 14))), former=former)
+
+
+def request(header: Segment, order: Order) -> KeyParts:
+    """Return an order's key, preferring the placer's number, because a new order has no filler's number yet."""
+    for place in (2, 3):
+        for one in (order.common, order.request):
+            if _value(one, place):
+                return (f"request {place}", _value(one, place), _value(one, place, 2))
+    return ("request of", *message(header))
+
+
+def treatment(one: Segment, topic: KeyParts) -> ResourceKey:
+    """Return the key of a dispense (RXD) or an administration (RXA) within its order."""
+    product = _code(one, 2 if one.name == "RXD" else 5)
+    return ResourceKey(topic, (product, minute_of(_value(one, 3))))
+
+
+def diagnoses(stay: KeyParts, application: str) -> KeyParts:
+    """Return the topic of one application's list of a visit's diagnoses."""
+    return ("diagnoses", *stay, application)
+
+
+def in_a_list(one: Segment, stay: KeyParts, application: str) -> ResourceKey:
+    """Return the key of a diagnosis or allergy, as a member of the list that the sending application keeps."""
+    name: KeyParts
     if one.name == "DG1":
-        said = one.text(20) or one.text(3) or one.text(3, 2) or one.text(4)
-        return ResourceKey(("diagnoses", *stay), (said,), is_list=True)
-    return ResourceKey(("allergies",), (one.text(3) or one.text(3, 2),), is_list=True)
+        name = (_value(one, 20) or _code(one, 3) or _value(one, 4),)
+        topic, former = diagnoses(stay, application), ResourceKey(("diagnoses", *stay), name)
+    else:
+        number = _value(one, 7) if one.name == "IAM" else ""
+        name = ("number", number) if number else (_code(one, 3),)
+        topic, former = ("allergies", application), ResourceKey(("allergies",), name)
+    return ResourceKey(topic, name, is_list=True, former=former)
 
 
-def result(one: Segment, topic: KeyParts) -> ResourceKey:
-    """Return a result's key within its order."""
-    return ResourceKey(topic, (one.text(3) or one.text(3, 2), one.text(4)))
+def problem(prb: Segment) -> ResourceKey:
+    """Return a problem's key: its number, or else its code."""
+    return ResourceKey(("problem", _value(prb, 4) or _code(prb, 3)))
+
+
+def procedure(pr1: Segment, stay: KeyParts) -> ResourceKey:
+    """Return a procedure's key within its visit: its number, or else its code and time."""
+    name = (_value(pr1, 19),) if _value(pr1, 19) else (_code(pr1, 3) or _value(pr1, 4), _value(pr1, 5))
+    return ResourceKey(("procedures", *stay), name)
+
+
+def appointment(sch: Segment, header: Segment) -> ResourceKey:
+    """Return a booking's key: the filler's number, or else the placer's, or else the message's key."""
+    number = _value(sch, 2) or _value(sch, 1)
+    return ResourceKey(("appointment", number) if number else ("appointment of", *message(header)))
 
 
 def vaccination(one: Segment, common: Segment | None) -> ResourceKey:
     """Return a vaccination's key: its order number, or else its date and vaccine."""
-    number = "" if common is None else common.text(3) or common.text(2)
-    said = (number,) if number not in ("", "9999") else (one.text(3)[:8], one.text(5))
-    return ResourceKey(("vaccination", *said))
+    number = _value(common, 3) or _value(common, 2)
+    parts = (number,) if number not in ("", "9999") else (_value(one, 3)[:8], _value(one, 5))
+    return ResourceKey(("vaccination", *parts))
 
 
 def document(number: str, header: Segment) -> KeyParts:
     """Return a document's key: its number, or else the message's key."""
     return ("document", number) if number else ("document of", *message(header))
+
+
+def _numbered(header: Segment, order: Order) -> KeyParts:
+    obr = order.request
+    examined = ("", "", "") if obr is None else (_code(obr, 4), obr.peek(26, 0), _value(obr, 7)[:8])
+    for place in (3, 2):
+        for one in (obr, order.common):
+            if _value(one, place):
+                return (f"order {place}", _value(one, place), _value(one, place, 2), *examined)
+    if _value(obr, 7):
+        return ("taken", _value(obr, 7), *examined)
+    return ("results of", *message(header), *examined)
+
+
+def _code(segment: Segment, place: int) -> str:
+    return _value(segment, place) or _value(segment, place, 2) or _value(segment, place, 4)
+
+
+def _value(segment: Segment | None, place: int, component: int = 1) -> str:
+    return "" if segment is None else segment.peek(place, component, 1, 1)

@@ -21,9 +21,19 @@ _MOVED: Final = frozenset({"A43", "A44", "A45"})
 EVENTS: Final = _ONE | _TWO | _MOVED
 
 
+def is_about_merge(message: ParsedMessage) -> bool:
+    """Return whether a message merges, links, unlinks or moves patients."""
+    return message.kind == "ADT" and message.event in EVENTS
+
+
+def charted_parts(message: ParsedMessage) -> list[ParsedMessage]:
+    """Return the parts of a message that go into charts. A merge or link with several PID segments has none."""
+    return [] if is_about_merge(message) and len(message.all("PID")) > 1 else message.by_patient()
+
+
 def claims(message: ParsedMessage, place: str) -> Iterator[MergeAssertion]:
     """Yield a message's merge assertions: one per MRG segment, or per pair of PID segments."""
-    if message.kind != "ADT" or message.event not in EVENTS:
+    if not is_about_merge(message):
         return
     says: Literal["one", "two", "moved"] = (
         "one" if message.event in _ONE else "two" if message.event in _TWO else "moved"

@@ -1,66 +1,74 @@
-"""Parse one HL7 v2 message and convert it to FHIR resources."""
+"""Parse one HL7 v2 message with its sender's profile, and split it by patient."""
 
 from __future__ import annotations
 
-import re
-import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
-from consilium.ingest.readers.converted import Json, labelled, resource, resource_urn
-from consilium.ingest.readers.hl7v2 import charsets, clinical, identity
-from consilium.ingest.readers.hl7v2.fields import (
-    Segment,
-    named_authority,
-    parsed,
-    universal_authority,
-    zone_of,
-)
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2 import charsets, confidentiality, leftovers, message_types, patients
 from consilium.ingest.readers.hl7v2.framing import Message
-from consilium.ingest.readers.hl7v2.identity import ResourceKey
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfile, SenderProfiles
-from consilium.ingest.readers.reader import Resource
-from consilium.ledger.errors import Refused
+from consilium.ingest.readers.hl7v2.syntax.datatypes import named_authority, universal_authority
+from consilium.ingest.readers.hl7v2.syntax.parser import check_size, delimiters_of, malformed, parse
+from consilium.ingest.readers.hl7v2.syntax.segments import Conventions, Segment
+from consilium.ingest.readers.hl7v2.syntax.times import offset_of, time_ms
+from consilium.ingest.readers.unconverted import Unconverted
 
-_HEADER_BYTES_MIN: Final = 8
-_OF_PATIENT: Final = frozenset({"AllergyIntolerance", "Immunization"})
-"""The types that reference the patient in `patient` instead of `subject`."""
-_CONFIDENTIAL: Final = {"DG1": 18, "PD1": 12}
-"""The field in each segment in which Y marks it as confidential."""
-_DOCUMENT_SECRECY: Final = 18
+PATIENTS_MAX: Final = 1_000
+HEADER_BYTES_MAX: Final = 64 * 1024
+"""The limit for the segments that precede the first of several patients, because each patient gets a copy."""
 _CHARSET: Final = 18
-SNAPSHOTS: Final[Mapping[str, bool]] = {"AL1": False, "DG1": True, "PV1": True}
-"""The segments that ADT messages repeat as snapshots, and whether each is per visit."""
+_OF_A_PATIENT: Final = frozenset({"OBR", "OBX", "ORC", "SPM", "RXA", "AL1", "IAM", "DG1", "PV1", "TXA"})
 
 
 @dataclass(frozen=True, slots=True)
 class ParsedMessage:
-    """A parsed message. `is_guessed` means that its character set was guessed."""
+    """A parsed message, or one patient's part of it.
+
+    Attributes:
+        is_guessed: Whether its character set was guessed.
+        batch: The batch and file headers of its batch.
+        is_part: Whether the message also has other patients.
+    """
 
     segments: Sequence[Segment]
     is_guessed: bool
     profile: SenderProfile
+    batch: Sequence[Segment] = ()
+    is_part: bool = False
+
+    @property
+    def header(self) -> Segment:
+        """The MSH segment."""
+        return self.segments[0]
 
     @property
     def kind(self) -> str:
         """The message type, such as `ADT` or `ORU`."""
-        return self.segments[0].text(9).upper()
+        return self.header.peek(9).upper()
 
     @property
     def event(self) -> str:
-        """The trigger event, such as `A40`."""
-        return self.segments[0].text(9, 2).upper()
+        """The trigger event, such as `A40`. HL7 v2.1 has it only in EVN-1."""
+        evn = None if self.header.peek(9, 2) else self.first("EVN")
+        return (self.header.peek(9, 2) if evn is None else evn.peek(1)).upper()
+
+    @property
+    def is_converted(self) -> bool:
+        """Whether messages of this type are converted. Other types are only kept."""
+        return self.kind in message_types.CONVERTED
 
     @property
     def sender(self) -> str:
         """The sending facility, or else the sending application."""
-        return self.segments[0].text(4) or self.segments[0].text(3)
+        return self.header.peek(4, part=1) or self.header.peek(3, part=1)
 
     @property
     def application(self) -> str:
         """The sending application."""
-        return self.segments[0].text(3) or self.segments[0].text(3, 2)
+        return self.header.peek(3) or self.header.peek(3, 2)
 
     @property
     def authority(self) -> str:
@@ -69,26 +77,62 @@ class ParsedMessage:
         return universal_authority(named) or named_authority(named or self.sender) or ""
 
     @property
-    def zone(self) -> str:
-        """The sender's UTC offset, from MSH-7."""
-        return zone_of(self.segments[0].text(7))
+    def sent_ms(self) -> int | None:
+        """When the sender created the message (MSH-7), if that is known."""
+        return time_ms(self.header, 7)
+
+    @property
+    def issued_ms(self) -> int | None:
+        """When the sender recorded the event (EVN-2), or else created the message."""
+        return time_ms(self.first("EVN"), 2) or self.sent_ms
 
     def all(self, name: str) -> list[Segment]:
         """Return the segments with this name."""
         return [one for one in self.segments if one.name == name]
 
-    def visit(self) -> str:
-        """Return the visit number, or an empty string."""
-        found = self.all("PV1")
-        return found[0].text(19) if found else ""
+    def first(self, name: str) -> Segment | None:
+        """Return the first segment with this name, or None."""
+        return next((one for one in self.segments if one.name == name), None)
 
-    def confidentiality(self) -> str:
-        """Return the strictest confidentiality code in the message (`R` or `V`), or an empty string."""
-        said = {one.text(_DOCUMENT_SECRECY).upper() for one in self.all("TXA")} & {"R", "V"}
-        for name, field in _CONFIDENTIAL.items():
-            if any(one.text(field).upper() == "Y" for one in self.all(name)):
-                said.add("R")
-        return max(said, default="")
+    def labels(self) -> confidentiality.Labels:
+        """Return the security labels that cover all of its clinical content."""
+        return confidentiality.of_message([*self.batch, *self.segments])
+
+    def patient(self, numbers: Sequence[Json]) -> Json:
+        """Convert its first PID segment, which must exist, to a Patient with these identifiers."""
+        value = patients.patient(self.all("PID")[0], numbers)
+        return confidentiality.labelled(value, confidentiality.of_demographics(self.segments))
+
+    def by_patient(self) -> list[ParsedMessage]:
+        """Split the message into one part for each patient, each with the segments that precede the first PID.
+
+        Raises:
+            Refused: `bundle.bad_message` if content precedes several patients, or `bundle.oversized`.
+        """
+        shared: list[Segment] = []
+        parts: dict[tuple[str, ...], list[Segment]] = {}
+        current = shared
+        for one in self.segments:
+            if one.name == "PID":
+                current = parts.setdefault(tuple(one.source(field) for field in (2, 3, 4, 5, 7, 8)), [])
+            current.append(one)
+        if len(parts) <= 1:
+            return [self] if parts else []
+        for one in shared:
+            if one.name in _OF_A_PATIENT:
+                raise malformed(one.label, "the segment precedes all of the message's patients (PID)")
+        if len(parts) > PATIENTS_MAX or sum(len(one.raw) for one in shared) > HEADER_BYTES_MAX:
+            reason = f"the limits are {PATIENTS_MAX} patients, and {HEADER_BYTES_MAX} bytes before the first"
+            raise malformed("PID", reason, "bundle.oversized")
+        return [replace(self, segments=[*shared, *own], is_part=True) for own in parts.values()]
+
+    def original(self, message: Message) -> bytes:
+        """Return the bytes to store with the patient's records. They never include another patient's segments."""
+        return b"".join(one.raw + b"\r" for one in self.segments) if self.is_part else message.raw
+
+    def unconverted(self, place: str = "") -> list[Unconverted]:
+        """Return the content that the conversion has not used. Call this after building the resources."""
+        return list(leftovers.unconverted(self.segments, place))
 
 
 def read(
@@ -97,145 +141,31 @@ def read(
     wanted: frozenset[str] | None = None,
     senders: SenderProfiles = NO_PROFILES,
 ) -> ParsedMessage:
-    """Parse a message, or only its `wanted` segments. A file `encoding` other than UTF-8 overrides MSH-18.
+    """Parse a message, or only its `wanted` segments. A file `encoding` other than UTF-8 overrides the character set.
 
     Raises:
-        Refused: `bundle.bad_message` or `bundle.not_utf8`.
+        Refused: `bundle.bad_message`, `bundle.not_utf8` or `bundle.oversized`, with the segment and field.
     """
-    header = message.segments[0]
-    if len(header) < _HEADER_BYTES_MIN or header[3:4] not in header[4:]:
-        raise Refused("bundle.bad_message", "the message header (MSH) is incomplete: it may be cut off")
-    fields = header.split(header[3:4])
-    if len(fields) < 9 or not re.match(rb"[A-Za-z]{3}", fields[8]):
-        raise Refused("bundle.bad_message", "MSH-9 has no message type: the message may be cut off")
-    sets = fields[_CHARSET - 1].decode("ascii", "replace") if len(fields) >= _CHARSET else ""
-    charset = next((one for one in reversed(sets.split(chr(header[5]))) if one.strip()), "")
-    charset = charset if encoding == "utf-8" else ""
-    kept = [one for one in message.segments if wanted is None or one[:3].decode("ascii", "replace") in wanted]
-    profile = senders.select(
-        *(one.decode("utf-8", "replace").split(chr(header[4]))[:2] for one in fields[2:4])
-    )
-    text, is_guessed = charsets.decoded(b"\r".join(kept), charset)
-    return ParsedMessage(parsed(text), is_guessed, profile)
-
-
-Naming = Callable[[Json, ResourceKey], tuple[Json, str]]
-"""Assigns a resource its reference, given its key."""
-
-
-class ResourceBuilder:
-    """Converts one message to resources that reference `patient`.
-
-    Names derive from `place` unless `naming` is given.
-    """
-
-    def __init__(
-        self, message: ParsedMessage, patient: str, base: uuid.UUID, place: str, naming: Naming | None = None
-    ) -> None:
-        self._message = message
-        self._patient = patient
-        self._base = base
-        self._place = place
-        self._naming = naming or self._by_place
-        self._secrecy = message.confidentiality()
-        self._stay = identity.visit(list(message.segments))
-        self._count = 0
-
-    def made(self, stands: Callable[[str], bool]) -> Iterator[Resource]:
-        """Yield all resources except the Patient.
-
-        `stands` returns whether this is the latest snapshot of a segment type.
-        """
-        zone, event = self._message.zone, self._message.event
-        if self._message.kind == "MDM":
-            yield from self._document(zone)
-            return
-        if self._message.kind == "ADT":
-            if stands("PV1"):
-                visit = ResourceKey(self._stay)
-                yield from self._each("PV1", lambda one: (clinical.visit(one, event, zone), visit))
-            if stands("DG1"):
-                yield from self._each("DG1", lambda one: (clinical.diagnosis(one, zone), self._listed(one)))
-            if stands("AL1"):
-                yield from self._each("AL1", lambda one: (clinical.allergy(one), self._listed(one)))
-        yield from self._vaccinations(zone)
-        yield from self._results(zone)
-
-    def _listed(self, one: Segment) -> ResourceKey:
-        return identity.in_a_list(one, self._stay)
-
-    def _each(
-        self, name: str, make: Callable[[Segment], tuple[Json | None, ResourceKey]]
-    ) -> Iterator[Resource]:
-        for one in self._message.all(name):
-            value, about = make(one)
-            if value is not None:
-                yield self._resource(value, about)
-
-    def _document(self, zone: str) -> Iterator[Resource]:
-        for txa in self._message.all("TXA")[:1]:
-            value = clinical.document(txa, self._message.all("OBX"), zone)
-            if value is not None:
-                topic = identity.document(txa.text(12), self._message.segments[0])
-                yield self._resource(value, ResourceKey(topic))
-
-    def _vaccinations(self, zone: str) -> Iterator[Resource]:
-        common: Segment | None = None
-        for one in self._message.segments:
-            if one.name == "ORC":
-                common = one
-            elif one.name == "RXA":
-                value = clinical.vaccination(one, zone)
-                if value is not None:
-                    yield self._resource(value, identity.vaccination(one, common))
-
-    def _results(self, zone: str) -> Iterator[Resource]:
-        """Yield the observations with their notes, and a report for each order."""
-        common: Segment | None = None
-        order: Segment | None = None
-        waiting: list[tuple[Segment, list[Segment]]] = []
-        for one in self._message.segments:
-            if one.name in ("OBR", "ORC", "RXA"):
-                yield from self._group(common, order, waiting, zone)
-                order, waiting = one if one.name == "OBR" else None, []
-                common = one if one.name == "ORC" else common
-            elif one.name == "OBX":
-                waiting.append((one, []))
-            elif one.name == "NTE" and waiting:
-                waiting[-1][1].append(one)
-        yield from self._group(common, order, waiting, zone)
-
-    def _group(
-        self,
-        common: Segment | None,
-        order: Segment | None,
-        results: Sequence[tuple[Segment, list[Segment]]],
-        zone: str,
-    ) -> Iterator[Resource]:
-        taken = None if order is None else clinical.collection_time(order, zone)
-        is_of_visit = order is None and common is None and self._message.kind == "ADT"
-        topic = (
-            ("measured", *self._stay)
-            if is_of_visit
-            else identity.order(self._message.segments[0], common, order)
+    delimiters = delimiters_of(message.segments[0])
+    check_size(message.segments, delimiters)
+    (header,) = parse(message.segments[:1], Conventions(delimiters, "utf-8"))
+    if not (header.peek(9)[:3].isalnum() and len(header.peek(9)) >= 3 and header.peek(9)[0].isalpha()):
+        raise malformed("MSH-9", "it has no message type: the message may be cut off")
+    profile = senders.select(*([header.peek(field, one) for one in (1, 2)] for field in (3, 4)))
+    if profile.processing_id and header.peek(11).upper() not in (profile.processing_id, ""):
+        raise malformed(
+            "MSH-11", f"the sender's profile accepts only the processing ID {profile.processing_id}"
         )
-        made = []
-        for obx, notes in results:
-            value = clinical.observation(obx, notes, taken, zone)
-            if value is not None:
-                made.append(self._resource(value, identity.result(obx, topic)))
-        yield from made
-        if order is not None and made:
-            value = clinical.report(order, [str(one.full_url) for one in made], zone)
-            if value is not None:
-                yield self._resource(value, ResourceKey(topic))
-
-    def _resource(self, value: Json, about: ResourceKey) -> Resource:
-        whose = "patient" if value["resourceType"] in _OF_PATIENT else "subject"
-        value = labelled({**value, whose: {"reference": self._patient}}, self._secrecy)
-        value, name = self._naming(value, about)
-        return resource(value, self._place, name)
-
-    def _by_place(self, value: Json, about: ResourceKey) -> tuple[Json, str]:
-        self._count += 1
-        return value, resource_urn(self._base, self._place, self._count)
+    declared = [header.peek(_CHARSET, 1, one) for one in header.repetitions(_CHARSET)]
+    codec, is_guessed = (
+        charsets.codec_of(message.segments, next(filter(None, reversed(declared)), ""), profile.charset)
+        if encoding == "utf-8"
+        else ("utf-8", False)
+    )
+    offset = offset_of(header.peek(7, part=1))
+    conventions = Conventions(
+        delimiters, codec, profile.time_zone or offset or profile.institution_zone, offset
+    )
+    kept = [one for one in message.segments if wanted is None or one[:3].decode("ascii", "replace") in wanted]
+    batch = [Segment(one.decode(codec, "replace"), one, 1, conventions) for one in message.headers]
+    return ParsedMessage(parse(kept, conventions), is_guessed, profile, batch)

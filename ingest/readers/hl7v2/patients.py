@@ -9,16 +9,16 @@ from collections.abc import Sequence
 from typing import Final
 
 from consilium.ingest.readers.converted import Json
-from consilium.ingest.readers.hl7v2.fields import (
+from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     IDENTIFIER_TYPES,
-    Segment,
-    day,
     each,
     identifier,
-    joined,
-    moment,
+    lookup,
+    present,
     without_empty,
 )
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.hl7v2.syntax.times import day, moment
 
 _GENDERS: Final = {"M": "male", "F": "female", "O": "other", "A": "other", "N": "other", "U": "unknown"}
 _NAME_USES: Final = {
@@ -44,23 +44,22 @@ def key(numbers: Sequence[Json]) -> tuple[str, str] | None:
 
 def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
     """Build a Patient from a PID segment and its identifiers."""
-    names = [name for repetition in each(pid, 5) if (name := _name(pid, repetition))]
-    died, when = pid.text(30).upper(), moment(pid.text(29))
+    is_dead, when = lookup(pid, 30, {"Y": True}), moment(pid, 29)
     return without_empty(
         resourceType="Patient",
         identifier=list(numbers),
-        name=names,
+        name=each(_name, pid, 5),
         telecom=[
             {"system": "phone", "value": said, "use": use}
             for field, use in ((13, "home"), (14, "work"))
-            for repetition in each(pid, field)
+            for repetition in pid.repetitions(field)
             if (said := pid.text(field, 1, repetition) or pid.text(field, 12, repetition))
         ],
-        gender=_GENDERS.get(pid.text(8).upper()),
-        birthDate=day(pid.text(7)),
+        gender=lookup(pid, 8, _GENDERS),
+        birthDate=day(pid, 7),
         deceasedDateTime=when,
-        deceasedBoolean=True if died == "Y" and when is None else None,
-        address=[one for repetition in each(pid, 11) if (one := _address(pid, repetition))],
+        deceasedBoolean=is_dead if when is None else None,
+        address=each(_address, pid, 11),
     )
 
 
@@ -74,16 +73,10 @@ def numbers(segment: Segment, authority: str) -> list[Json]:
         _FORMER_NUMBERS
         if segment.name == "MRG"
         else (_NUMBERS,)
-        if segment.text(_NUMBERS)
+        if segment.peek(_NUMBERS, part=1)
         else _OLDER_NUMBERS
     )
-    found = [
-        one
-        for field in fields
-        for repetition in each(segment, field)
-        if (one := identifier(segment, field, repetition))
-    ]
-    found = [one for position, one in enumerate(found) if one not in found[:position]]
+    found = list({str(one): one for one in each(identifier, segment, *fields)}.values())
     if found and not any(_type(one) in (_MEDICAL_RECORD, _INTERNAL) for one in found) and not _type(found[0]):
         found[0] = {"type": {"coding": [{"system": IDENTIFIER_TYPES, "code": _MEDICAL_RECORD}]}, **found[0]}
     return [one if "system" in one or not authority else {**one, "system": authority} for one in found]
@@ -94,24 +87,20 @@ def _type(one: Json) -> str:
     return str(codings[0].get("code", ""))
 
 
-def _name(pid: Segment, repetition: int) -> Json:
-    family, *given = (pid.text(5, component, repetition) for component in (1, 2, 3))
-    prefix, suffix = pid.text(5, 5, repetition), pid.text(5, 4, repetition)
+def _name(pid: Segment, field: int, repetition: int) -> Json:
+    family = pid.text(field, 1, repetition, 1)
+    first, middle, suffix, prefix = (pid.text(field, one, repetition) for one in (2, 3, 4, 5))
+    use = _NAME_USES.get(pid.peek(field, 7, repetition).upper()) if family or first or middle else None
+    if use:
+        pid.use(field, 7, repetition)
     return without_empty(
-        use=_NAME_USES.get(pid.text(5, 7, repetition).upper()) if family or any(given) else None,
-        family=family,
-        given=[one for one in given if one],
-        prefix=[prefix] if prefix else [],
-        suffix=[suffix] if suffix else [],
+        use=use, family=family, given=present(first, middle), prefix=present(prefix), suffix=present(suffix)
     )
 
 
-def _address(pid: Segment, repetition: int) -> Json:
-    line = joined((pid.text(11, 1, repetition), pid.text(11, 2, repetition)))
+def _address(pid: Segment, field: int, repetition: int) -> Json:
+    street = pid.text(field, 1, repetition, 1)
+    other, city, state, code, country = (pid.text(field, one, repetition) for one in range(2, 7))
     return without_empty(
-        line=line.split("\n") if line else [],
-        city=pid.text(11, 3, repetition),
-        state=pid.text(11, 4, repetition),
-        postalCode=pid.text(11, 5, repetition),
-        country=pid.text(11, 6, repetition),
+        line=present(street, other), city=city, state=state, postalCode=code, country=country
     )

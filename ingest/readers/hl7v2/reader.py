@@ -6,34 +6,40 @@ The file is read twice, because later messages affect the conversion of earlier 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import IO, Final
 
 from consilium.ingest.readers.content import Content
-from consilium.ingest.readers.converted import Json, references, resource, resource_urn, valid_resources
+from consilium.ingest.readers.converted import references, resource, resource_urn, valid_resources
 from consilium.ingest.readers.hl7v2 import patients
+from consilium.ingest.readers.hl7v2.builder import ResourceBuilder
 from consilium.ingest.readers.hl7v2.framing import Message, messages
-from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS
-from consilium.ingest.readers.hl7v2.messages import ParsedMessage, ResourceBuilder, read
+from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
-from consilium.ingest.readers.hl7v2.survey import Key, Survey, surveyed
+from consilium.ingest.readers.hl7v2.survey import Key, surveyed
+from consilium.ingest.readers.hl7v2.syntax.parser import malformed
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Document, Resource
-from consilium.ingest.validation.problems import LISTED_MAX, Problem
-from consilium.ledger.errors import Refused
+from consilium.ingest.readers.unconverted import Unconverted
+from consilium.ingest.validation.problems import LISTED_MAX, BundleRefused, Problem
 
 MEDIA_TYPE: Final = "x-application/hl7-v2+er7"
+PARSED_RESOURCES_MAX: Final = 200
+"""Further resources of one message wait as bytes and are parsed again, because parsed JSON is much larger."""
 _BEGINNINGS: Final = ("MSH", "FHS", "BHS")
 _NOBODYS: Final = frozenset({"ACK", "MFN", "MFK", "MFQ", "NMD", "QCN"})
 """System message types that have no patient."""
 
 
 class Hl7v2:
-    """The reader for HL7 v2."""
+    """The reader for HL7 v2. It lists administrative unconverted content only if `is_preview` is set."""
 
     name: Final = "HL7 v2"
 
-    def __init__(self, senders: SenderProfiles = NO_PROFILES) -> None:
+    def __init__(self, senders: SenderProfiles = NO_PROFILES, *, is_preview: bool = False) -> None:
         self._senders = senders
+        self._is_preview = is_preview
 
     def is_form_of(self, content: Content) -> bool:
         """Return whether the content starts with an MSH, BHS or FHS segment."""
@@ -46,13 +52,124 @@ class Hl7v2:
 
     def read(self, content: Content) -> Iterator[Document]:
         """Yield one document with all of the file's patients."""
-        remarks: list[Problem] = []
-        survey = surveyed(_text(content), content.encoding, self._senders)
+        file = _File(content, self._senders, self._is_preview)
         yield Document(
-            _items(_text(content), content, survey, remarks, self._senders),
-            remarks=remarks,
-            claims=survey.claims,
+            file.items(), remarks=file.remarks, claims=file.survey.claims, unconverted=file.unconverted
         )
+
+
+class _File:
+    """The second pass over one file."""
+
+    def __init__(self, content: Content, senders: SenderProfiles, is_preview: bool) -> None:
+        self._content = content
+        self._senders = senders
+        self._is_preview = is_preview
+        self._patients: dict[Key, str] = {}
+        self.survey = surveyed(_text(content), content.encoding, senders)
+        self.remarks: list[Problem] = []
+        self.unconverted: list[Unconverted] = []
+
+    def items(self) -> Iterator[Resource | Problem]:
+        """Yield each message's resources, or the reason why it is rejected."""
+        yield from self.survey.faults
+        for number, message in enumerate(messages(_text(self._content))):
+            try:
+                if message.segments:
+                    yield from self._message(message, number)
+            except BundleRefused as refusal:
+                yield replace(refusal.problems[0], place=f"line {message.line}")
+
+    def _message(self, message: Message, number: int) -> Iterator[Resource | Problem]:
+        place = f"line {message.line}"
+        if message.is_cut or number == self.survey.cut:
+            reason = "the message has no end: it is cut off. If nothing is missing, end its last line"
+            raise malformed(message.segments[-1][:3].decode("ascii", "replace"), reason)
+        found = read(message, self._content.encoding, senders=self._senders)
+        self._check_form(message, found, place)
+        if found.first("PID") is None:
+            if found.is_converted:
+                raise malformed(
+                    "PID", f"{found.kind:.3}^{found.event:.3} has no patient", "bundle.no_patient"
+                )
+            self._warn(
+                Problem(
+                    "bundle.no_patient",
+                    "MSH-9",
+                    f"{found.kind:.3} has no patient, and is skipped",
+                    place=place,
+                )
+            )
+        for part in charted_parts(found):
+            try:
+                yield from self._part(part, message, number)
+            except BundleRefused as refusal:
+                yield replace(refusal.problems[0], place=place)
+        if not found.is_converted and found.kind not in _NOBODYS:
+            reason = "messages of this type are not converted"
+            self.unconverted.append(
+                Unconverted(f"{place}, MSH[1]-9", found.header.source(9), reason, is_clinical=True)
+            )
+        self.unconverted += (one for one in found.unconverted(place) if one.is_clinical or self._is_preview)
+
+    def _part(self, part: ParsedMessage, message: Message, number: int) -> Iterator[Resource | Problem]:
+        """Yield a patient's Patient (on its first occurrence), their converted resources, and the original."""
+        place, survey, pid = f"line {message.line}", self.survey, part.all("PID")[0]
+        numbers = patients.numbers(pid, part.authority)
+        key, own = patients.key(numbers), part.patient(numbers)
+        if key in survey.doubtful:
+            reason = (
+                "its record number is used by patients with different names, birth dates or sexes in this file: "
+                "import them separately"
+            )
+            raise malformed(f"{pid.label}-3", reason, "bundle.person_differs")
+        if key is None:
+            patient = resource_urn(survey.base, "patient of", number, *([pid.number] if part.is_part else []))
+        else:
+            patient = self._patients.get(key) or resource_urn(survey.base, "patient", len(self._patients))
+        kept = own if key is None else survey.patients.get(key, own)
+
+        def stands(name: str) -> bool:
+            return key is None or survey.has_last_word(key, part, number, name)
+
+        made = [
+            one if position < PARSED_RESOURCES_MAX else replace(one, value=None, checked=None)
+            for position, one in enumerate(ResourceBuilder(part, patient, survey.base, place).made(stands))
+        ]
+        if any(kept.get(name) != value for name, value in own.items()):
+            pid.drop("another message in the file supplies the demographics", is_clinical=False)
+        original = original_document(
+            self._original(part, message, number), MEDIA_TYPE, place, patient, references(made)
+        )
+        if key not in self._patients:
+            yield from valid_resources([resource(kept, place, patient)], self.remarks)
+        if key is not None:
+            self._patients[key] = patient
+        if isinstance(original, Resource):
+            yield from made
+        yield original
+
+    def _original(self, part: ParsedMessage, message: Message, number: int) -> bytes:
+        """Return a message's bytes in the file's original encoding."""
+        raw, content = part.original(message), self._content
+        if content.encoding == "utf-8":
+            return raw
+        return (b"" if number else content.mark) + raw.decode().encode(content.encoding)
+
+    def _check_form(self, message: Message, found: ParsedMessage, place: str) -> None:
+        if found.is_guessed:
+            reason = "it names no character set and is not UTF-8, so it is read as Windows-1252"
+            self._warn(Problem("bundle.not_utf8", "MSH-18", reason, place=place))
+        if message.joined:
+            reason = "lines that are not segments are read as a continuation of the previous segment"
+            self._warn(Problem("bundle.bad_message", "", reason, place=place))
+        if not message.ends:
+            reason = "its last segment has no end: check whether the file is complete"
+            self._warn(Problem("bundle.bad_message", "", reason, place=place))
+
+    def _warn(self, problem: Problem) -> None:
+        if len(self.remarks) < LISTED_MAX:
+            self.remarks.append(problem)
 
 
 def _text(content: Content) -> IO[bytes]:
@@ -60,116 +177,3 @@ def _text(content: Content) -> IO[bytes]:
     text = content.text()
     text.seek(0)
     return text
-
-
-def _items(
-    text: IO[bytes], content: Content, survey: Survey, remarks: list[Problem], senders: SenderProfiles
-) -> Iterator[Resource | Problem]:
-    yield from survey.faults
-    met: dict[Key, str] = {}
-    for number, message in enumerate(messages(text)):
-        place = f"line {message.line}"
-        if not message.segments:
-            continue
-        try:
-            if message.is_cut or number == survey.cut:
-                raise Refused(
-                    "bundle.bad_message",
-                    "the message has no end: it is cut off. If nothing is missing, end its last line",
-                )
-            found = read(message, content.encoding, senders=senders)
-            _remark(message, found, place, remarks)
-            if _is_somebodys(found, place, remarks):
-                raw = _original(message, content, is_first=not number)
-                yield from _made(found, raw, number, place, survey, met, remarks)
-        except Refused as refusal:
-            yield Problem(refusal.code, "", refusal.detail, place=place)
-
-
-def _original(message: Message, content: Content, *, is_first: bool) -> bytes:
-    """Return a message's bytes in the file's original encoding."""
-    if content.encoding == "utf-8":
-        return message.raw
-    return (content.mark if is_first else b"") + message.raw.decode().encode(content.encoding)
-
-
-def _is_somebodys(found: ParsedMessage, place: str, remarks: list[Problem]) -> bool:
-    """Return whether to import a message. Raises Refused if it should have exactly one patient and does not."""
-    count = len(found.all("PID"))
-    if not count and found.kind in _NOBODYS:
-        told = f"{found.kind} has no patient, and is skipped"
-        _add(remarks, Problem("bundle.no_patient", "MSH-9", told, place=place))
-        return False
-    if count > 1 and found.kind == "ADT":
-        if found.event not in EVENTS:
-            told = f"ADT^{found.event} is about {count} patients, and is not added to any chart"
-            _add(remarks, Problem("bundle.several_patients", "PID", told, place=place))
-        return False
-    if count != 1:
-        code = "bundle.several_patients" if count else "bundle.no_patient"
-        raise Refused(
-            code, f"{found.kind}^{found.event} has {count} patients (PID), and is not added to any chart"
-        )
-    return True
-
-
-def _made(
-    found: ParsedMessage,
-    raw: bytes,
-    number: int,
-    place: str,
-    survey: Survey,
-    met: dict[Key, str],
-    remarks: list[Problem],
-) -> Iterator[Resource | Problem]:
-    """Yield a message's Patient (on first occurrence), its converted resources, and the original."""
-    (pid,) = found.all("PID")
-    numbers = patients.numbers(pid, found.authority)
-    key = patients.key(numbers)
-    if key in survey.doubtful:
-        told = (
-            "its record number is used by patients with different names, birth dates or sexes in this file: "
-            "import them separately"
-        )
-        raise Refused("bundle.person_differs", told)
-    patient, is_new = (
-        (resource_urn(survey.base, "patient of", number), patients.patient(pid, numbers))
-        if key is None
-        else _patient(key, survey, met)
-    )
-    if is_new is not None:
-        yield from valid_resources([resource(is_new, place, patient)], remarks)
-
-    def stands(name: str) -> bool:
-        return key is None or survey.has_last_word(key, found, number, name)
-
-    made = list(valid_resources(ResourceBuilder(found, patient, survey.base, place).made(stands), remarks))
-    original = original_document(raw, MEDIA_TYPE, place, patient, references(made))
-    if isinstance(original, Resource):
-        yield from made
-    yield original
-
-
-def _patient(key: Key, survey: Survey, met: dict[Key, str]) -> tuple[str, Json | None]:
-    """Return the patient's reference in this document, and the Patient resource on its first occurrence."""
-    if key in met:
-        return met[key], None
-    met[key] = resource_urn(survey.base, "patient", len(met))
-    return met[key], survey.patients[key]
-
-
-def _remark(message: Message, found: ParsedMessage, place: str, remarks: list[Problem]) -> None:
-    if found.is_guessed:
-        told = "it names no character set and is not UTF-8, so it is read as Windows-1252"
-        _add(remarks, Problem("bundle.not_utf8", "MSH-18", told, place=place))
-    if message.joined:
-        told = "lines that are not segments are read as a continuation of the previous segment"
-        _add(remarks, Problem("bundle.bad_message", "", told, place=place))
-    if not message.ends:
-        told = "its last segment has no end: check whether the file is complete"
-        _add(remarks, Problem("bundle.bad_message", "", told, place=place))
-
-
-def _add(remarks: list[Problem], problem: Problem) -> None:
-    if len(remarks) < LISTED_MAX:
-        remarks.append(problem)

@@ -1,7 +1,7 @@
 """The first pass over a file of HL7 v2 messages, which finds its patients and checks its completeness.
 
 A patient's last ADT message supplies their demographics. ADT messages also repeat visits, diagnoses and allergies
-as snapshots, of which only the last is imported.
+as snapshots, of which only the latest from each sender is imported.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from typing import IO, Final
 
 from consilium.ingest.readers.converted import Json, names
-from consilium.ingest.readers.hl7v2 import patients as people
+from consilium.ingest.readers.hl7v2 import identity, patients as people
 from consilium.ingest.readers.hl7v2.framing import Message, messages
-from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
-from consilium.ingest.readers.hl7v2.messages import SNAPSHOTS, ParsedMessage, read
+from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, claims, is_about_merge
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.demographics import SALT_BYTES, Traits, differences, joined, read_traits
@@ -30,7 +30,9 @@ DIFFERENCES_MAX: Final = 1
 """The number of demographic fields that may differ under one record number, to allow for name changes and typos."""
 _SALT: Final = bytes(SALT_BYTES)
 """A fixed salt is safe, because these hashes never leave memory."""
-_SURVEYED: Final = frozenset({"MSH", "PID", "PV1", "MRG"})
+_SURVEYED: Final = frozenset({"MSH", "EVN", "PID", "ARV", "PV1", "MRG", "AL1", "DG1"})
+_SNAPSHOTS: Final = {"AL1": False, "DG1": True, "PV1": True}
+"""The segments that ADT messages repeat as snapshots, and whether each is per visit."""
 
 Key = tuple[str, str]
 
@@ -43,8 +45,8 @@ class Survey:
     patients: dict[Key, Json] = field(default_factory=dict)
     admitted: set[Key] = field(default_factory=set)
     """The patients whose demographics came from an ADT message, which takes priority over laboratory messages."""
-    last: dict[int, int] = field(default_factory=dict)
-    """The index of the last snapshot, by the hash of patient, visit and segment type."""
+    last: dict[int, tuple[int, int]] = field(default_factory=dict)
+    """The time and index of the latest snapshot, by the hash of patient, sender, visit and segment type."""
     faults: list[Problem] = field(default_factory=list)
     """Problems that show that the file is incomplete."""
     cut: int | None = None
@@ -58,7 +60,7 @@ class Survey:
 
     def has_last_word(self, key: Key, message: ParsedMessage, number: int, name: str) -> bool:
         """Return whether this message is the last snapshot of a segment type for its patient or visit."""
-        return self.last.get(_snapshot(key, message, name)) == number
+        return self.last.get(_snapshot(key, message, name), (0, number))[1] == number
 
 
 def surveyed(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
@@ -77,10 +79,12 @@ def surveyed(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
             continue
         try:
             found = read(message, encoding, _SURVEYED, senders) if message.segments else None
+            parts = [] if found is None else charted_parts(found)
         except Refused:
             continue  # The second pass reports the error.
         if found is not None:
-            _learn(survey, found, number, {one[:3].decode("ascii", "replace") for one in message.segments})
+            for part in parts:
+                _learn(survey, part, number)
             if len(survey.claims) < LISTED_MAX:
                 survey.claims += claims(found, f"line {message.line}")
     survey.base = names(digest.digest())
@@ -91,10 +95,10 @@ def surveyed(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
 
 def _is_known(survey: Survey, message: Message) -> bool:
     """Return whether a message can be skipped because it is not ADT and repeats an earlier PID."""
-    persons = [one for one in message.segments if one[:3] == b"PID"]
+    persons = [one for one in message.segments if one[:3] in (b"PID", b"ARV")]
     if not persons or b"ADT" in message.segments[0]:
         return False
-    fields = message.segments[0].split(message.segments[0][3:4])
+    fields = message.segments[0].split(message.segments[0][3:4] or b"|", 18)
     said = hash((*persons, *fields[1:4], *fields[17:18]))
     if said in survey.said:
         return True
@@ -102,17 +106,16 @@ def _is_known(survey: Survey, message: Message) -> bool:
     return False
 
 
-def _learn(survey: Survey, message: ParsedMessage, number: int, present: set[str]) -> None:
-    pids = message.all("PID")
-    numbers = people.numbers(pids[0], message.authority) if len(pids) == 1 else []
+def _learn(survey: Survey, message: ParsedMessage, number: int) -> None:
+    numbers = people.numbers(message.all("PID")[0], message.authority)
     key = people.key(numbers)
     if key is None:
         return
     if key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
         raise Refused("bundle.oversized", f"more than {PATIENTS_MAX} patients: export them in several files")
     # A merge message has little more than identifiers.
-    is_admission = message.kind == "ADT" and message.event not in EVENTS
-    patient = people.patient(pids[0], numbers)
+    is_admission = message.kind == "ADT" and not is_about_merge(message)
+    patient = message.patient(numbers)
     told = read_traits(patient, _SALT)
     known = survey.traits.setdefault(key, told)
     if len(differences(known, told)) > DIFFERENCES_MAX:
@@ -122,12 +125,14 @@ def _learn(survey: Survey, message: ParsedMessage, number: int, present: set[str
         survey.patients[key] = patient
     if is_admission:
         survey.admitted.add(key)
-        for name in SNAPSHOTS.keys() & present:
-            survey.last[_snapshot(key, message, name)] = number
+        for name in _SNAPSHOTS.keys() & {one.name for one in message.segments}:
+            snapshot, version = _snapshot(key, message, name), (message.issued_ms or 0, number)
+            survey.last[snapshot] = max(survey.last.get(snapshot, version), version)
 
 
 def _snapshot(key: Key, message: ParsedMessage, name: str) -> int:
-    return hash((key, name, message.visit() if SNAPSHOTS[name] else ""))
+    stay = identity.visit(message.segments) if _SNAPSHOTS[name] else ()
+    return hash((key, name, message.sender, "" if name == "PV1" else message.application, stay))
 
 
 class Trailers:

@@ -250,11 +250,16 @@ def test_own_delimiters():
         (f"\x0b{result()}\x1c\r\x0b{result()}"[:-9].encode(), "the message has no end: it is cut off"),
         (f"BHS|^~\\&\r{result()}".encode(), "BHS has no trailer: the file is cut off"),
         (f"BHS|^~\\&\r{result()}BTS|2\r".encode(), "says that it has 2 messages, and 1 are there"),
-        (b"MSH|^~\\&|LAB|K\r", "MSH-9 has no message type"),
-        (result().encode("latin-1"), "MSH-18 declares 'UNICODE UTF-8', but the text is not in that"),
-        (result(charset="EBCDIC").encode(), "MSH-18 names an unknown character set: 'EBCDIC'"),
-        (f"{header('ORU^R01')}\r".encode(), "ORU^R01 has 0 patients (PID)"),
-        (message("ORU^R01", segment("PID", PERSON)).encode(), "ORU^R01 has 2 patients (PID)"),
+        (b"MSH|^~\\&|LAB|K\r", "MSH-9: it has no message type"),
+        (result().encode("latin-1"), "MSH-18: it declares 'UNICODE UTF-8', but the text is not in that"),
+        (result(charset="EBCDIC").encode(), "MSH-18: it names an unknown character set: 'EBCDIC'"),
+        (f"{header('ORU^R01')}\r".encode(), "PID: ORU^R01 has no patient"),
+        (
+            f"{header('ORU^R01')}\rOBX|1|NM|K||4\rPID|1||1\rPID|2||2\r".encode(),
+            "OBX[1]: the segment precedes all",
+        ),
+        ((result()[:-1] + result()).encode(), "NTE[1]: another message starts inside the segment"),
+        (b"MSH|^^\\&|LAB|KH|||||ORU^R01\r", "MSH-2: the encoding characters must be distinct"),
     ],
 )
 def test_what_is_damaged_is_left_out_by_name(raw, told):

@@ -1,0 +1,120 @@
+"""Turn one patient's part of a message into named, labelled and validated FHIR resources."""
+
+from __future__ import annotations
+
+import uuid
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from consilium.ingest.readers.converted import Json, resource, resource_urn
+from consilium.ingest.readers.hl7v2 import confidentiality
+from consilium.ingest.readers.hl7v2.conversion import Conversion
+from consilium.ingest.readers.hl7v2.drafts import Draft
+from consilium.ingest.readers.hl7v2.identity import ResourceKey
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage
+from consilium.ingest.readers.hl7v2.syntax.datatypes import identifier, without_empty
+from consilium.ingest.readers.hl7v2.syntax.parser import malformed
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import check
+
+OUTPUT_BYTES_MAX: Final = 32 * 1024**2
+"""The limit for one patient's resources from one message, because they may each repeat a value of their order."""
+
+Naming = Callable[[Json, ResourceKey], tuple[Json, str]]
+"""Assigns a resource its reference, given its key."""
+
+_PATIENT_ELEMENTS: Final = {
+    "AllergyIntolerance": "patient",
+    "Immunization": "patient",
+    "Appointment": "",
+    "Medication": "",
+}
+"""The element that references the patient, for the types in which it is not `subject`."""
+_VISIT_ELEMENTS: Final = {
+    **dict.fromkeys(
+        ("Condition", "Observation", "DiagnosticReport", "Procedure", "Immunization"), "encounter"
+    ),
+    **dict.fromkeys(("ServiceRequest", "MedicationRequest"), "encounter"),
+    **dict.fromkeys(("MedicationDispense", "MedicationAdministration"), "context"),
+}
+
+
+class ResourceBuilder:
+    """Converts one patient's part of a message to resources that reference `patient`.
+
+    Names derive from `place` unless `naming` is given.
+    """
+
+    def __init__(
+        self, message: ParsedMessage, patient: str, base: uuid.UUID, place: str, naming: Naming | None = None
+    ) -> None:
+        self._message = message
+        self._patient = patient
+        self._base = base
+        self._place = place
+        self._naming = naming or self._by_place
+        self._labels = message.labels()
+        self._issued_ms = message.issued_ms
+        pv1 = message.first("PV1")
+        self._visit = without_empty(identifier=(pv1 and message.is_converted and identifier(pv1, 19)) or None)
+        self._keys: Counter[tuple[str, ResourceKey]] = Counter()
+
+    def made(self, stands: Callable[[str], bool]) -> Iterator[Resource]:
+        """Yield all resources except the Patient. A resource that would be invalid is reported as unconverted.
+
+        `stands` returns whether an ADT message is the latest snapshot of a segment type.
+
+        Raises:
+            Refused: `bundle.oversized`.
+        """
+        size = 0
+        for draft in Conversion(self._message, self._patient).drafts(stands):
+            made = self._resource(draft)
+            if isinstance(made, str):
+                for one in draft.sources:
+                    one.drop(made)
+                continue
+            size += len(made.raw)
+            if size > OUTPUT_BYTES_MAX:
+                reason = f"the converted resources have more than {OUTPUT_BYTES_MAX} bytes"
+                raise malformed(draft.sources[0].label, reason, "bundle.oversized")
+            draft.reference = made.full_url
+            yield made
+
+    def _resource(self, draft: Draft) -> Resource | str:
+        """Return a draft's resource, or the reason why it has none."""
+        if draft.value is None:
+            return "it lacks the code, time or content that its FHIR resource requires"
+        kind = draft.value["resourceType"]
+        value = self._with_patient(draft.value)
+        if "contained" in value:
+            value["contained"] = [self._with_patient(one) for one in value["contained"]]
+        if self._visit and kind in _VISIT_ELEMENTS:
+            value[_VISIT_ELEMENTS[kind]] = self._visit
+        labels = self._labels | draft.labels | confidentiality.of_segments(draft.sources)
+        value, name = self._naming(confidentiality.labelled(value, labels), self._key(kind, draft.key))
+        made = resource(value, self._place, name)
+        checked = check(made)
+        if checked.faults:
+            return f"its resource would be invalid: {checked.faults[0].path} {checked.faults[0].reason}"
+        if kind == "Encounter":
+            self._visit = {**self._visit, "reference": name}
+        return replace(made, checked=checked)
+
+    def _with_patient(self, value: Json) -> Json:
+        element = _PATIENT_ELEMENTS.get(value["resourceType"], "subject")
+        return {**value, element: {"reference": self._patient}} if element else {**value}
+
+    def _key(self, kind: str, key: ResourceKey) -> ResourceKey:
+        """Return a key that is unique in the message, with the time of its version."""
+        self._keys[kind, key] += 1
+        if (count := self._keys[kind, key]) > 1:
+            key = replace(key, name=(*key.name, f"occurrence {count}"), former=None)
+        return replace(key, version_ms=key.version_ms or self._issued_ms)
+
+    def _by_place(self, value: Json, key: ResourceKey) -> tuple[Json, str]:
+        return value, resource_urn(
+            self._base, self._place, self._patient, value["resourceType"], key.topic, key.name
+        )

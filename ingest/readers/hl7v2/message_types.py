@@ -1,0 +1,14 @@
+"""The message types (MSH-9) that are converted, by what their order groups mean."""
+
+from __future__ import annotations
+
+from typing import Final
+
+RESULTS: Final = frozenset({"ORU", "OUL", "ORF"})
+ORDERS: Final = frozenset({"ORM", "OML", "OMG", "OMI", "OMP", "RDE"})
+TREATMENTS: Final = frozenset({"RDS", "RAS"})
+VACCINATIONS: Final = frozenset({"VXU", "VXR", "RSP"})
+CONVERTED: Final = (
+    RESULTS | ORDERS | TREATMENTS | VACCINATIONS | {"ADT", "MDM", "SIU", "BAR", "DFT", "REF", "PPR"}
+)
+"""Billing messages, referrals and problem lists are converted for their diagnoses, allergies and procedures."""

@@ -1,0 +1,90 @@
+"""Convert a document (TXA with its OBX segments), or a file without a report, to a DocumentReference."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.resources.attachments import attachments, text_attachment
+from consilium.ingest.readers.hl7v2.resources.observations import IN_ERROR, STATUSES, status_of
+from consilium.ingest.readers.hl7v2.resources.values import as_text, kind_of
+from consilium.ingest.readers.hl7v2.syntax.datatypes import (
+    concept,
+    each,
+    entity_identifier,
+    first_person,
+    joined,
+    lookup,
+    notes_of,
+    person,
+    present,
+    without_empty,
+    wording,
+)
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.hl7v2.syntax.times import instant, moment
+
+_COMPLETION: Final = {
+    **dict.fromkeys(("AU", "LA"), "final"),
+    **dict.fromkeys(("DI", "DO", "IN", "IP", "PA"), "preliminary"),
+}
+_AVAILABILITY: Final = {"AV": "current", "CA": IN_ERROR, "OB": "superseded"}
+_ADDENDA: Final = frozenset({"T05", "T06"})
+_REPLACEMENTS: Final = frozenset({"T09", "T10"})
+
+
+def document(txa: Segment, contents: Sequence[Segment], orders: Sequence[Segment], event: str) -> Json | None:
+    """Convert a document, or return None if the message has no content. `orders` are its ORC and OBR segments."""
+    current = [one for one in contents if status_of(one) != IN_ERROR]
+    for one in contents:
+        if status_of(one) == IN_ERROR:
+            one.drop("the sender withdrew it", is_clinical=False)
+    text = "\n".join(_line(one) for one in current if kind_of(one) != "ED").strip("\n")
+    files = present(text_attachment(text), *attachments([one for one in current if kind_of(one) == "ED"]))
+    if not files:
+        return None
+    for one in current:
+        lookup(one, 11, STATUSES)
+    information = (text for one in orders if one.name == "OBR" for text in each(wording, one, 13, 12, 39))
+    comments = joined((*information, *(one["text"] for one in notes_of(*orders, txa, *current))))
+    relation = "appends" if event in _ADDENDA else "replaces" if event in _REPLACEMENTS else None
+    parent = relation and entity_identifier(txa, 13)
+    return without_empty(
+        resourceType="DocumentReference",
+        masterIdentifier=entity_identifier(txa, 12),
+        identifier=present(without_empty(value=txa.peek(12))),
+        status=lookup(txa, 19, _AVAILABILITY) or "current",
+        docStatus=lookup(txa, 17, _COMPLETION),
+        type=concept(txa, 2),
+        date=instant(txa, 6),
+        author=each(person, txa, 9),
+        authenticator=first_person(txa, 10),
+        relatesTo=[{"code": relation, "target": {"identifier": parent}}] if parent else [],
+        description=txa.lines(25).strip(),
+        content=[{"attachment": one} for one in present(*files, text_attachment(comments))],
+        context=without_empty(
+            event=[code for one in orders if one.name == "OBR" for code in each(concept, one, 4, 31)],
+            period=without_empty(start=moment(txa, 4)),
+        ),
+    )
+
+
+def attached_files(contents: Sequence[Segment]) -> Json | None:
+    """Convert the OBX segments of one file that belongs to no report, or return None if they hold no data."""
+    files = attachments(contents)
+    if not files:
+        return None
+    return without_empty(
+        resourceType="DocumentReference",
+        status=IN_ERROR if lookup(contents[0], 11, STATUSES) == IN_ERROR else "current",
+        type=concept(contents[0], 3),
+        description=joined(one["text"] for one in notes_of(*contents)),
+        content=[{"attachment": one} for one in files],
+        context=without_empty(period=without_empty(start=moment(contents[0], 14))),
+    )
+
+
+def _line(obx: Segment) -> str:
+    obx.use(2)
+    return as_text(obx)

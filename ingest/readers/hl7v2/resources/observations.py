@@ -1,0 +1,132 @@
+"""Convert a result (OBX) to an Observation."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.resources.values import NARRATIVE, kind_of, values
+from consilium.ingest.readers.hl7v2.syntax.datatypes import (
+    coded,
+    concept,
+    each,
+    entity_identifier,
+    lookup,
+    named,
+    notes_of,
+    person,
+    present,
+    without_empty,
+)
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.hl7v2.syntax.times import moment
+
+IN_ERROR: Final = "entered-in-error"
+STATUSES: Final = {
+    **dict.fromkeys("FUV", "final"),
+    **dict.fromkeys("AB", "amended"),
+    "C": "corrected",
+    **dict.fromkeys("PRS", "preliminary"),
+    **dict.fromkeys("IO", "registered"),
+    **dict.fromkeys("XN", "cancelled"),
+    **dict.fromkeys("DW", IN_ERROR),
+}
+"""Maps OBX-11 (table 0085) to the status of an Observation."""
+_PRECEDENCE: Final = (
+    "unknown",
+    "registered",
+    "cancelled",
+    "final",
+    "amended",
+    "preliminary",
+    "corrected",
+    IN_ERROR,
+)
+_INTERPRETATIONS: Final = frozenset(
+    "L H LL HH LU HU N A AA U D B W S R I MS VS NS SDD SYN-R SYN-S IE < > POS NEG IND DET ND RR NR WR E EX".split()  # noqa: SIM905
+)
+_SUB_ID: Final = "http://hl7.org/fhir/StructureDefinition/observation-v2-subid"
+
+
+def status_of(obx: Segment) -> str:
+    """Return a result's status without marking it as converted."""
+    return STATUSES.get(obx.peek(11).upper(), "unknown")
+
+
+def continues(first: Segment, obx: Segment, *, is_culture: bool) -> bool:
+    """Return whether an OBX is the next line of the text that `first` begins.
+
+    Some senders number the lines in OBX-4. In a culture, that field numbers the organisms instead.
+    """
+    is_narrative = kind_of(obx) in NARRATIVE
+    return (
+        (is_narrative or (kind_of(obx) == "ST" and not obx.peek(8)))
+        and not (obx.peek(6, 0) or first.peek(6, 0))
+        and all(obx.source(field) == first.source(field) for field in (2, 3, 14))
+        and (obx.source(4) == first.source(4) or (is_narrative and not is_culture))
+        and (status_of(obx) == IN_ERROR) == (status_of(first) == IN_ERROR)
+    )
+
+
+def observation(lines: Sequence[Segment]) -> Json | None:
+    """Convert one OBX, or several that are the lines of one text. Return None if there is no code."""
+    obx = lines[0]
+    code = concept(obx, 3)
+    if code is None:
+        return None
+    obx.use(2)
+    found = values(obx) if len(lines) == 1 else _text(lines)
+    statuses = {lookup(one, 11, STATUSES) or "unknown" for one in lines}
+    absent = (
+        None
+        if found
+        else concept(obx, 32) or (coded("data-absent-reason", "not-asked") if obx.peek(11) == "N" else None)
+    )
+    sub_id = obx.whole(4)
+    return without_empty(
+        resourceType="Observation",
+        extension=sub_id
+        and [{"url": _SUB_ID, "extension": [{"url": "original-sub-identifier", "valueString": sub_id}]}],
+        identifier=present(entity_identifier(obx, 21, "FILL")),
+        status=max(statuses, key=_PRECEDENCE.index),
+        code=code,
+        effectiveDateTime=moment(obx, 14),
+        performer=[*each(person, obx, 16), *each(named, obx, 23)],
+        **(found[0] if len(found) == 1 else {}),
+        dataAbsentReason=absent,
+        interpretation=_distinct([flag for one in lines for flag in each(_interpretation, one, 8)]),
+        note=notes_of(*lines),
+        bodySite=concept(obx, 20),
+        method=concept(obx, 17),
+        referenceRange=present(without_empty(text=obx.lines(7).strip())),
+        component=[{"code": code, **one} for one in found] if len(found) > 1 else [],
+    )
+
+
+def mark_repeated(first: Segment, line: Segment) -> None:
+    """Mark the fields that a further line of a text merely repeats as converted."""
+    for field in range(2, len(line) + 1):
+        if field != 5 and line.source(field) == first.source(field):
+            line.use_field(field)
+
+
+def _text(lines: Sequence[Segment]) -> list[Json]:
+    for one in lines[1:]:
+        mark_repeated(lines[0], one)
+    text = "\n".join(one.lines(5) for one in lines).strip()
+    return [{"valueString": text}] if text else []
+
+
+def _interpretation(obx: Segment, field: int, repetition: int) -> Json | None:
+    code = obx.peek(field, 1, repetition).upper()
+    if code in _INTERPRETATIONS:
+        obx.use(field, 1, repetition)
+        return coded("v3-ObservationInterpretation", code)
+    if obx.peek(field, 2, repetition):
+        return concept(obx, field, repetition)
+    return without_empty(text=obx.text(field, 1, repetition)) or None
+
+
+def _distinct(concepts: Sequence[Json]) -> list[Json]:
+    return list({str(one): one for one in concepts}.values())

@@ -1,0 +1,93 @@
+"""Convert an order for a test or service (ORC, OBR) to a ServiceRequest, and provide what all orders share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.resources.timing import PRIORITIES, schedules
+from consilium.ingest.readers.hl7v2.syntax.datatypes import (
+    concept,
+    each,
+    entity_identifier,
+    first_person,
+    joined,
+    lookup,
+    notes_of,
+    present,
+    without_empty,
+    wording,
+)
+from consilium.ingest.readers.hl7v2.syntax.groups import Order
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.hl7v2.syntax.times import moment
+
+_ENDING: Final = {
+    **dict.fromkeys(("CA", "CR", "OC"), "cancelled"),
+    **dict.fromkeys(("DC", "DR", "OD", "RP", "RU"), "stopped"),
+    **dict.fromkeys(("HD", "HR", "OH"), "on-hold"),
+}
+"""The order control codes (ORC-1) that take priority over the order status, which may still be the earlier one."""
+_STATUSES: Final = {
+    **dict.fromkeys(("A", "IP", "SC"), "active"),
+    "CM": "completed",
+    "CA": "cancelled",
+    **dict.fromkeys(("DC", "RP"), "stopped"),
+    "HD": "on-hold",
+}
+_STARTING: Final = dict.fromkeys(("NW", "OK", "AF", "RL", "OE", "OR", "RO", "PY"), "active")
+
+
+def order_status(orc: Segment | None) -> str:
+    """Return an order's status as a code of MedicationRequest."""
+    return lookup(orc, 1, _ENDING) or lookup(orc, 5, _STATUSES) or lookup(orc, 1, _STARTING) or "unknown"
+
+
+def order_numbers(order: Order) -> list[Json]:
+    """Return the placer's and the filler's numbers, which ORC and OBR may both hold."""
+    found = (
+        entity_identifier(one, field, kind)
+        for field, kind in ((2, "PLAC"), (3, "FILL"))
+        for one in (order.request, order.common)
+    )
+    return list({str(one): one for one in found if one}.values())
+
+
+def authored(orc: Segment | None) -> str | None:
+    """Return when a new order was written. In other messages, ORC-9 is the time of the change."""
+    return moment(orc, 9) if orc is not None and orc.peek(1).upper() == "NW" else None
+
+
+def service_request(order: Order, obr: Segment) -> Json | None:
+    """Convert an order, or return None if it names no service."""
+    code = concept(obr, 4)
+    if code is None:
+        return None
+    orc = order.common
+    status = order_status(orc)
+    for further in order.timings[1:]:
+        further.drop("a ServiceRequest has only one timing")
+    timings = schedules(order.timings[:1], (orc, 7), (obr, 27))
+    first = timings[0] if timings else None
+    for one in timings[1:]:
+        one.segment.report(one.field, "only the first timing was converted")
+    timing = first.timing if first else {}
+    remarks = [*each(wording, obr, 13, 12, 39), *((first.condition, first.text) if first else ())]
+    return without_empty(
+        resourceType="ServiceRequest",
+        identifier=order_numbers(order),
+        requisition=entity_identifier(orc, 4),
+        status="revoked" if status in ("cancelled", "stopped") else status,
+        intent="order",
+        priority=(first and first.priority) or lookup(obr, 5, PRIORITIES),
+        code=code,
+        orderDetail=each(concept, obr, 46, 47),
+        quantityQuantity=first and first.amount,
+        occurrenceTiming=timing,
+        occurrenceDateTime=None if timing else moment(obr, 6) or moment(obr, 7),
+        asNeededBoolean=True if first and first.is_as_needed else None,
+        authoredOn=authored(orc),
+        requester=first_person(orc, 12) or first_person(obr, 16),
+        reasonCode=[*each(concept, obr, 31), *each(concept, orc, 16)],
+        note=present(without_empty(text=joined(remarks)), *notes_of(orc, obr)),
+    )

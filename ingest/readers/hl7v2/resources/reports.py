@@ -1,0 +1,119 @@
+"""Convert the header of a result (OBR) and its text and files to a DiagnosticReport."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.resources.attachments import attachments, text_attachment
+from consilium.ingest.readers.hl7v2.resources.categories import SECTIONS
+from consilium.ingest.readers.hl7v2.resources.observations import IN_ERROR, STATUSES, status_of
+from consilium.ingest.readers.hl7v2.resources.orders import order_numbers
+from consilium.ingest.readers.hl7v2.resources.values import NARRATIVE, as_text, kind_of
+from consilium.ingest.readers.hl7v2.syntax.datatypes import (
+    UNKNOWN,
+    coded,
+    concept,
+    each,
+    joined,
+    lookup,
+    notes_of,
+    present,
+    without_empty,
+    wording,
+)
+from consilium.ingest.readers.hl7v2.syntax.groups import Order
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.hl7v2.syntax.times import instant, moment
+
+_STATUSES: Final = {
+    "F": "final",
+    "C": "corrected",
+    **dict.fromkeys("PM", "preliminary"),
+    **dict.fromkeys("AR", "partial"),
+    **dict.fromkeys("SION", "registered"),
+    "X": "cancelled",
+}
+_SUFFIXES: Final = frozenset({"GDT", "IMP", "ADT", "REC", "TCM", "MDT", "ANT", "DEV"})
+"""The suffixes of OBX-3 that mark the sections of a narrative report (HL7 v2.5.1 chapter 7.2.3)."""
+_IMPRESSION: Final = "IMP"
+
+
+def is_report_content(obx: Segment) -> bool:
+    """Return whether an OBX is a file or a line of the report itself, instead of a result."""
+    kind = kind_of(obx)
+    is_unnamed = not obx.has_content(obx.source(3))
+    return kind == "ED" or (kind in NARRATIVE | {"ST", ""} and (is_unnamed or _suffix(obx) in _SUFFIXES))
+
+
+def report_times(order: Order) -> Json:
+    """Return the times that a report shares with its results."""
+    obr = order.request
+    start = None if obr is None else moment(obr, 7)
+    end = None if obr is None else moment(obr, 8)
+    if start is None and order.specimens:
+        start = moment(order.specimens[0], 17)
+    is_period = end not in (None, start)
+    return without_empty(
+        effectiveDateTime=None if is_period else start,
+        effectivePeriod=without_empty(start=start, end=end) if is_period else None,
+        issued=None if obr is None else instant(obr, 22),
+    )
+
+
+def report(order: Order, obr: Segment, contents: Sequence[Segment], results: Sequence[str]) -> Json:
+    """Convert an order's OBR. `contents` are its text and files, and `results` are its observations' references."""
+    current = [one for one in contents if status_of(one) != IN_ERROR]
+    for one in contents:
+        lookup(one, 11, STATUSES)
+        if status_of(one) == IN_ERROR:
+            one.drop("the sender withdrew it", is_clinical=False)
+    lines = [(_suffix(one), as_text(one)) for one in current if kind_of(one) != "ED"]
+    for one in current:
+        if kind_of(one) != "ED":
+            one.use(2)
+            one.use(3, 1, 1, 2)
+    status = lookup(obr, 25, _STATUSES) or "unknown"
+    comments = [one["text"] for one in notes_of(order.common, obr, *current)]
+    section = obr.peek(24).upper()
+    return without_empty(
+        resourceType="DiagnosticReport",
+        identifier=order_numbers(order),
+        status=IN_ERROR if contents and not (current or results) else status,
+        category=present(coded("v2-0074", obr.text(24).upper()) if section in SECTIONS else concept(obr, 24)),
+        code=concept(obr, 4) or UNKNOWN,
+        **report_times(order),
+        resultsInterpreter=each(_interpreter, obr, 32),
+        result=[{"reference": one} for one in results],
+        conclusion=joined((*(text for suffix, text in lines if suffix == _IMPRESSION), *comments)),
+        presentedForm=present(
+            text_attachment("\n".join(text for _, text in lines).strip("\n")),
+            *attachments([one for one in current if kind_of(one) == "ED"]),
+        ),
+    )
+
+
+def order_details(order: Order, obr: Segment) -> Json | None:
+    """Return the ServiceRequest to contain in a report if its OBR gives clinical information or a reason."""
+    reasons, information = each(concept, obr, 31), joined(each(wording, obr, 13, 12, 39))
+    if not (reasons or information):
+        return None
+    return without_empty(
+        resourceType="ServiceRequest",
+        id="order",
+        identifier=order_numbers(order),
+        status="unknown",
+        intent="order",
+        reasonCode=reasons,
+        note=present(without_empty(text=information)),
+    )
+
+
+def _suffix(obx: Segment) -> str:
+    return obx.peek(3, 1, 1, 2).upper()
+
+
+def _interpreter(obr: Segment, field: int, repetition: int) -> Json | None:
+    name = joined((obr.text(field, 1, repetition, part) for part in (6, 3, 4, 2, 5)), " ")
+    return without_empty(display=name) or None

@@ -1,0 +1,111 @@
+"""Convert a result's value and unit (OBX-2, OBX-5, OBX-6) to `Observation.value[x]`.
+
+A value that has no FHIR type becomes a string that includes its unit.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.syntax.datatypes import concept, joined, without_empty
+from consilium.ingest.readers.hl7v2.syntax.parser import REPETITIONS_MAX
+from consilium.ingest.readers.hl7v2.syntax.quantities import decimal, unit
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.hl7v2.syntax.times import moment, time_of_day
+
+NARRATIVE: Final = frozenset({"TX", "FT"})
+_NUMERIC: Final = frozenset({"NM", "SN", "NR"})
+_CODED: Final = frozenset({"CE", "CWE", "CNE", "CF", "IS", "ID"})
+_DATES: Final = frozenset({"DT", "TS", "DTM"})
+_NUMBER: Final = r"[+-]?[0-9.,]{1,40}(?:[eE][+-]?[0-9]{1,2})?"
+_STRUCTURED: Final = re.compile(rf"(<=|>=|<|>|=|) ?({_NUMBER})(?: ?([-:/]) ?({_NUMBER}))?")
+_COMPARATORS: Final = str.maketrans({"≤": "<=", "≥": ">="})
+_SN_COMPONENTS: Final = 4
+
+
+def kind_of(obx: Segment) -> str:
+    """Return the value's data type."""
+    return obx.peek(2).upper()
+
+
+def values(obx: Segment) -> list[Json]:
+    """Return a `value[x]` member for each value of a result. The repetitions of a text are its lines."""
+    repetitions = obx.repetitions(5)
+    is_typed = kind_of(obx) in _NUMERIC | _CODED | _DATES and obx.peek(5, 0)
+    if len(repetitions) == 1 or (is_typed and len(repetitions) <= REPETITIONS_MAX):
+        return [found for one in repetitions if (found := _value(obx, one))]
+    found = _string(obx, obx.lines(5).strip())
+    return [found] if found else []
+
+
+def as_text(obx: Segment) -> str:
+    """Return a result as a line of a document. A value that is not text gets its name, unit, range and flags."""
+    if kind_of(obx) in NARRATIVE | {"ST", ""} and not obx.peek(6, 0):
+        return obx.lines(5)
+    value = joined((_spelled(obx, one) for one in obx.repetitions(5)), ", ")
+    if not value:
+        return ""
+    name = obx.text(3, 2) or obx.text(3)
+    remarks = joined((obx.whole(7), *(obx.text(8, 1, one) for one in obx.repetitions(8))), ", ")
+    return joined((name and f"{name}:", value, unit(obx, 6).get("unit"), remarks and f"({remarks})"), " ")
+
+
+def _value(obx: Segment, repetition: int) -> Json:
+    kind = kind_of(obx)
+    if not obx.has_content(obx.peek(5, 0, repetition)) and kind not in NARRATIVE | {"ST"}:
+        return {}
+    if kind in _CODED:
+        return without_empty(valueCodeableConcept=concept(obx, 5, repetition))
+    if kind in _DATES and (when := moment(obx, 5, 1, repetition)):
+        return {"valueDateTime": when}
+    if kind == "DR" and (period := without_empty(start=moment(obx, 5), end=moment(obx, 5, 2))):
+        return {"valuePeriod": period}
+    text = _spelled(obx, repetition)
+    if kind == "TM" and (time := time_of_day(text)):
+        return {"valueTime": time}
+    # Text is a measurement only if it has a unit: "0042" may be a code, and "3-4" a date.
+    is_measured = kind in _NUMERIC or bool(obx.peek(6, 0))
+    return (is_measured and _numeric(obx, text)) or _string(obx, text)
+
+
+def _spelled(obx: Segment, repetition: int) -> str:
+    """Return a value as a person would write it, such as `>1:640` for a structured numeric."""
+    kind, text = kind_of(obx), obx.whole(5, repetition)
+    pieces = text.split(obx.conventions.delimiters.component, _SN_COMPONENTS) if kind in ("SN", "NR") else []
+    if kind == "NR" and len(pieces) == 2:
+        low, high = pieces
+        return f"{low}-{high}" if low and high else f">={low}" if low else f"<={high}"
+    if kind == "SN" and 1 < len(pieces) <= _SN_COMPONENTS:
+        # Two numbers without a separator between them must not run together.
+        is_ordered = not re.search(r"\d", pieces[0]) and (len(pieces) < 3 or not re.search(r"\d", pieces[2]))
+        if is_ordered and (len(pieces) < _SN_COMPONENTS or pieces[2] or not pieces[3]):
+            return "".join(one.strip() for one in pieces)
+        return text.strip(obx.conventions.delimiters.component)
+    return text
+
+
+def _numeric(obx: Segment, text: str) -> Json:
+    found = _STRUCTURED.fullmatch(text.translate(_COMPARATORS)) if len(text) < 100 else None
+    if found is None:
+        return {}
+    comparator, first, separator = found[1].strip("=") and found[1], decimal(found[2]), found[3]
+    second = decimal(found[4] or "")
+    if first is None or (separator and second is None) or (separator == "-" and comparator):
+        return {}
+    if separator == "/" and kind_of(obx) != "SN":
+        return {}  # A blood pressure of 120/80 is not a ratio.
+    if separator == "-" and second is not None and float(bytes(first)) > float(bytes(second)):
+        return {}
+    measure = unit(obx, 6)
+    amount = without_empty(value=first, comparator=comparator, **measure)
+    if separator == "-":
+        return {"valueRange": {"low": amount, "high": {"value": second, **measure}}}
+    if separator:
+        return {"valueRatio": {"numerator": amount, "denominator": {"value": second, **measure}}}
+    return {"valueQuantity": amount}
+
+
+def _string(obx: Segment, text: str) -> Json:
+    return {"valueString": joined((text, unit(obx, 6).get("unit")), " ")} if text else {}

@@ -1,0 +1,229 @@
+"""Convert HL7 v2 codes, identifiers, names and places to FHIR data types.
+
+People, organisations and places become references with a display text, not resources of their own.
+
+Sources: HL7 v2.5.1 chapter 2A; HL7 tables 0203 and 0396; the data type maps of HL7 Version 2 to FHIR.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, TypeVar
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+
+TERMINOLOGY: Final = "http://terminology.hl7.org/CodeSystem"
+IDENTIFIER_TYPES: Final = f"{TERMINOLOGY}/v2-0203"
+UCUM: Final = "http://unitsofmeasure.org"
+UNKNOWN: Final = {
+    "extension": [
+        {"url": "http://hl7.org/fhir/StructureDefinition/data-absent-reason", "valueCode": "unknown"}
+    ]
+}
+"""The content of an element that FHIR requires and the message does not give."""
+
+_T = TypeVar("_T")
+_OID: Final = re.compile(r"[0-2](?:\.(?:0|[1-9]\d*))+")
+_UUID: Final = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
+_URI: Final = re.compile(r"(?:https?://|urn:)\S+")
+_SPACE: Final = re.compile(r"\s+")
+_SYSTEMS: Final[Mapping[str, str]] = {
+    "LN": "http://loinc.org",
+    "LOINC": "http://loinc.org",
+    "SCT": "http://snomed.info/sct",
+    "SNOMED-CT": "http://snomed.info/sct",
+    "SNOMEDCT": "http://snomed.info/sct",
+    "I10": "http://hl7.org/fhir/sid/icd-10",
+    "ICD10": "http://hl7.org/fhir/sid/icd-10",
+    "ICD-10": "http://hl7.org/fhir/sid/icd-10",
+    "I10C": "http://hl7.org/fhir/sid/icd-10-cm",
+    "ICD-10-CM": "http://hl7.org/fhir/sid/icd-10-cm",
+    "ICD10CM": "http://hl7.org/fhir/sid/icd-10-cm",
+    "I9": "http://hl7.org/fhir/sid/icd-9",
+    "I9C": "http://hl7.org/fhir/sid/icd-9-cm",
+    "I9CDX": "http://hl7.org/fhir/sid/icd-9-cm",
+    "RXNORM": "http://www.nlm.nih.gov/research/umls/rxnorm",
+    "RXN": "http://www.nlm.nih.gov/research/umls/rxnorm",
+    "NDC": "http://hl7.org/fhir/sid/ndc",
+    "CVX": "http://hl7.org/fhir/sid/cvx",
+    "C4": "http://www.ama-assn.org/go/cpt",
+    "CPT": "http://www.ama-assn.org/go/cpt",
+    "MVX": "http://hl7.org/fhir/sid/mvx",
+    "NCIT": "http://ncicb.nci.nih.gov/xml/owl/EVS/Thesaurus.owl",
+    "DCM": "http://dicom.nema.org/resources/ontology/DCM",
+    "UNII": "http://fdasis.nlm.nih.gov",
+    "UCUM": UCUM,
+    "ATC": "http://www.whocc.no/atc",
+    "WC": "http://www.whocc.no/atc",
+}
+"""Maps HL7 code system names (table 0396) and common variants to URIs."""
+_TABLE: Final = re.compile(r"HL7(\d{4})")
+
+
+def without_empty(**members: Any) -> Json:
+    """Build a JSON object, omitting empty values."""
+    return {name.rstrip("_"): value for name, value in members.items() if value not in (None, "", [], {})}
+
+
+def present(*values: _T | None) -> list[_T]:
+    """Return the values that are not empty."""
+    return [one for one in values if one]
+
+
+def each(
+    convert: Callable[[Segment, int, int], _T | None], segment: Segment | None, *fields: int
+) -> list[_T]:
+    """Convert every repetition of the given fields, omitting empty results."""
+    if segment is None:
+        return []
+    return present(*(convert(segment, field, one) for field in fields for one in segment.repetitions(field)))
+
+
+def joined(lines: Iterable[str | None], separator: str = "\n") -> str:
+    """Join the non-empty texts."""
+    return separator.join(line for line in lines if line)
+
+
+def lookup(segment: Segment | None, field: int, table: Mapping[str, _T], component: int = 1) -> _T | None:
+    """Translate a code with a table. A code that the table lacks stays unconverted."""
+    found = None if segment is None else table.get(segment.peek(field, component).upper())
+    if segment is not None and found is not None:
+        segment.use(field, 0 if component == 1 else component)
+    return found
+
+
+def coded(system: str, code: str | None) -> Json | None:
+    """Return a CodeableConcept from one of HL7's own code systems, or None if there is no code."""
+    return {"coding": [{"system": f"{TERMINOLOGY}/{system}", "code": code}]} if code else None
+
+
+def concept(segment: Segment, field: int, repetition: int = 1, *, component: int = 0) -> Json | None:
+    """Convert a CE or CWE to a CodeableConcept, or None if it is empty.
+
+    If `component` is given, the code is that component of another data type.
+    """
+
+    def place(number: int) -> tuple[int, int, int, int]:
+        return (field, component, repetition, number) if component else (field, number, repetition, 0)
+
+    if not segment.peek(field, component, repetition):
+        return None
+    text = segment.text(*place(9))
+    codings = []
+    for first in (1, 4, 10):
+        code, display = _SPACE.sub(" ", segment.text(*place(first))), segment.text(*place(first + 1))
+        system = system_of(segment.peek(*place(first + 2))) if code else None
+        if system:
+            segment.use(*place(first + 2))
+        if " " in code and not (system or display):
+            code, display = "", code  # A phrase in the place of a code is text, also for classification.
+        if code or (text and display not in ("", text)):
+            codings.append(without_empty(system=system, code=code, display=display))
+        text = text or display
+    return without_empty(coding=codings, text=text or (codings and codings[0].get("code"))) or None
+
+
+def wording(segment: Segment, field: int, repetition: int = 1) -> str:
+    """Return a field that senders fill with either text or a code, as text."""
+    if not is_coded(segment, field, repetition):
+        return segment.whole(field, repetition).strip(segment.conventions.delimiters.component)
+    return joined(dict.fromkeys(segment.text(field, one, repetition) for one in (2, 5, 9)), "; ")
+
+
+def is_coded(segment: Segment, field: int, repetition: int = 1) -> bool:
+    """Return whether a text field holds a code and its name, instead of text with an unescaped caret."""
+    code, name = (segment.peek(field, one, repetition) for one in (1, 2))
+    return " " not in code and name[:1].isalpha()
+
+
+def notes_of(*segments: Segment | None) -> list[Json]:
+    """Convert the NTE segments that follow the given segments to one Annotation, or to none."""
+    text = "\n".join(note.lines(3) for one in segments if one is not None for note in one.notes).strip()
+    return [{"text": text}] if text else []
+
+
+def system_of(name: str) -> str | None:
+    """Return a code system's URI, or None for a local system."""
+    plain = name.strip().upper()
+    table = _TABLE.fullmatch(plain)
+    if table is not None:
+        return f"http://terminology.hl7.org/CodeSystem/v2-{table[1]}"
+    if _OID.fullmatch(plain):
+        return f"urn:oid:{plain}"
+    return _SYSTEMS.get(plain)
+
+
+def authority(segment: Segment, field: int, component: int, repetition: int = 1) -> str | None:
+    """Convert an assigning authority (HD) to a URI, preferring its universal id to its local name."""
+    name, universal = (segment.peek(field, component, repetition, part) for part in (1, 2))
+    segment.use(field, component, repetition)
+    return universal_authority(universal) or universal_authority(name) or named_authority(name or universal)
+
+
+def universal_authority(name: str) -> str | None:
+    """Return the URI of an assigning authority that is an OID, a UUID or a URI, or else None."""
+    if _OID.fullmatch(name):
+        return f"urn:oid:{name}"
+    if _UUID.fullmatch(name):
+        return f"urn:uuid:{name.lower()}"
+    return name if _URI.fullmatch(name) else None
+
+
+def named_authority(name: str) -> str | None:
+    """Return a URI for an assigning authority that has only a local name."""
+    return f"urn:hl7v2:{re.sub(r'[^A-Za-z0-9._-]', '-', name)}" if name else None
+
+
+def identifier(segment: Segment, field: int, repetition: int = 1) -> Json | None:
+    """Convert a CX to an Identifier, or None if it is empty."""
+    value = segment.text(field, 1, repetition, 1)
+    if not value:
+        return None
+    is_typed = re.fullmatch(r"[A-Za-z0-9]{1,8}", segment.peek(field, 5, repetition, 1))
+    kind = segment.text(field, 5, repetition, 1).upper() if is_typed else None
+    return without_empty(
+        type=coded("v2-0203", kind), system=authority(segment, field, 4, repetition), value=value
+    )
+
+
+def entity_identifier(segment: Segment | None, field: int, kind: str = "") -> Json | None:
+    """Convert an EI, such as an order number, to an Identifier of type `kind`, or None if it is empty."""
+    if segment is None or not segment.peek(field):
+        return None
+    system = universal_authority(segment.peek(field, 3))
+    for component in (3, 4) if system else ():
+        segment.use(field, component)
+    return without_empty(
+        type=coded("v2-0203", kind),
+        system=system or named_authority(segment.text(field, 2)),
+        value=segment.text(field),
+    )
+
+
+def person(segment: Segment, field: int, repetition: int = 1) -> Json | None:
+    """Convert an XCN to a Reference with the person's name and number, or None if it is empty."""
+    prefix, given, middle, suffix = (segment.text(field, one, repetition) for one in (6, 3, 4, 5))
+    name = joined((prefix, given, middle, segment.text(field, 2, repetition, 1), suffix), " ")
+    number = segment.text(field, 1, repetition)
+    if not name or not number:
+        return without_empty(display=name or number) or None
+    system = authority(segment, field, 9, repetition)
+    return {"identifier": without_empty(system=system, value=number), "display": name}
+
+
+def first_person(segment: Segment | None, field: int) -> Json | None:
+    """Convert the first repetition of an XCN, for an element that does not repeat."""
+    return None if segment is None else person(segment, field)
+
+
+def named(segment: Segment, field: int, repetition: int = 1) -> Json | None:
+    """Convert an organisation's name (XON) to a Reference, or None if it is empty."""
+    return without_empty(display=segment.text(field, 1, repetition)) or None
+
+
+def location(segment: Segment, field: int, repetition: int = 1) -> Json | None:
+    """Convert a PL to a Reference that names the place from the facility down to the bed, or None if it is empty."""
+    parts = (segment.text(field, one, repetition, 1) for one in (4, 7, 8, 1, 2, 3, 9))
+    return without_empty(display=joined(parts, ", ")) or None

@@ -1,0 +1,91 @@
+"""Group a patient's segments by the order that they belong to.
+
+Sources: the message structures of HL7 v2.5.1 chapters 4 and 7.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+
+_PHARMACY: Final = frozenset({"RXO", "RXE", "RXD", "RXG", "RXA"})
+_DETAILS: Final = frozenset({"TQ1", "RXR", "RXC"})
+
+
+@dataclass(slots=True)
+class Treatment:
+    """A pharmacy segment with the timings (TQ1), routes (RXR) and components (RXC) that follow it."""
+
+    head: Segment
+    details: list[Segment] = field(default_factory=list)
+
+    def all(self, name: str) -> list[Segment]:
+        """Return the details with this name."""
+        return [one for one in self.details if one.name == name]
+
+
+@dataclass(slots=True)
+class Order:
+    """An order's segments. Those that precede a patient's first order form one without `common` and `request`.
+
+    Attributes:
+        common: The ORC segment.
+        request: The OBR segment.
+        timings: The TQ1 segments that precede any treatment.
+    """
+
+    common: Segment | None = None
+    request: Segment | None = None
+    timings: list[Segment] = field(default_factory=list)
+    treatments: list[Treatment] = field(default_factory=list)
+    results: list[Segment] = field(default_factory=list)
+    specimens: list[Segment] = field(default_factory=list)
+    diagnoses: list[Segment] = field(default_factory=list)
+
+    def treatments_of(self, name: str) -> list[Treatment]:
+        """Return the treatments whose first segment has this name."""
+        return [one for one in self.treatments if one.head.name == name]
+
+    def add(self, segment: Segment) -> None:
+        """Add a segment other than ORC and OBR, if orders contain its type."""
+        name = segment.name
+        if name in _PHARMACY:
+            self.treatments.append(Treatment(segment))
+        elif name in _DETAILS and self.treatments:
+            self.treatments[-1].details.append(segment)
+        else:
+            lists = {"TQ1": self.timings, "OBX": self.results, "SPM": self.specimens, "DG1": self.diagnoses}
+            lists.get(name, []).append(segment)
+
+
+def orders(segments: Sequence[Segment], *, is_vaccination: bool) -> list[Order]:
+    """Group segments into orders. If `is_vaccination` is set, each RXA has its own observations."""
+    found = [Order()]
+    names = [one.name for one in segments if one.name in ("ORC", "OBR", "SPM")]
+    is_by_specimen = names[:1] == ["SPM"]  # In OUL^R22 and OML^O33, a specimen precedes its orders.
+    is_request_first = [name for name in names if name != "SPM"][:2] == ["OBR", "ORC"]
+    specimens: list[Segment] = []
+    for one in segments:
+        last = found[-1]
+        if one.name == "SPM" and is_by_specimen:
+            specimens = [one]
+            found.append(Order(specimens=specimens))
+        elif one.name == "ORC":
+            if is_request_first and last.request is not None and last.common is None and not last.results:
+                last.common = one
+            else:
+                is_request_first = False
+                found.append(Order(one, specimens=[*specimens]))
+        elif one.name == "OBR":
+            if last.common is not None and last.request is None and not last.results:
+                last.request = one
+            else:
+                found.append(Order(None if is_request_first else last.common, one, specimens=[*specimens]))
+        else:
+            if one.name == "RXA" and is_vaccination and (last.treatments or last.results):
+                found.append(Order(last.common))
+            found[-1].add(one)
+    return found

@@ -1,0 +1,136 @@
+"""Split a decoded message into segments, within limits that keep time and memory proportional to its size.
+
+Source: HL7 v2.5.1 chapters 2.5 and 2.10.2 (ADD).
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from consilium.ingest.readers.hl7v2.syntax.escapes import Delimiters
+from consilium.ingest.readers.hl7v2.syntax.segments import Conventions, Segment
+from consilium.ingest.validation.problems import BundleRefused, Problem, refuse
+
+SEGMENTS_MAX: Final = 10_000
+FIELDS_MAX: Final = 500
+REPETITIONS_MAX: Final = 100
+TEXT_REPETITIONS_MAX: Final = 20_000
+"""The limit for OBX-5, NTE-3 and the fields of Z segments, in which each repetition may be a line of text."""
+DELIMITERS_MAX: Final = 1_000_000
+
+_TEXT_FIELDS: Final = {"OBX": 5, "NTE": 3}
+_BETWEEN_NOTES: Final = frozenset({"PRT", "ROL", "TCD", "SID", "TQ1", "TQ2"})
+"""The segments that may stand between a segment and its notes."""
+_STATUS: Final = re.compile(r"[ABCDFINOPRSUVWX]")
+_COMMENT_TYPE: Final = re.compile(r"[A-Z0-9_]{0,12}")
+_ABSENT: Final = "\ud800\ud801\ud802"
+"""Stand-ins for the delimiters that MSH-2 omits. No decoded text contains them."""
+
+
+def malformed(path: str, reason: str, code: str = "bundle.bad_message") -> BundleRefused:
+    """Return the error that rejects a message because of the segment or field in `path`."""
+    return refuse([Problem(code, path, reason)])
+
+
+def delimiters_of(header: bytes) -> Delimiters:
+    """Return the delimiters that an MSH segment declares. Raises Refused `bundle.bad_message`."""
+    separator, declared = header[3:4], header[4:10].partition(header[3:4] or b"|")[0]
+    if separator not in header[4:10] or not separator:
+        raise malformed("MSH-2", "the message header (MSH) is incomplete: it may be cut off")
+    text = (separator + declared).decode("latin-1")
+    if len(declared) < 2 or len(set(text)) < len(text) or not re.fullmatch(r"[!-/:-@\[-`{-~]+", text):
+        raise malformed("MSH-2", "the encoding characters must be distinct punctuation marks, such as ^~\\&")
+    return Delimiters(*(text + _ABSENT[len(text) - 3 :])[:5])
+
+
+def check_size(segments: Sequence[bytes], delimiters: Delimiters) -> None:
+    """Check a message's limits before it is decoded. Raises Refused `bundle.oversized`."""
+    marks = [one.encode() for one in delimiters if one not in _ABSENT]
+    numbers: Counter[bytes] = Counter()
+    total = 0
+    for position, one in enumerate(segments):
+        numbers[one[:3]] += 1
+        counts = [one.count(mark) for mark in marks]
+        total += sum(counts)
+        if position == SEGMENTS_MAX:
+            reason = f"the message has more than {SEGMENTS_MAX} segments"
+        elif counts[0] > FIELDS_MAX:
+            reason = f"the segment has more than {FIELDS_MAX} fields"
+        elif total > DELIMITERS_MAX:
+            reason = f"the message has more than {DELIMITERS_MAX} delimiters"
+        else:
+            continue
+        raise malformed(
+            f"{one[:3].decode('ascii', 'replace')}[{numbers[one[:3]]}]", reason, "bundle.oversized"
+        )
+
+
+def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
+    """Decode and parse a message's segments. Raises Refused `bundle.bad_message` or `bundle.oversized`."""
+    numbers: Counter[bytes] = Counter()
+    segments: list[Segment] = []
+    start = raw[0][:8]
+    for pieces in _continued(raw):
+        numbers[pieces[0][:3]] += 1
+        content = b"".join([pieces[0], *(one[4:] for one in pieces[1:])])
+        text = content.decode(conventions.encoding, "replace")
+        segment = Segment(text, b"\r".join(pieces), numbers[pieces[0][:3]], conventions)
+        if content.find(start, 1) > 0:
+            raise malformed(segment.label, "another message starts inside the segment: end its line first")
+        _rejoin_text(segment)
+        if text.count(conventions.delimiters.repetition) >= REPETITIONS_MAX:
+            _check_repetitions(segment)
+        segments.append(segment)
+    _attach_notes(segments)
+    return segments
+
+
+def _continued(raw: Sequence[bytes]) -> Iterator[list[bytes]]:
+    """Yield each segment with the ADD segments that continue it."""
+    pieces = [raw[0]]
+    for one in raw[1:]:
+        if one[:3] == b"ADD":
+            pieces.append(one)
+        else:
+            yield pieces
+            pieces = [one]
+    yield pieces
+
+
+def _check_repetitions(segment: Segment) -> None:
+    for field in range(1, len(segment) + 1):
+        is_text = _TEXT_FIELDS.get(segment.name) == field or segment.name.startswith("Z")
+        limit = TEXT_REPETITIONS_MAX if is_text else REPETITIONS_MAX
+        if len(segment.repetitions(field)) > limit:
+            reason = f"the field has more than {limit} repetitions"
+            raise malformed(f"{segment.label}-{field}", reason, "bundle.oversized")
+
+
+def _rejoin_text(segment: Segment) -> None:
+    """Repair a result or comment whose text contains unescaped field separators.
+
+    A result shows them by a status that has moved past OBX-11, and a comment by text in NTE-4.
+    """
+    if segment.name == "OBX" and segment.peek(2).upper() in ("TX", "FT", "ST"):
+        if _STATUS.fullmatch(segment.source(11)) or not re.search(r"[^\W\d]", segment.source(5)):
+            return
+        for count in range(1, len(segment) - 10):
+            if _STATUS.fullmatch(segment.source(11 + count)):
+                if any(segment.source(5 + one) for one in range(1, count + 1)):
+                    segment.rejoin(5, count)
+                return
+    elif segment.name == "NTE" and not _COMMENT_TYPE.fullmatch(segment.source(4)) and not segment.peek(4, 2):
+        segment.rejoin(3, len(segment) - 3)
+
+
+def _attach_notes(segments: Sequence[Segment]) -> None:
+    notes: list[Segment] = []
+    for one in reversed(segments):
+        if one.name == "NTE":
+            notes.append(one)
+        elif one.name not in _BETWEEN_NOTES and not one.name.startswith("Z"):
+            one.notes = tuple(reversed(notes))
+            notes = []

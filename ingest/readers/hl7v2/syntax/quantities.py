@@ -1,0 +1,79 @@
+"""Convert HL7 v2 numbers and units to FHIR quantities, keeping every digit.
+
+Sources: HL7 v2.5.1 chapter 2A (CQ, NM); the data type maps of HL7 Version 2 to FHIR.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import msgspec
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.syntax.datatypes import UCUM, system_of, without_empty
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+
+_NUMBER: Final = re.compile(r"([+-]?)([0-9]{0,30})(?:[.,]([0-9]{0,30}))?([eE][+-]?[0-9]{1,2})?")
+_THOUSANDS: Final = re.compile(r"[+-]?[1-9][0-9]{0,2},[0-9]{3}")
+"""`1,250` is 1.25 in one country and 1250 in another, so it is not read as a number."""
+_EXPONENT: Final = re.compile(
+    r"(?<=10)\^(?=[+-]?\d)|(?<=[ms])\^(?=[23](?![\d.*]))|(?<=[A-Za-z])\^(?=-[123]\b)"
+)
+"""A caret that belongs to a unit, as in `10^9/L` or `kg/m^2`."""
+_COUNT: Final = re.compile(r"[0-9]{1,9}")
+
+
+def decimal(text: str) -> msgspec.Raw | None:
+    """Convert a number with a decimal point or comma to JSON, or return None if it is not one or is ambiguous."""
+    found = _NUMBER.fullmatch(text)
+    if found is None or not (found[2] or found[3]) or _THOUSANDS.fullmatch(text):
+        return None
+    fraction = f".{found[3]}" if found[3] else ""
+    return msgspec.Raw(
+        f"{found[1].strip('+')}{found[2].lstrip('0') or '0'}{fraction}{found[4] or ''}".encode()
+    )
+
+
+def count(segment: Segment, field: int, component: int = 1) -> int | None:
+    """Convert a whole number. Anything else stays unconverted."""
+    return int(segment.text(field, component)) if _COUNT.fullmatch(segment.peek(field, component)) else None
+
+
+def unit(segment: Segment, field: int) -> Json:
+    """Convert a unit (CE) to the members of a Quantity."""
+    written = segment.source(field).partition(segment.conventions.delimiters.repetition)[0]
+    if segment.conventions.delimiters.component == "^" and _EXPONENT.search(written):
+        segment.use(field)
+        pieces = _EXPONENT.sub("\r", written).split("^", 3)
+        code, name, system = (
+            segment.unescaped(one.replace("\r", "^")).strip() for one in [*pieces, "", ""][:3]
+        )
+        return _unit(code, name, system)
+    is_ucum = system_of(segment.peek(field, 3)) == UCUM
+    name = segment.text(field, 2)
+    code = segment.text(field) if is_ucum or not name or name == segment.peek(field) else ""
+    return _unit(code, name, segment.text(field, 3) if is_ucum else "")
+
+
+def quantity(segment: Segment, field: int, unit_field: int) -> Json | None:
+    """Convert a number and the unit in another field. If the number is missing or invalid, both stay unconverted."""
+    value = decimal(segment.peek(field, 0))
+    if value is None:
+        return None
+    segment.use(field)
+    return {"value": value, **unit(segment, unit_field)}
+
+
+def composite_quantity(segment: Segment, field: int) -> Json | None:
+    """Convert a CQ, which holds a number and its unit."""
+    value = decimal(segment.peek(field))
+    if value is None:
+        return None
+    segment.use(field)
+    return {"value": value, **_unit(*(segment.peek(field, 2, 1, part) for part in (1, 2, 3)))}
+
+
+def _unit(code: str, name: str, system: str) -> Json:
+    is_ucum = bool(code) and system_of(system) == UCUM
+    return without_empty(unit=name or code, system=UCUM if is_ucum else None, code=code if is_ucum else None)

@@ -1,0 +1,230 @@
+"""Read the fields of an HL7 v2 segment, and track which of them the conversion has used.
+
+`text`, `whole` and `lines` mark a value as converted, and `peek` does not. `leftovers` returns everything else, so a
+mapping cannot drop a value by omission. An absent value, an empty one and `""` (the delete marker) all read as an
+empty string.
+
+Source: HL7 v2.5.1 chapter 2.5.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import tzinfo
+from typing import Final, NamedTuple
+
+from consilium.ingest.readers.hl7v2.syntax.escapes import Delimiters, unescape
+
+COMPONENTS_MAX: Final = 32
+"""No data type has more components. Any further ones stay part of the last."""
+_DELETED: Final = '""'
+_ALL: Final = -1
+_FIELD_BITS: Final = 16
+
+
+@dataclass(slots=True)
+class Conventions:
+    """How one message is written.
+
+    Attributes:
+        zone: The zone of times that have none, if it is known.
+        offset: The UTC offset in MSH-7, if it has one.
+    """
+
+    delimiters: Delimiters
+    encoding: str
+    zone: tzinfo | None = None
+    offset: tzinfo | None = None
+
+
+class Leftover(NamedTuple):
+    """An unconverted value. `repetition` is 0 if the field does not repeat, and `component` is 0 for a whole one."""
+
+    field: int
+    repetition: int
+    component: int
+    value: str
+    reason: str = ""
+
+
+class Segment:
+    """One segment. Fields, repetitions and components are numbered from 1, as in HL7.
+
+    Attributes:
+        number: Its position among the message's segments of the same name.
+        raw: Its bytes in the message.
+        notes: The NTE segments that follow it.
+        dropped: The reason why none of it was converted and whether that matters clinically, or None.
+    """
+
+    __slots__ = (
+        "_fields",
+        "_problems",
+        "_split",
+        "_used",
+        "conventions",
+        "dropped",
+        "name",
+        "notes",
+        "number",
+        "raw",
+    )
+
+    def __init__(self, text: str, raw: bytes, number: int, conventions: Conventions) -> None:
+        self._fields = text.split(conventions.delimiters.field)
+        self.name = self._fields[0]
+        if self.name in ("MSH", "BHS", "FHS"):
+            self._fields[1:2] = ["", ""]  # MSH-1 and MSH-2 are the delimiters.
+        self.number = number
+        self.raw = raw
+        self.conventions = conventions
+        self.notes: tuple[Segment, ...] = ()
+        self.dropped: tuple[str, bool] | None = None
+        self._used: dict[int, int] = {}
+        """A bit for each used subcomponent, by field and repetition."""
+        self._problems: tuple[tuple[int, str], ...] = ()
+        self._split: tuple[int, list[str]] | None = None
+
+    def __len__(self) -> int:
+        """Return the number of the last field."""
+        return len(self._fields) - 1
+
+    @property
+    def label(self) -> str:
+        """The segment's name and position, such as `OBX[2]`."""
+        return f"{self.name}[{self.number}]"
+
+    @property
+    def is_used(self) -> bool:
+        """Whether the conversion has used any of its values."""
+        return bool(self._used or self._problems)
+
+    def source(self, field: int = 0) -> str:
+        """Return a field, or the whole segment, as the sender wrote it."""
+        if not field:
+            return self.raw.decode(self.conventions.encoding, "replace")
+        return self._fields[field] if field < len(self._fields) else ""
+
+    def peek(self, field: int, component: int = 1, repetition: int = 1, part: int = 0) -> str:
+        """Return an unescaped value without marking it. A `component` or `part` of 0 includes all of them."""
+        found = self._repetition(field, repetition)
+        if not found:
+            return ""
+        delimiters = self.conventions.delimiters
+        for number, separator in ((component, delimiters.component), (part, delimiters.subcomponent)):
+            if number:
+                pieces = found.split(separator, min(number, COMPONENTS_MAX - 1))
+                found = pieces[number - 1] if number <= len(pieces) else ""
+        return self.unescaped(found).strip()
+
+    def text(self, field: int, component: int = 1, repetition: int = 1, part: int = 0) -> str:
+        """Return an unescaped value, and mark it as converted."""
+        found = self.peek(field, component, repetition, part)
+        if found:
+            self.use(field, component, repetition, part)
+        return found
+
+    def whole(self, field: int, repetition: int = 1) -> str:
+        """Return a repetition with any unescaped delimiters in it, and mark it as converted."""
+        return self.text(field, 0, repetition)
+
+    def lines(self, field: int) -> str:
+        """Return a text field with one line for each repetition, and mark it as converted.
+
+        A tilde that starts a number, as in "a nodule of ~5 mm", is text.
+        """
+        found = self.source(field)
+        if not found:
+            return ""
+        self.use_field(field)
+        separator = self.conventions.delimiters.repetition
+        if separator in found:
+            found = re.sub(
+                r"(?<=[^\s(])~|~(?![0-9])" if separator == "~" else re.escape(separator), "\n", found
+            )
+        return self.unescaped(found).rstrip()
+
+    def repetitions(self, field: int) -> range:
+        """Return the repetition numbers of a field."""
+        found = self.source(field)
+        return range(1, found.count(self.conventions.delimiters.repetition) + 2 if found else 1)
+
+    def unescaped(self, text: str) -> str:
+        """Decode a piece of this segment."""
+        if text == _DELETED:
+            return ""
+        return unescape(text, self.conventions.delimiters, self.conventions.encoding)
+
+    def use(self, field: int, component: int = 0, repetition: int = 1, part: int = 0) -> None:
+        """Mark a value as converted. A `component` or `part` of 0 includes all of them."""
+        if not self.source(field):
+            return
+        key = field | repetition << _FIELD_BITS
+        self._used[key] = self._used.get(key, 0) | _bits(component, part)
+
+    def use_field(self, field: int) -> None:
+        """Mark all repetitions of a field as converted."""
+        if self.source(field):
+            self._used[field] = _ALL
+
+    def report(self, field: int, reason: str) -> None:
+        """List a whole field as unconverted, even if a part of it was used."""
+        if all(field != known for known, _ in self._problems):
+            self._problems += ((field, reason),)
+
+    def drop(self, reason: str, *, is_clinical: bool = True) -> None:
+        """List the whole segment and its notes as unconverted, even if parts of them were used."""
+        for one in (self, *self.notes):
+            one.dropped = (reason, is_clinical)
+
+    def rejoin(self, field: int, count: int) -> None:
+        """Append the next `count` fields to a text field whose field separators the sender did not escape."""
+        span = slice(field, field + count + 1)
+        self._fields[span] = [self.conventions.delimiters.field.join(self._fields[span])]
+        self._split = None
+
+    def leftovers(self) -> Iterator[Leftover]:
+        """Yield each non-empty value that was not converted."""
+        problems = dict(self._problems)
+        for field, value in enumerate(self._fields):
+            if field in problems:
+                yield Leftover(field, 0, 0, value, problems[field])
+            elif field and value and field not in self._used:
+                repetitions = self.repetitions(field)
+                for one in repetitions:
+                    yield from self._unused(field, one, one if len(repetitions) > 1 else 0)
+
+    def has_content(self, text: str) -> bool:
+        """Return whether a piece of this segment holds more than delimiters."""
+        return bool(text.strip("".join(self.conventions.delimiters) + '" \t\n'))
+
+    def _unused(self, field: int, repetition: int, shown: int) -> Iterator[Leftover]:
+        used = self._used.get(field | repetition << _FIELD_BITS, 0)
+        found = self._repetition(field, repetition)
+        if used == _ALL or not self.has_content(found):
+            return
+        if not used:
+            yield Leftover(field, shown, 0, found)
+            return
+        delimiters = self.conventions.delimiters
+        for number, component in enumerate(found.split(delimiters.component, COMPONENTS_MAX - 1), 1):
+            parts = component.split(delimiters.subcomponent, COMPONENTS_MAX - 1)
+            if any(self.has_content(one) and not used & _bits(number, at) for at, one in enumerate(parts, 1)):
+                yield Leftover(field, shown, number, component)
+
+    def _repetition(self, field: int, repetition: int) -> str:
+        found = self.source(field)
+        separator = self.conventions.delimiters.repetition
+        if separator not in found:
+            return found if repetition == 1 else ""
+        if self._split is None or self._split[0] != field:
+            self._split = (field, found.split(separator))
+        return self._split[1][repetition - 1] if repetition <= len(self._split[1]) else ""
+
+
+def _bits(component: int, part: int) -> int:
+    if not component:
+        return _ALL
+    return (1 << part - 1 if part else (1 << COMPONENTS_MAX) - 1) << (component - 1) * COMPONENTS_MAX
