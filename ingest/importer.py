@@ -2,8 +2,9 @@
 
     done = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
 
-This API is for programs that know the patient and hold their wallet. Unlike `consilium records import`, it does not
-match patients or detect repeated imports. Both enrol patients through `ingest.enrolment`.
+This API is for programs that know the patient and hold their wallet, so it does not match patients. It recognises
+duplicates and versions as `consilium records import` does, but it reads the institution's records in the chart instead
+of a journal. Both enrol patients through `ingest.enrolment`.
 """
 
 from __future__ import annotations
@@ -11,21 +12,27 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 
 from consilium.client.custody import institutions
-from consilium.client.operations.records import records, writing
+from consilium.client.events import wait_until_visible
+from consilium.client.operations.records import corrections, records, writing
 from consilium.client.operations.records.records import Imported
 from consilium.client.rpc import RpcClient
-from consilium.client.session import Session
+from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records as charts
 from consilium.ingest import enrolment
 from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
+from consilium.ingest.matching.deduplication import DeduplicationResult, RecordDeduplicator
+from consilium.ingest.matching.fingerprints import Fingerprinter
+from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines
+from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.readers.input_files import read_chart
+from consilium.ingest.revisions import RevisionResolver
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems
 from consilium.ledger.errors import Refused
@@ -35,18 +42,25 @@ from consilium.ledger.errors import Refused
 class Recorded(Imported):
     """The result of an import.
 
+    `records` has an id for each entry. For a skipped entry, it is that of the record in the chart. If all entries were
+    skipped, `bundle` and `transactions` are empty.
+
     Attributes:
-        classes: Each record's sensitivity categories, as `contracts.kernel.classes` codes.
+        classes: Each entry's sensitivity categories, as `contracts.kernel.classes` codes.
         unserved: Custodians without a key share. Sensitive records are unreadable until `records.deliver_shares`
             runs.
         left_out: The invalid entries that were skipped.
         sensitive: The categories of referenceable records. Pass it to the next import as `earlier`.
+        skipped: The number of entries that the chart already had, in the same or a newer version.
+        corrected: The number of entries that replaced an earlier version.
     """
 
     classes: tuple[tuple[int, ...], ...] = ()
     unserved: tuple[bytes, ...] = ()
     left_out: tuple[str, ...] = ()
     sensitive: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    skipped: int = 0
+    corrected: int = 0
 
 
 async def import_bundle(
@@ -59,6 +73,7 @@ async def import_bundle(
     partial: bool = False,
     classification: bytes | None = None,
     earlier: Mapping[str, tuple[int, ...]] | None = None,
+    again: bool = False,
 ) -> Recorded:
     """Import one patient's FHIR data as the session's institution.
 
@@ -74,6 +89,7 @@ async def import_bundle(
         partial: Skip invalid entries instead of failing.
         classification: The contents of the institution's `classification_file`.
         earlier: `sensitive` from the patient's earlier imports.
+        again: Record every entry as new, without reading the chart for duplicates and earlier versions.
 
     Returns:
         The recorded entries and their categories.
@@ -96,19 +112,55 @@ async def import_bundle(
     others = await _institutions(session, custodians)
     await _opened(session, owner, save or _keep_nothing, others)
     await writing.invite(owner, session.identity)
-    imported = await records.import_records(
-        session,
-        patient.identity,
-        prepared.payloads,
-        class_map=await records.class_map_from(session, patient),
-        vaults=[one for one in custodians if one.has_token and one is not session.rpc],
-    )
+    class_map = await records.class_map_from(session, patient)
+    payloads = [replace(one, record=new_id()) for one in prepared.payloads]
+    found = DeduplicationResult(payloads=list(payloads))
+    if not again and (lines := await own_lines(session, patient.identity)):
+        await wait_until_visible(session.rpc)
+        index = RecordIndex(one for _, one in await fingerprint_records(session, patient.identity, lines, {}))
+        deduplicator = RecordDeduplicator(Fingerprinter(session.wallet.root, patient.identity), index)
+        found = await asyncio.to_thread(deduplicator.sort, payloads, parsed.entries)
+        await RevisionResolver(session, table).resolve(patient.identity, found, class_map, None)
+    links = found.corrected if found.corrected and await corrections.can_correct(session) else {}
+    if found.payloads:
+        imported = await records.import_records(
+            session,
+            patient.identity,
+            found.payloads,
+            class_map=class_map,
+            vaults=[one for one in custodians if one.has_token and one is not session.rpc],
+            closing=lambda: corrections.correction_operations(session, links),
+        )
+    else:
+        imported = await records.empty_import(session, patient.identity)
+    classes = {one.record: one.classes for one in (*payloads, *found.payloads)}
+    whole = await _with_skipped(session, imported, [one.record or b"" for one in payloads], found.same)
     return Recorded(
-        **{one.name: getattr(imported, one.name) for one in fields(Imported)},
-        classes=tuple(one.classes for one in prepared.payloads),
+        **{one.name: getattr(whole, one.name) for one in fields(Imported)},
+        classes=tuple(classes[one.record] for one in payloads),
         unserved=await enrolment.unserved(session, imported, others),
         left_out=tuple(map(str, left_out.listed)),
         sensitive={**(earlier or {}), **sensitive},
+        skipped=found.known + found.older + found.erased,
+        corrected=len(links),
+    )
+
+
+async def _with_skipped(
+    session: Session, imported: Imported, assigned: Sequence[bytes], same: Mapping[bytes, bytes]
+) -> Imported:
+    """Return an import's result with a record for each assigned id, which for a skipped entry is the existing one."""
+    places = dict(zip(imported.records, imported.compartments, strict=True))
+    identifiers = list(assigned)
+    while not same.keys().isdisjoint(
+        identifiers
+    ):  # A version may be skipped for one that is skipped in turn.
+        identifiers = [same.get(one, one) for one in identifiers]
+    existing = [one for one in identifiers if one not in places]
+    for identifier, record in zip(existing, await session.states(charts.RECORDS, existing), strict=True):
+        places[identifier] = b"" if record is None else record.compartment
+    return replace(
+        imported, records=tuple(identifiers), compartments=tuple(places[one] for one in identifiers)
     )
 
 

@@ -21,7 +21,7 @@ from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent import representation
 from consilium.client.operations.records import records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
-from consilium.client.rpc import RpcClient
+from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session
 from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
@@ -33,7 +33,7 @@ from consilium.contracts.records import records
 from consilium.database.journal import wait_until_shipped
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
-from consilium.ingest.chart_writer import BundleOutbox, ChartWriter, Closing, Eraser, categories_of
+from consilium.ingest.chart_writer import BundleOutbox, ChartWriter, Closing
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.managed_accounts import ManagedAccounts
@@ -48,6 +48,7 @@ from consilium.ingest.matching.patient_matching import (
 )
 from consilium.ingest.matching.reconciliation import reconcile
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.revisions import Eraser, RevisionResolver, categories_of
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ingest.validation.source_versions import SourceVersion
@@ -276,7 +277,7 @@ class Intake:
         table: The classification table. Defaults to the network's.
         recorder: The session of a practitioner who signs the records on the institution's behalf.
         welcomed: A cache of patients whose accounts are already set up, for long-running importers.
-        reconciled: A cache of patients whose records the journal is known to have.
+        reconciled: A cache of the event up to which the journal is known to have each patient's records.
     """
 
     def __init__(
@@ -294,21 +295,20 @@ class Intake:
         table: Table | None = None,
         recorder: Session | None = None,
         welcomed: dict[bytes, ClassMap] | None = None,
-        reconciled: set[bytes] | None = None,
+        reconciled: dict[bytes, Cursor] | None = None,
     ) -> None:
         self._rpc = rpc
         self._genesis = genesis
         self._session = Session(rpc, genesis, institution)
-        self._reconciled = set() if reconciled is None else reconciled
+        self._reconciled = {} if reconciled is None else reconciled
         self._welcomed = welcomed
         self._accounts = accounts
         self._journal = journal
         self._others = dict(others or {})
         self._whose = PatientMatcher(accounts, journal, systems, word)
         self._classing = ImportClassifier(self._session, journal, table)
-        self._writer = ChartWriter(
-            self._session, recorder or self._session, journal, self._classing.table, tuple(vaults)
-        )
+        self._writer = ChartWriter(self._session, recorder or self._session, journal, tuple(vaults))
+        self._revisions = RevisionResolver(self._session, self._classing.table)
 
     async def require_importable(self, file: ValidatedFile, *, again: bool = False) -> None:
         """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not
@@ -397,13 +397,19 @@ class Intake:
             await enrolment.require_custody(self._session, patient)
             await asyncio.to_thread(self._whose.opened, file, patient)
         await self._follow_moves(patient, found, run.move if run else self._withdraw)
-        await self._writer.resolve(patient, found, class_map, run.erase if run else None)
+        await self._revisions.resolve(patient, found, class_map, run.erase if run else None)
         if wallet is None:
             notes += await self._delivery_notes(patient, found.payloads)
         result = partial(FileImportResult, file.path, known=found.known, same=found.same)
         if not found.payloads:
             await asyncio.to_thread(self._writer.observe, patient, found)
-            return result(await self._empty_import(patient), 0, (), notes + found.notes, corrected=corrected)
+            return result(
+                await recording.empty_import(self._session, patient),
+                0,
+                (),
+                notes + found.notes,
+                corrected=corrected,
+            )
         if run is not None:
             await run.keep_same(found.same)
         await self._classing.note(file.bundle, patient, prepared)
@@ -445,22 +451,16 @@ class Intake:
 
     async def _index(self, patient: bytes, wallet: Wallet | None) -> RecordIndex:
         """Return the index of the institution's records in a chart, including those that the journal lacked."""
-        if patient not in self._reconciled:
-            if found := await reconcile(self._session, self._journal, patient):
-                general, _, _ = await recording.general_compartment(self._session, patient)
-                class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
-                await self._classing.note_found(
-                    patient,
-                    [
-                        (one, categories_of(line, class_map))
-                        for line, one in found
-                        if line.compartment != general
-                    ],
-                )
-                await asyncio.to_thread(
-                    self._journal.note_recorded, patient, b"", [one for _, one in found], {}
-                )
-            self._reconciled.add(patient)
+        found, cursor = await reconcile(self._session, self._journal, patient, self._reconciled.get(patient))
+        if found:
+            general, _, _ = await recording.general_compartment(self._session, patient)
+            class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
+            await self._classing.note_found(
+                patient,
+                [(one, categories_of(line, class_map)) for line, one in found if line.compartment != general],
+            )
+            await asyncio.to_thread(self._journal.note_recorded, patient, b"", [one for _, one in found], {})
+        self._reconciled[patient] = cursor
         return await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
 
     def _deduplicator(self, patient: bytes, index: RecordIndex, seed: bytes = b"") -> RecordDeduplicator:
@@ -492,17 +492,11 @@ class Intake:
         """Withdraw resources from a chart whose wallet may not be at hand."""
         index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
         found = self._deduplicator(patient, index).sort((), (), deletions)
-        await self._writer.resolve(patient, found, None, None)
+        await self._revisions.resolve(patient, found, None, None)
         if found.payloads:
             await self._writer.anchor(patient, secrets.token_bytes(32), found, None)
         else:
             await asyncio.to_thread(self._writer.observe, patient, found)
-
-    async def _empty_import(self, patient: bytes) -> Imported:
-        """Return an empty result for a file that contained only duplicates."""
-        general, _, _ = await recording.general_compartment(self._session, patient)
-        height = int((await self._rpc.status())["height"])
-        return Imported(patient, general, b"", (), (), (), height)
 
     async def _prepare_account(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> ClassMap:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category

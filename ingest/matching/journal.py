@@ -295,6 +295,12 @@ class IntakeJournal:
                 for row in transaction.execute(_IMPORTS_OF_FILE, {"file": self._file(file)}).all()
             ]
 
+    def has_finished(self, bundles: Iterable[bytes]) -> bool:
+        """Return whether all these bundles belong to finished imports."""
+        with self.database.read() as transaction:
+            rows = (transaction.execute(_IMPORT, {"of": self._bundle(one)}).first() for one in bundles)
+            return all(row is not None and row.is_done for row in rows)
+
     def count_imports(self, identity: bytes) -> int:
         """Return the number of an account's imports."""
         query = sa.select(sa.func.count()).where(IMPORTS.c.patient == self.database.patient_ref(identity))

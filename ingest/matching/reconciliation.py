@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.events import events_of, wait_until_visible
 from consilium.client.operations.charts.moving import open_own
-from consilium.client.operations.network.history import RecordLine, in_parts, records_of
+from consilium.client.operations.network.history import EVENT_BYTES_MAX, RecordLine, in_parts, records_of
+from consilium.client.rpc import BEFORE_ALL, Cursor
 from consilium.client.session import Session
 from consilium.contracts.records import records
 from consilium.ingest.matching.fingerprints import (
@@ -24,14 +26,20 @@ from consilium.ingest.matching.fingerprints import (
     derived_references,
     parse,
 )
-from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:  # The SDK uses this module without loading the database layer.
+    from consilium.ingest.matching.journal import IntakeJournal
 
 READ_AT_ONCE_MAX: Final = 16
 """The number of records that are decrypted together, which bounds the memory."""
 _UNREADABLE: Final = ("vault.unknown", "vault.deleted", "vault.oversized", "sealing.", "erasure.")
 _FHIR_JSON: Final = "application/fhir+json"
+
+
+Fingerprinted = tuple[RecordLine, RecordFingerprint]
 
 
 class OwnRecord(NamedTuple):
@@ -60,25 +68,48 @@ async def read_own_record(session: Session, identifier: bytes) -> OwnRecord | No
 
 
 async def reconcile(
-    session: Session, journal: IntakeJournal, patient: bytes
-) -> list[tuple[RecordLine, RecordFingerprint]]:
-    """Fingerprint the institution's records in a chart that the journal does not fully know, and return them.
+    session: Session, journal: IntakeJournal, patient: bytes, after: Cursor | None = None
+) -> tuple[list[Fingerprinted], Cursor]:
+    """Fingerprint the institution's records in a chart that the journal does not fully know. The caller stores them.
 
-    The caller stores the fingerprints. Raises Refused `rpc.*` or `database.*`.
+    Also return the position to pass as `after` next time, with which an unchanged chart costs one request.
+
+    Raises:
+        Refused: `rpc.*` or `database.*`.
     """
-    lines = [
-        one
-        for one in await records_of(session.rpc, patient)
-        if one.visible and one.author == session.identity
+    kinds = [records.COMPLETED.name]
+    events = [one async for one in events_of(session.rpc, kinds, patient, after or BEFORE_ALL)]
+    cursor = events[-1].cursor if events else after or BEFORE_ALL
+    bundles = [
+        codec.decode(one.event.data, records.Completed, EVENT_BYTES_MAX).bundle
+        for one in events
+        if one.event.subjects[1] == session.identity
     ]
-    if not lines:
-        return []
+    if not bundles or (after is not None and await asyncio.to_thread(journal.has_finished, bundles)):
+        return [], cursor
+    lines = await own_lines(session, patient)
     known = await asyncio.to_thread(_by_record, journal, patient)
-    if bundles := {one.bundle for one in lines if one.record not in known}:
+    if unknown := {one.bundle for one in lines if one.record not in known}:
         # An import may have completed without learning so, and its own fingerprints are the better ones.
-        await asyncio.to_thread(journal.finish, *bundles)
+        await asyncio.to_thread(journal.finish, *unknown)
+        await wait_until_visible(session.rpc)
         known = await asyncio.to_thread(_by_record, journal, patient)
+    return await fingerprint_records(session, patient, lines, known), cursor
+
+
+async def own_lines(session: Session, patient: bytes) -> list[RecordLine]:
+    """Return the institution's readable records in a chart, with all their versions."""
+    lines = await records_of(session.rpc, patient)
+    return [one for one in lines if one.visible and one.author == session.identity]
+
+
+async def fingerprint_records(
+    session: Session, patient: bytes, lines: Sequence[RecordLine], known: Mapping[bytes, RecordFingerprint]
+) -> list[Fingerprinted]:
+    """Decrypt and fingerprint those of `own_lines` that are not fully `known`, oldest first."""
     missing = [one for one in _oldest_first(lines) if one.record not in known or not known[one.record].kind]
+    if not missing:
+        return []
     marks, found, sources = Fingerprinter(session.wallet.root, patient), {}, {}
     for start in range(0, len(missing), READ_AT_ONCE_MAX):
         some = [one.record for one in missing[start : start + READ_AT_ONCE_MAX]]
@@ -123,7 +154,7 @@ def _completed(
     known: Mapping[bytes, RecordFingerprint],
     found: Mapping[bytes, RecordFingerprint],
     derived: Mapping[bytes, Sequence[str]],
-) -> list[tuple[RecordLine, RecordFingerprint]]:
+) -> list[Fingerprinted]:
     """Add to the new fingerprints their previous versions and their originals."""
     earlier = {one.later: one.record for one in lines if one.later}
     sources: dict[tuple[bytes, str], bytes] = {}

@@ -20,7 +20,7 @@ import msgspec
 
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import in_parts
-from consilium.client.rpc import RpcClient
+from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records, tombstones
@@ -105,7 +105,7 @@ class QueueRecorder:
         self._systems = tuple(systems)
         self._table = table
         self._welcomed: dict[bytes, ClassMap] = {}
-        self._reconciled: set[bytes] = set()
+        self._reconciled: dict[bytes, Cursor] = {}
         self._since_s = monotonic_s()
 
     async def catch_up(self) -> None:
@@ -148,7 +148,6 @@ class QueueRecorder:
         """Record a run. A record keeps its promised id, unless the ledger has an unusable record under it."""
         earlier = _EarlierAttempt()
         if attempt != _FIRST:
-            self._reconciled.discard(identity)
             earlier = await self._earlier_attempt(items, may_resume=attempt == _RESUME)
         ids = {
             one.record: new_id() if one.record in earlier.unusable else one.record for one in items if one.raw

@@ -399,6 +399,22 @@ async def import_records(
     )
 
 
+async def empty_import(session: Session, patient: bytes) -> Imported:
+    """Return the result of an import that had nothing new to record.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        A result without a bundle, records or transactions, at the node's current height.
+
+    Raises:
+        Refused: `records.unknown_compartment`.
+    """
+    general, _, _ = await general_compartment(session, patient)
+    return Imported(patient, general, b"", (), (), (), int((await session.rpc.status())["height"]))
+
+
 async def deliver(
     session: Session, patient: bytes, payloads: Sequence[Payload], *, vaults: Sequence[RpcClient] = ()
 ) -> Imported:

@@ -25,7 +25,10 @@ async def test_a_new_patient_gets_a_chart_with_every_record() -> None:
         assert len(set(imported.compartments)) > 1
         assert [one.identity for one in kept] == [ada.identity]
         again = await sdk.fhir.import_bundle(north, ada, made.raw)
-        assert again.bundle != imported.bundle
+        assert (again.bundle, again.skipped) == (b"", len(imported.records))
+        assert (again.records, again.compartments) == (imported.records, imported.compartments)
+        forced = await sdk.fhir.import_bundle(north, ada, made.raw, again=True)
+        assert set(forced.records).isdisjoint(imported.records)
         assert len(kept) == 1
 
 

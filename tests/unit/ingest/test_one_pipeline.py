@@ -1,0 +1,267 @@
+"""All sources feed one chart: versions, corrections, moves, categories, failures and restores."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+import pytest
+
+from consilium.client.operations.records import records as recording
+from consilium.client.operations.records.erasure import erasures_of
+from consilium.contracts.kernel.classes import ADOLESCENT, HIV
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.ingest.matching.tables import CATEGORIES, FINGERPRINTS
+from consilium.ingest.queue.api import Change, QueuedBatchStatus
+from consilium.ingest.review.bundles import decode_changes
+from consilium.ingest.review.items import State
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ledger.errors import Refused
+from tests.unit.ingest.queue.test_pipeline import (
+    Ended,
+    database_setting as database_setting,
+    opened as opened,
+)
+from tests.unit.ingest.queue.test_recorder import cut_off
+from tests.unit.ingest.sources import NORA, Sources, allergies, export, observation, person, report
+
+pytestmark = pytest.mark.integration
+
+POTASSIUM, SODIUM = "2823-3", "2951-2"
+HIV_LABEL = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
+
+
+@pytest.fixture
+async def sources(opened):
+    async with opened() as hospital:
+        yield Sources(hospital)
+
+
+def by_account(sources, name, value, **more):
+    return observation(name, value, subject=sources.account().hex(), **more)
+
+
+async def categories(sources, line):
+    wallets = ManagedWallets(sources.database)
+    wallet = wallets.open(wallets.of_account(sources.account()), str)
+    class_map = await recording.class_map_from(sources.session, wallet)
+    return {class_map.class_of(one) for one in (line.compartment, *line.also)}
+
+
+def forget_records(sources):
+    """Leave the journal as release 499cb9f did, which stored nothing about single records."""
+    with sources.database.write() as transaction:
+        for table in (FINGERPRINTS, CATEGORIES):
+            transaction.execute(table.delete())
+
+
+async def test_sources_feed_one_patient_in_turn(sources):
+    await sources.mllp(report(8, "F", {POTASSIUM: 1}))
+    await sources.rest(by_account(sources, "a", 2))
+    await sources.mllp(report(9, "F", {POTASSIUM: 3}, order="F2"))
+    await sources.connector(NORA, observation("b", 4))
+    await sources.rest(by_account(sources, "c", 5))
+    await sources.connector(observation("d", 6))
+    await sources.drain()
+    await sources.file(export(NORA, observation("d", 6), observation("e", 7)))
+    await sources.mllp(report(10, "F", {POTASSIUM: 8}, order="F3"))
+    assert await sources.values() == [1, 2, 3, 4, 5, 6, 7, 8]
+
+
+async def test_a_late_version_neither_replaces_nor_revives(sources):
+    await sources.connector(NORA, observation("a", 1, 1), observation("b", 2, 1), observation("c", 3))
+    await sources.connector(observation("a", 1, 5))
+    await sources.connector(Change("Observation/b", None, version=SourceVersion(sent_ms=1_773_000_000_000)))
+    await sources.drain()
+    late = observation("a", 10, 3), observation("b", 20, 3), observation("c", 30, status="preliminary")
+    (result,) = await sources.file(export(NORA, *late))
+    assert "newer version was already imported: 3" in result.notes[0]
+    assert await sources.values() == [1, 3]
+    await sources.connector(observation("b", 4, 20))
+    assert await sources.values() == [1, 3, 4]
+
+
+async def test_a_resource_moves_to_its_new_subject(sources):
+    ines = person("200", "Wardlow", "Ines", "1960-02-11")
+    await sources.connector(NORA, observation("a", 1, 1), observation("b", 2, 1))
+    await sources.drain()
+    await sources.connector(ines, observation("a", 1, 3, subject="p200"))
+    await sources.drain()
+    (result,) = await sources.file(export(ines, observation("b", 2, 3, subject="p200")))
+    assert "moved from another patient: 1" in result.notes[0]
+    await sources.connector(observation("a", 9, 2), observation("c", 3, 4, subject="p200"))
+    await sources.drain()
+    await sources.connector(observation("c", 3, 2))
+    assert (await sources.values(), await sources.values(ines)) == ([], [1, 2, 3])
+
+
+async def test_a_label_is_a_change_and_only_its_removal_lowers_the_category(sources):
+    async def is_general_after(resource):
+        await sources.connector(resource)
+        ((line, _),) = await sources.chart("Observation")
+        return await sources.is_general(line)
+
+    await sources.connector(NORA)
+    assert await is_general_after(observation("a", 1, 1))
+    assert not await is_general_after(observation("a", 1, 2, meta=HIV_LABEL))
+    assert await is_general_after(observation("a", 1, 3))
+    assert not await is_general_after(observation("a", 1, 4, meta=HIV_LABEL))
+    assert not await is_general_after(
+        observation("a", 2)
+    )  # It has no `meta`, so it says nothing about labels.
+
+
+async def test_an_update_keeps_categories_that_come_from_context(opened):
+    young = person(born="2011-01-01")
+    order = {
+        "resourceType": "ServiceRequest",
+        "id": "order",
+        "meta": HIV_LABEL,
+        "status": "active",
+        "intent": "order",
+        "subject": {"reference": "Patient/p100"},
+    }
+    linked = {"basedOn": [{"reference": "ServiceRequest/order"}], "effectiveDateTime": "2026-03-01"}
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        await sources.file(export(young, order, observation("a", 1, **linked)))
+        ((first, _),) = await sources.chart("Observation")
+        expected = await categories(sources, first)
+        assert expected == {HIV, ADOLESCENT}
+        forget_records(sources)
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        ((served, _),) = await sources.chart("ServiceRequest")
+        update = by_account(sources, first.record.hex(), 2, day=2)
+        await sources.rest(update, condition=Condition(is_update=True, record=first.record))
+        linked["basedOn"] = [{"reference": f"ServiceRequest/{served.record.hex()}"}]
+        await sources.rest(by_account(sources, "new", 3, **linked))
+        assert await sources.values() == [2, 3]
+        assert [await categories(sources, line) for line, _ in await sources.chart("Observation")] == [
+            expected
+        ] * 2
+
+
+async def test_an_export_that_the_journal_does_not_know_is_not_doubled(sources):
+    await sources.file(export(NORA, observation("a", 1, 1), observation("b", 2, 1)))
+    await sources.drain()
+    forget_records(sources)
+    (result,) = await sources.file(export(NORA, observation("a", 1, 1), observation("b", 3, 2)))
+    assert (result.known, result.corrected, await sources.values()) == (2, 1, [1, 3])
+
+
+async def test_what_a_wallet_kept_from_being_recorded_is_held_and_retried(opened):
+    async with opened() as hospital:
+        sources, review = Sources(hospital), ReviewQueue(hospital.database)
+        await sources.file(export(NORA), passphrase="an operator's own passphrase")
+        pulse = by_account(sources, "a", 61)
+        first = await hospital.settled(await sources.rest(pulse))
+        assert (first.standing, first.code) == (QueuedBatchStatus.REFUSED, "wallet.wrong_passphrase")
+        again = await sources.rest(pulse)
+        assert (again.standing, again.records) == (QueuedBatchStatus.PENDING, first.records)
+        assert await sources.values() == []
+        (item,) = review.page()
+        assert [json.loads(one.resource) for one in decode_changes(review.original(item.number))] == [pulse]
+        (hospital.folder / "patients" / "passphrase").write_text("an operator's own passphrase")
+    async with opened(records=False) as hospital:
+        await hospital.road._retry_held()
+    async with opened() as hospital:
+        ((line, _),) = await Sources(hospital).chart("Observation")
+        assert line.record == first.records[0]
+        assert ReviewQueue(hospital.database).get(item.number).state is State.RESOLVED
+
+
+async def test_a_rejected_part_stays_queued_if_it_cannot_be_held(opened, monkeypatch):
+    def crash(*_, **__):
+        raise Ended
+
+    async with opened(records=False) as hospital:
+        stale = Condition(is_update=True, version="9")
+        await Sources(hospital).connector(NORA)
+        taken = await Sources(hospital).rest(by_account(Sources(hospital), "a", 1), condition=stale)
+    with monkeypatch.context() as patch:
+        patch.setattr(ReviewQueue, "hold", crash)
+        await cut_off(opened, monkeypatch)
+    async with opened() as hospital:
+        assert (await hospital.settled(taken)).code == "bundle.condition_failed"
+        assert ReviewQueue(hospital.database).totals().open == 1
+
+
+@pytest.mark.parametrize("count", [1, 300], ids=["one transaction", "an incomplete bundle"])
+async def test_records_keep_their_ids_after_a_crash(opened, monkeypatch, count):
+    async with opened() as hospital:
+        await hospital.settled(await Sources(hospital).connector(NORA))
+    async with opened(records=False) as hospital:
+        taken = await Sources(hospital).connector(*(observation(f"n{one}", one) for one in range(count)))
+    await cut_off(opened, monkeypatch, "put_envelopes" if count == 1 else "wait")
+    async with opened() as hospital:
+        lines = await Sources(hospital).lines()
+        assert {one.record for one in lines[1:]} == set(taken.records)
+
+
+async def test_a_resend_after_a_restore_is_not_doubled(opened, tmp_path):
+    messages = report(8, "P", {POTASSIUM: 1}), report(9, "F", {POTASSIUM: 2})
+
+    async def send(sources):
+        await sources.mllp(*messages)
+        await sources.rest(by_account(sources, "a", 3))
+        assert await sources.values() == [2, 3]
+
+    async with opened() as hospital:
+        await Sources(hospital).connector(NORA)
+        await Sources(hospital).drain()
+    shutil.copytree(tmp_path / "database", tmp_path / "copy")
+    async with opened() as hospital:
+        await send(Sources(hospital))
+        await Sources(hospital).connector(observation("b", 4, 1), observation("c", 5, 1))
+        count = len(await Sources(hospital).lines())
+    shutil.rmtree(tmp_path / "database")
+    (tmp_path / "copy").rename(tmp_path / "database")
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        await sources.mllp(*messages)
+        await sources.rest(by_account(sources, "a", 3))
+        await sources.connector(observation("c", 5, 1))
+        assert (await sources.values(), len(await sources.lines())) == ([2, 3, 4, 5], count)
+
+
+async def test_another_name_under_the_same_number_is_a_conflict(sources):
+    await sources.connector(NORA)
+    other = person(family="Wardlow", given="Ines")
+    with pytest.raises(Refused, match=r"bundle\.another_patient"):
+        await sources.connector(other, observation("a", 1))
+    with pytest.raises(Refused, match=r"bundle\.person_differs"):
+        await sources.file(export(other, observation("a", 1)))
+    await sources.mllp(report(8, "F", {POTASSIUM: 1}, name="Wardlow^Ines"))
+    await sources.mllp(report(8, "F", {POTASSIUM: 2}), report(9, "F", {POTASSIUM: 3}, "F2", name="Gale^Ines"))
+    assert await sources.values() == [2]
+    assert ReviewQueue(sources.database).totals().kinds == {"identity-conflict": 2}
+
+
+@pytest.mark.parametrize("route", ["mllp", "file"])
+async def test_hl7_versions_follow_the_sender(sources, route):
+    async def send(*messages):
+        for message in messages:
+            await getattr(sources, route)(message)
+            await sources.drain()
+
+    await send(report(10, "F", {POTASSIUM: 6.8, SODIUM: 140}), report(11, "P", {POTASSIUM: 4}))
+    assert await sources.values() == [6.8, 140]
+    before = {one.record for one in await sources.lines()}
+    await send(report(12, "C", {POTASSIUM: 6.1}))
+    assert await sources.values() == [6.1]
+    # One transaction anchors the correction and withdraws the other line, and it also links the versions.
+    (transaction,) = {one.transaction for one in await sources.lines() if one.record not in before}
+    events = await sources.session.rpc.events(kinds=["corrections.corrected"])
+    assert {one.transaction for one in events} == {transaction}
+    await send(report(9, "F", {POTASSIUM: 5, SODIUM: 139, "2075-0": 100}))
+    await send(*(report(hour, "F", {POTASSIUM: hour}, "G1", f"{hour}00") for hour in (13, 17)))
+    assert await sources.values() == [6.1, 13, 17]
+
+    await send(allergies(8, "PHARMACY", "7980", "1191"), allergies(9, "DIET", "2670"))
+    assert await sources.codes("AllergyIntolerance") == ["1191", "2670", "7980"]
+    await send(allergies(11, "PHARMACY", "7980"), allergies(10, "PHARMACY", "1191", "723"))
+    assert await sources.codes("AllergyIntolerance") == ["2670", "7980"]
+    assert await erasures_of(sources.session.rpc, sources.account()) == []
