@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from consilium.database import TRANSIENT
@@ -16,17 +17,18 @@ from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, IngestionQueue, QueuedBatchStatus
 from consilium.ingest.readers.hl7v2.framing import Message
+from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, claims
 from consilium.ingest.readers.hl7v2.messages import read
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.review.items import IDENTITY_CONFLICT, Finding, kind_of
+from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 
 _LOCKS: Final = 64
 _KEY: Final = Tag("consilium/messages-delivery/1")
 _UNKNOWN: Final = "receiving.unknown_patient"
-_KINDS: Final = frozenset({"ADT", "ORU", "MDM", "VXU"})
 
 
 @dataclass(slots=True)
@@ -60,7 +62,7 @@ class MessageDelivery:
         self._road = road
         self._standing = standing
         self._senders = senders
-        self._changes = MessageConverter(names, standing, senders)
+        self._changes = MessageConverter(names, standing)
         self._locks = [asyncio.Lock() for _ in range(_LOCKS)]
         """These locks serialise the messages of each patient, because each is compared with the earlier ones."""
 
@@ -71,21 +73,33 @@ class MessageDelivery:
         key, result = message_key(message, header), Delivered()
         parsed = await asyncio.to_thread(read, message, "utf-8", senders=self._senders)
         found = MessageFindings(key, message, parsed)
-        if parsed.kind not in _KINDS:
+        if not parsed.is_converted:
             return Delivered(findings=[found.unknown()])
-        persons = [one.split(message.segments[0][3:4])[3:4] for one in message.segments if one[:3] == b"PID"]
-        async with self._locks[hash(str(persons)) % _LOCKS]:
-            changed = await asyncio.to_thread(
-                self._changes.of, message, received_ms, replay.account if replay else None
+        parts, account = charted_parts(parsed), replay.account if replay else None
+        if parsed.first("PID") is None or (account is not None and len(parts) > 1):
+            code = "bundle.several_patients" if parts else "bundle.no_patient"
+            raise refuse([Problem(code, "PID", f"the message has {len(parts)} patients")])
+        async with AsyncExitStack() as stack:
+            for number in sorted({hash(part.all("PID")[0].source(3)) % _LOCKS for part in parts}):
+                await stack.enter_async_context(self._locks[number])
+            # Every part is converted first, so that an invalid message records nothing.
+            effects = await asyncio.to_thread(
+                lambda: [self._changes.of(one, one.original(message), received_ms, account) for one in parts]
             )
-            try:
-                result.batches += await self._take(replay.key(changed) if replay else key, changed)
-            except Refused as refusal:
-                if kind_of(refusal.code) != IDENTITY_CONFLICT:
-                    raise
-                result.findings.append(found.rejected(refusal))
-        result.claims += changed.claims
-        result.findings += found.merges(changed.claims)
+            for number, (part, changed) in enumerate(zip(parts, effects, strict=True)):
+                part_key = _KEY.digest(key, number.to_bytes(4, "big")) if number else key
+                own = MessageFindings(part_key, replace(message, raw=part.original(message)), part)
+                try:
+                    result.batches += await self._take(replay.key(changed) if replay else part_key, changed)
+                except Refused as refusal:
+                    if kind_of(refusal.code) != IDENTITY_CONFLICT:
+                        raise
+                    result.findings.append(own.rejected(refusal))
+                else:
+                    unconverted = await asyncio.to_thread(part.unconverted)
+                    result.findings += own.partly_converted([one for one in unconverted if one.is_clinical])
+        result.claims += claims(parsed, "")
+        result.findings += found.merges(result.claims)
         return result
 
     async def _take(self, key: bytes, changed: MessageEffects) -> list[AcceptedBatch]:
@@ -96,6 +110,8 @@ class MessageDelivery:
                 self._standing.finish, key
             )  # The earlier attempt may have crashed before this.
             return [earlier]
+        if changed.conflict is not None:
+            raise changed.conflict
         begun = await asyncio.to_thread(self._standing.begin, key, changed.said, changed.over)
         try:
             batches = await self._submit(key, changed)

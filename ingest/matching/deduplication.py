@@ -30,6 +30,7 @@ from consilium.ingest.matching.fingerprints import (
 )
 from consilium.ingest.matching.ordering import is_deleted_by, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
+from consilium.ingest.matching.report_results import listed_results, with_results
 from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.sender_addresses import base_in
@@ -41,6 +42,9 @@ LASTING_ID_CHARS: Final = 20
 _UNCONDITIONAL: Final = Condition()
 _UNVERSIONED: Final = SourceVersion()
 _REFERENCE: Final = re.compile(rb'("reference"\s*:\s*)("[^"\\]*")')
+
+
+_Pair = tuple[Versions, RecordFingerprint]
 
 
 class Deletion(NamedTuple):
@@ -182,19 +186,27 @@ class RecordDeduplicator:
         replaced = self._replace_groups(
             [*(one.version for one in incoming), *(one.version for one in deletions)]
         )
-        pairs = self._paired(incoming)
+        replacing = {
+            self._marks.mark("group", name): (position, one.version)
+            for position, one in enumerate(incoming)
+            for name in one.version.replaces
+        }
+        pairs, reports = self._paired(incoming), []
         for position, one in enumerate(incoming):
             if one.new.record in recorded:
                 found.known += 1
                 self._current.add(id(self._index.find(one.new.record)))
+            elif one.new.group in replacing and _precedes(position, one, replacing[one.new.group]):
+                self._skip(one, None, is_older=True)
+            elif one.new.kind == "DiagnosticReport" and one.new.group:
+                reports.append((one, pairs.get(position)))
             else:
                 self._take(one, pairs.get(position))
         for deletion in deletions:
             self._delete(deletion)
-        for versions in self._index.resources if replaced else ():
-            if versions and versions[-1].group in replaced and id(versions) not in self._current:
-                sent_ms, sequence = replaced[versions[-1].group]
-                self._withdraw(_bare(sent_ms=sent_ms, sequence=sequence), versions)
+        self._withdraw_omitted(replaced, "Observation")
+        self._take_reports(reports, incoming, deletions)
+        self._withdraw_omitted(replaced)
         if self._renamed:
             pending = zip(found.payloads, found.noted, strict=True)
             found.payloads = [self._relinked(one) if new.essence else one for one, new in pending]
@@ -230,7 +242,7 @@ class RecordDeduplicator:
                 incoming[position] = one._replace(new=new)
         return incoming
 
-    def _paired(self, incoming: Sequence[_Incoming]) -> dict[int, tuple[Versions, RecordFingerprint]]:
+    def _paired(self, incoming: Sequence[_Incoming]) -> dict[int, _Pair]:
         """Pair the converted resources whose names are unknown with records that this batch does not name."""
         named = [self._index.find(one.new.key, one.new.name) for one in incoming]
         unnamed = {
@@ -243,7 +255,7 @@ class RecordDeduplicator:
         claimed = set(map(id, named))
         return pair_conversions(unnamed, [one for one in self._index.resources if id(one) not in claimed])
 
-    def _take(self, one: _Incoming, pair: tuple[Versions, RecordFingerprint] | None) -> None:
+    def _take(self, one: _Incoming, pair: _Pair | None) -> None:
         """Record a resource, or skip it as a duplicate or an older version."""
         new, condition = one.new, one.condition
         if condition.unless and (matches := self._with_identifier(new.kind, condition.unless)):
@@ -281,14 +293,45 @@ class RecordDeduplicator:
         is_same = new.content == newest.content or (
             bool(new.essence) and new.essence == newest.essence and new.name != newest.name
         )
+        self._current.add(id(versions))
         if is_same and not newest.withdrawal:
-            self._current.add(id(versions))
             if new.key or new.updated_ms > newest.updated_ms:
                 self._observe(_restated(newest, new) if is_newer or not new.key else newest, versions)
             return self._skip(one, newest)
         if not is_newer:
             return self._skip(one, last_record(versions), is_older=True)
         return self._add(one, versions)
+
+    def _take_reports(
+        self,
+        reports: Sequence[tuple[_Incoming, _Pair | None]],
+        incoming: Sequence[_Incoming],
+        deletions: Sequence[Deletion],
+    ) -> None:
+        """Take the senders' reports, each with all of its current results. A report that has lost them all goes too."""
+        if not reports:
+            return
+        sent = {one.new.reference: self._index.find(one.new.key, one.new.name) for one in incoming}
+        sent |= {one.reference: self._deleted(one) for one in deletions}
+        gone = {name for name, versions in sent.items() if versions and _is_retracted(versions[-1])}
+        in_message = {(one.new.source, one.new.key) for one in incoming}
+        current: dict[bytes, dict[bytes, str]] = {}
+        for *_, newest in filter(None, self._index.resources):
+            if newest.kind == "Observation" and not _is_retracted(newest):
+                current.setdefault(newest.group, {})[newest.key] = newest.reference
+        for one, pair in reports:
+            members, listed = current.get(one.new.group, {}), listed_results(one.resource)
+            results = [name for key, name in members.items() if (one.new.source, key) not in in_message]
+            results += [name for name in listed if name not in gone]
+            if results == listed:
+                self._take(one, pair)
+            elif (raw := with_results(one.payload.raw, results)) is None:
+                self._delete(Deletion(one.new.kind, one.new.reference, b"", one.version, is_error=True))
+                self._skip(one, None)
+            else:
+                new = self._marks.of(one.new.record, one.payload.header, parse(raw), one.version)
+                new = one.new._replace(content=new.content, essence=new.essence)
+                self._take(one._replace(payload=replace(one.payload, raw=raw), new=new), pair)
 
     def _versions_of(self, one: _Incoming) -> Versions:
         """Return the known versions of an incoming resource."""
@@ -359,6 +402,15 @@ class RecordDeduplicator:
                 self._observe(_bare(group=group, sent_ms=sent_ms, sequence=sequence))
         return replaced
 
+    def _withdraw_omitted(self, replaced: Mapping[bytes, tuple[int, int]], kind: str | None = None) -> None:
+        """Withdraw the members of replaced groups that the batch lacks, or only those of one resource type."""
+        for versions in filter(None, self._index.resources if replaced else ()):
+            newest = versions[-1]
+            if newest.group in replaced and id(versions) not in self._current and kind in (None, newest.kind):
+                sent_ms, sequence = replaced[newest.group]
+                self._withdraw(_bare(sent_ms=sent_ms, sequence=sequence), versions)
+                self._current.add(id(versions))
+
     def _delete(self, deletion: Deletion) -> None:
         version = deletion.version or _UNVERSIONED
         name, key = self._marks.mark("name", deletion.reference), self._marks.mark("key", version.key)
@@ -375,16 +427,22 @@ class RecordDeduplicator:
             stage=Stage.RETRACTED if deletion.is_error else Stage.FINAL,
             withdrawal=Withdrawal.ERASED if deletion.is_error else Withdrawal.WITHDRAWN,
         )
-        former = self._index.find(self._marks.mark("name", version.former))
-        versions = self._index.find(key, deletion.record, name) or (
-            [] if former and former[-1].key else former
-        )
-        if versions:
+        if versions := self._deleted(deletion):
             self._withdraw(gone, versions)
+            self._current.add(id(versions))
         elif deletion.record:
             self._withdraw(gone, [gone._replace(record=deletion.record, withdrawal=Withdrawal.NONE)])
         elif gone.sent_ms:
             self._observe(gone._replace(updated_ms=gone.sent_ms))
+
+    def _deleted(self, deletion: Deletion) -> Versions:
+        """Return the known versions of the resource that a deletion names."""
+        version, mark = deletion.version or _UNVERSIONED, self._marks.mark
+        versions = self._index.find(
+            mark("key", version.key), deletion.record, mark("name", deletion.reference)
+        )
+        former = self._index.find(mark("name", version.former))
+        return versions or ([] if former and former[-1].key else former)
 
     def _withdraw(self, gone: RecordFingerprint, versions: Versions) -> None:
         """Withdraw a resource, unless it is newer than the deletion."""
@@ -454,6 +512,17 @@ def _restated(known: RecordFingerprint, new: RecordFingerprint) -> RecordFingerp
         sent_ms=new.sent_ms,
         sequence=new.sequence,
     )
+
+
+def _is_retracted(one: RecordFingerprint) -> bool:
+    return bool(one.withdrawal) or one.stage is Stage.RETRACTED
+
+
+def _precedes(position: int, member: _Incoming, replacing: tuple[int, SourceVersion]) -> bool:
+    """Return whether a later message of the same file, which carries the same times, replaces a member's group."""
+    own, (later, other) = member.version, replacing
+    is_tie = (own.sent_ms, own.message_ms) == (other.sent_ms, other.message_ms)
+    return is_tie and position < later and own.group not in own.replaces
 
 
 def _names_its_patient(one: _Incoming) -> bool:

@@ -15,7 +15,7 @@ def supersedes(new: RecordFingerprint, versions: Sequence[RecordFingerprint]) ->
     """Return whether a version is newer than the last of a resource's known `versions`."""
     newest = versions[-1]
     if new.key:
-        return _follows_by_sender(new, newest)
+        return _follows_by_sender(new, newest) or _is_new_value(new, versions)
     is_setback = new.stage is Stage.PRELIMINARY and newest.stage is not Stage.PRELIMINARY
     if is_setback and (0 < new.sent_ms <= newest.sent_ms or not newest.updated_ms):
         return False
@@ -41,6 +41,13 @@ def is_deleted_by(deletion: RecordFingerprint, newest: RecordFingerprint) -> boo
     if deletion.stage is Stage.RETRACTED:
         return _follows_by_sender(deletion, newest)
     return (deletion.sent_ms, deletion.sequence) >= (newest.sent_ms, newest.sequence)
+
+
+def _is_new_value(new: RecordFingerprint, versions: Sequence[RecordFingerprint]) -> bool:
+    """Return whether a version has the times of a retraction, but is not what was retracted."""
+    newest, retracted = versions[-1], {one.essence for one in versions} - {b""}
+    is_tie = bool(newest.withdrawal) and (new.sent_ms, new.sequence) == (newest.sent_ms, newest.sequence)
+    return is_tie and new.stage is not Stage.PRELIMINARY and bool(retracted) and new.essence not in retracted
 
 
 def _follows_by_sender(new: RecordFingerprint, newest: RecordFingerprint) -> bool:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.events import events_of, wait_until_visible
 from consilium.client.operations.charts.moving import open_own
-from consilium.client.operations.network.history import EVENT_BYTES_MAX, RecordLine, in_parts, records_of
+from consilium.client.operations.network.history import RecordLine, in_parts, records_of
 from consilium.client.rpc import BEFORE_ALL, Cursor
 from consilium.client.session import Session
 from consilium.contracts.records import records
@@ -29,6 +29,7 @@ from consilium.ingest.matching.fingerprints import (
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
 
 if TYPE_CHECKING:  # The SDK uses this module without loading the database layer.
     from consilium.ingest.matching.journal import IntakeJournal

@@ -118,7 +118,13 @@ class PatientResolver:
             return False
         if await self._session.state(tombstones.ERASED_PATIENTS, identity) is not None:
             raise Refused("erasure.erased", "the patient")
-        await enrolment.require_custody(self._session, identity)
+        try:
+            await enrolment.require_custody(self._session, identity)
+        except Refused as refusal:
+            is_enrolling = refusal.code == "records.unknown_compartment"
+            if is_enrolling and await asyncio.to_thread(self._inbox.knows, identity):
+                return True
+            raise
         if len(self._sound) >= SOUND_ACCOUNTS_MAX:
             self._sound.clear()
         self._sound.add(identity)

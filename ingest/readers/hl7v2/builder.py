@@ -16,6 +16,7 @@ from consilium.ingest.readers.hl7v2.identity import ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.readers.hl7v2.syntax.datatypes import identifier, without_empty
 from consilium.ingest.readers.hl7v2.syntax.parser import malformed
+from consilium.ingest.readers.hl7v2.versions import resource_version
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 
@@ -94,14 +95,15 @@ class ResourceBuilder:
         if self._visit and kind in _VISIT_ELEMENTS:
             value[_VISIT_ELEMENTS[kind]] = self._visit
         labels = self._labels | draft.labels | confidentiality.of_segments(draft.sources)
-        value, name = self._naming(confidentiality.labelled(value, labels), self._key(kind, draft.key))
+        key = self._key(kind, draft.key)
+        value, name = self._naming(confidentiality.labelled(value, labels), key)
         made = resource(value, self._place, name)
         checked = check(made)
         if checked.faults:
             return f"its resource would be invalid: {checked.faults[0].path} {checked.faults[0].reason}"
         if kind == "Encounter":
             self._visit = {**self._visit, "reference": name}
-        return replace(made, checked=checked)
+        return replace(made, checked=checked, version=resource_version(self._message, kind, key))
 
     def _with_patient(self, value: Json) -> Json:
         element = _PATIENT_ELEMENTS.get(value["resourceType"], "subject")

@@ -19,6 +19,7 @@ from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.hl7v2.survey import Key, surveyed
 from consilium.ingest.readers.hl7v2.syntax.parser import malformed
+from consilium.ingest.readers.hl7v2.versions import message_version
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Document, Resource
 from consilium.ingest.readers.unconverted import Unconverted
@@ -116,7 +117,7 @@ class _File:
         """Yield a patient's Patient (on its first occurrence), their converted resources, and the original."""
         place, survey, pid = f"line {message.line}", self.survey, part.all("PID")[0]
         numbers = patients.numbers(pid, part.authority)
-        key, own = patients.key(numbers), part.patient(numbers)
+        key, own, whole = patients.key(numbers), part.patient(numbers), message_version(part)
         if key in survey.doubtful:
             reason = (
                 "its record number is used by patients with different names, birth dates or sexes in this file: "
@@ -142,10 +143,14 @@ class _File:
             self._original(part, message, number), MEDIA_TYPE, place, patient, references(made)
         )
         if key not in self._patients:
-            yield from valid_resources([resource(kept, place, patient)], self.remarks)
+            version = None if key is None else survey.versions.get(key)
+            yield from valid_resources(
+                [replace(resource(kept, place, patient), version=version)], self.remarks
+            )
         if key is not None:
             self._patients[key] = patient
         if isinstance(original, Resource):
+            original = replace(original, version=whole)
             yield from made
         yield original
 

@@ -17,9 +17,18 @@ from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, claims, is_about_merge
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+from consilium.ingest.readers.hl7v2.versions import patient_version
 from consilium.ingest.readers.reader import MergeAssertion
-from consilium.ingest.validation.demographics import SALT_BYTES, Traits, differences, joined, read_traits
+from consilium.ingest.validation.demographics import (
+    SALT_BYTES,
+    Traits,
+    differences,
+    is_another_name,
+    joined,
+    read_traits,
+)
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
+from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
 
 MESSAGES_MAX: Final = 1_000_000
@@ -43,8 +52,8 @@ class Survey:
 
     base: uuid.UUID
     patients: dict[Key, Json] = field(default_factory=dict)
-    admitted: set[Key] = field(default_factory=set)
-    """The patients whose demographics came from an ADT message, which takes priority over laboratory messages."""
+    versions: dict[Key, SourceVersion] = field(default_factory=dict)
+    """The version of each patient's demographics."""
     last: dict[int, tuple[int, int]] = field(default_factory=dict)
     """The time and index of the latest snapshot, by the hash of patient, sender, visit and segment type."""
     faults: list[Problem] = field(default_factory=list)
@@ -118,13 +127,14 @@ def _learn(survey: Survey, message: ParsedMessage, number: int) -> None:
     patient = message.patient(numbers)
     told = read_traits(patient, _SALT)
     known = survey.traits.setdefault(key, told)
-    if len(differences(known, told)) > DIFFERENCES_MAX:
+    if len(differences(known, told)) > DIFFERENCES_MAX or is_another_name(known, told):
         survey.doubtful.add(key)
     survey.traits[key] = joined(known, told)
-    if is_admission or key not in survey.admitted:
-        survey.patients[key] = patient
+    new = patient_version(message, key)
+    old = survey.versions.get(key, new)
+    if not new.sent_ms or (old.sent_ms and (new.sent_ms, new.message_ms) >= (old.sent_ms, old.message_ms)):
+        survey.patients[key], survey.versions[key] = patient, new
     if is_admission:
-        survey.admitted.add(key)
         for name in _SNAPSHOTS.keys() & {one.name for one in message.segments}:
             snapshot, version = _snapshot(key, message, name), (message.issued_ms or 0, number)
             survey.last[snapshot] = max(survey.last.get(snapshot, version), version)

@@ -151,8 +151,7 @@ class Sources:
         (known,) = self.journal.known_by(says_who(patient, None, ()).keys[0])
         return known.identity
 
-    async def drain(self):
-        """Wait until the queue is empty and its records are certified."""
+    async def wait_until_empty(self):
         async with asyncio.timeout(WITHIN_S):
             while True:
                 decided = self.hospital.road._decided
@@ -160,6 +159,10 @@ class Sources:
                     if transaction.execute(PARTS.select().limit(1)).first() is None:
                         break
                 await decided.wait()
+
+    async def drain(self):
+        """Wait until the queue is empty and its records are certified."""
+        await self.wait_until_empty()
         await self.hospital.care.tick()
 
     async def lines(self, patient=NORA):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import shutil
 
@@ -11,6 +12,7 @@ from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.erasure import erasures_of
 from consilium.contracts.kernel.classes import ADOLESCENT, HIV
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.tables import CATEGORIES, FINGERPRINTS
 from consilium.ingest.queue.api import Change, QueuedBatchStatus
 from consilium.ingest.review.bundles import decode_changes
@@ -29,7 +31,7 @@ from tests.unit.ingest.sources import NORA, Sources, allergies, export, observat
 
 pytestmark = pytest.mark.integration
 
-POTASSIUM, SODIUM = "2823-3", "2951-2"
+POTASSIUM, SODIUM, CHLORIDE = "2823-3", "2951-2", "2075-0"
 HIV_LABEL = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
 
 
@@ -252,11 +254,17 @@ async def test_hl7_versions_follow_the_sender(sources, route):
     before = {one.record for one in await sources.lines()}
     await send(report(12, "C", {POTASSIUM: 6.1}))
     assert await sources.values() == [6.1]
-    # One transaction anchors the correction and withdraws the other line, and it also links the versions.
-    (transaction,) = {one.transaction for one in await sources.lines() if one.record not in before}
-    events = await sources.session.rpc.events(kinds=["corrections.corrected"])
-    assert {one.transaction for one in events} == {transaction}
-    await send(report(9, "F", {POTASSIUM: 5, SODIUM: 139, "2075-0": 100}))
+    # One block anchors the correction, withdraws the other line and links the versions.
+    (bundle,) = {one.bundle for one in await sources.lines() if one.record not in before}
+    events = await sources.session.rpc.events(kinds=["records.anchored", "corrections.corrected"])
+    changed = [one for one in events if one.cursor.height == events[-1].cursor.height]
+    assert sum(one.event.kind == "corrections.corrected" for one in changed) == sum(
+        one.later is not None for one in await sources.lines()
+    )
+    assert sum(one.event.kind == "records.anchored" for one in changed) == sum(
+        one.bundle == bundle for one in await sources.lines()
+    )
+    await send(report(9, "F", {POTASSIUM: 5, SODIUM: 139, CHLORIDE: 100}))
     await send(*(report(hour, "F", {POTASSIUM: hour}, "G1", f"{hour}00") for hour in (13, 17)))
     assert await sources.values() == [6.1, 13, 17]
 
@@ -264,4 +272,41 @@ async def test_hl7_versions_follow_the_sender(sources, route):
     assert await sources.codes("AllergyIntolerance") == ["1191", "2670", "7980"]
     await send(allergies(11, "PHARMACY", "7980"), allergies(10, "PHARMACY", "1191", "723"))
     assert await sources.codes("AllergyIntolerance") == ["2670", "7980"]
-    assert await erasures_of(sources.session.rpc, sources.account()) == []
+    assert await erasures_of(sources.session, sources.account()) == []
+
+
+@pytest.mark.parametrize(
+    "routes", [("mllp", "mllp"), ("file", "file"), ("mllp", "file"), ("file", "mllp")], ids="+".join
+)
+async def test_a_report_lists_its_current_results(sources, routes):
+    async def listed_after(route, message):
+        await getattr(sources, route)(message)
+        lines = {one.record: one for one in await sources.lines()}
+        values = {}
+        for record in lines:
+            own = await read_own_record(sources.session, record)
+            value = own.resource.get("valueQuantity", {}).get("value")
+            values |= (
+                dict.fromkeys((own.header.full_url, f"Observation/{own.resource.get('id')}"), value)
+                if value
+                else {}
+            )
+        reports = await sources.chart("DiagnosticReport")
+        return [[values[one["reference"]] for one in report["result"]] for _, report in reports]
+
+    first, second = routes
+    assert await listed_after(first, report(8, "F", {POTASSIUM: 1})) == [[1]]
+    assert await listed_after(second, report(9, "F", {POTASSIUM: 1, SODIUM: 2})) == [[1, 2]]
+    assert await listed_after(first, report(10, "F", {CHLORIDE: 3})) == [[1, 2, 3]]
+    assert await listed_after(second, report(11, "W", {SODIUM: 2})) == [[1, 3]]
+    assert await listed_after(first, report(12, "W", {POTASSIUM: 1, CHLORIDE: 3})) == []
+    assert await listed_after(second, report(13, "F", {CHLORIDE: 4})) == [[4]]
+
+
+async def test_a_message_about_several_patients_feeds_each_chart(sources):
+    ines = person("200", "Wardlow", "Ines")
+    second = report(8, "F", {SODIUM: 2}, name="Wardlow^Ines").replace("A-100-", "A-200-").partition("\r")[2]
+    await sources.mllp(report(8, "F", {POTASSIUM: 1}) + second)
+    assert (await sources.values(), await sources.values(ines)) == ([1], [2])
+    ((_, original),) = await sources.chart("DocumentReference", ines)
+    assert b"Gale" not in base64.b64decode(original["content"][0]["attachment"]["data"])

@@ -64,7 +64,7 @@ async def test_what_the_header_says_wrong(desk, said, code, place):
     ("text", "place"),
     [
         (f"{header('ORU^R01')}\rOBX|1|TX|1^A^L||{SECRET}||||||F\r", "PID^1^"),
-        (message("ORU^R01", f"PID|1||{SECRET}^^^KH^MR"), "PID^1^"),
+        (message("ORU^R01", f"PID|1||^^^KH^MR||{SECRET}"), "PID^1^3"),
         (message("ORU^R01", person={5: SECRET}), "PID^1^3"),
         (message("ORU^R01", person={3: "9999^^^KH^MR", 5: SECRET}), "PID^1^3"),
         (message("MDM^T11^MDM_T01", segment("TXA", {1: "1", 2: SECRET})), "TXA^1^12"),
@@ -130,7 +130,7 @@ async def test_the_application_acknowledgement_is_a_message_of_its_own(desk):
 
 
 async def test_another_message_type_is_acknowledged_once_it_is_held(desk, monkeypatch):
-    text = with_header({9: "DFT^P03"})
+    text = with_header({9: "QRY^A19"})
     monkeypatch.setattr(store, "OPEN_ITEMS_MAX", 0)
     assert "MSA|AR|1\rERR||MSH^1^|207^Application internal error^HL70357|E|review.full" in await desk.answer(
         text
@@ -142,7 +142,7 @@ async def test_another_message_type_is_acknowledged_once_it_is_held(desk, monkey
     assert (item.kind, desk.review.original(item.number)) == ("unknown-content", text.encode())
     assert item.description.identifiers
     assert not desk.road.deliveries
-    old = await desk.answer(with_header({9: "DFT^P03", 12: "2.3"}))
+    old = await desk.answer(with_header({9: "QRY^A19", 12: "2.3"}))
     assert "MSA|AA|1|Warning: " in old
     assert "\rERR|MSH^1^9^200&" in old
 
@@ -157,14 +157,14 @@ async def test_a_profile_sets_the_processing_id(database):
 async def test_every_message_is_audited_without_its_content(database):
     trail = AuditTrail(database, b"H" * 16)
     desk = Desk(database, audit=trail)
-    for text in (result(), with_header({9: "DFT^P03"}), with_header({11: "T"})):
+    for text in (result(), with_header({9: "QRY^A19"}), with_header({11: "T"})):
         await desk.taking.answer(Frame(text.encode(), host="192.0.2.7"))
     await asyncio.gather(*trail._storing)
     events = [json.loads(one[one.index(b"{") :]) for one in trail.outbox.oldest(9).values()]
     assert sorted((one["outcomeDesc"], one["outcome"]) for one in events) == [
-        ("MLLP DFT^P03 accepted, review item 1", "0"),
         ("MLLP ORU^R01 accepted", "0"),
         ("MLLP ORU^R01 mllp.not_production", "4"),
+        ("MLLP QRY^A19 accepted, review item 1", "0"),
     ]
     assert events[0]["agent"] == [{"requestor": True, "name": "LAB|KH", "network": {"address": "192.0.2.7"}}]
 

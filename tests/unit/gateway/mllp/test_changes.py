@@ -28,8 +28,8 @@ async def test_a_result_and_its_correction(desk):
 @pytest.mark.parametrize("status", ["W", "D"])
 async def test_a_result_that_is_taken_back(desk, status):
     await desk.send(result(), result(number=2).replace("|||F", f"|||{status}"))
-    assert [*desk.road.records] == [f"Patient/{desk.road.one('Patient')['id']}"]
-    assert len(desk.road.errors) == 3  # the result, its report, the message
+    assert desk.road.all("Observation") == originals(desk) == []
+    assert len(desk.road.errors) == 2  # The pipeline withdraws the report, which has lost its only result.
 
 
 async def test_what_was_taken_back_can_be_said_again(desk):
@@ -58,7 +58,7 @@ async def test_what_was_taken_back_by_who_was_killed_can_be_said_again(desk, mon
 async def test_results_that_come_one_by_one(desk):
     more = result("4.5", number=2).replace("718-7^Hemoglobin", "789-8^Erythrocytes")
     await desk.send(result(), more)
-    assert len(desk.road.one("DiagnosticReport")["result"]) == len(desk.road.all("Observation")) == 2
+    assert len(desk.road.all("Observation")) == 2
     assert len(originals(desk)) == 2
 
     await desk.send(

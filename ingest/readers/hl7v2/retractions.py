@@ -27,7 +27,9 @@ def retracted_topics(found: ParsedMessage) -> dict[KeyParts, bool]:
     """
     if found.kind == "ADT" and found.event == _VISIT_DELETED:
         stay = _stay(found)
-        return dict.fromkeys((stay, identity.diagnoses(stay, found.application), ("measured", *stay)), True)
+        # Release ef180154 stored a visit's diagnoses without their application.
+        diagnoses = identity.diagnoses(stay, found.application), ("diagnoses", *stay)
+        return dict.fromkeys((stay, *diagnoses, ("measured", *stay)), True)
     topics: dict[KeyParts, bool] = {}
     for txa in found.all("TXA")[:1] if found.kind == "MDM" else []:
         said = txa.text(19).upper()

@@ -1,0 +1,54 @@
+"""Name and date a message's resources in the same way for a file and for MLLP, so that both feed the same records."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+from consilium.ingest.readers.hl7v2 import retractions
+from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
+from consilium.ingest.readers.hl7v2.merge_assertions import is_about_merge
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage
+from consilium.ingest.validation.source_versions import SourceVersion
+
+_BEFORE_ANY_ADT_MS: Final = 1
+"""Dates the demographics in other messages, because an ADT message is authoritative whenever it was sent."""
+
+
+def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> SourceVersion:
+    """Return the version of the resource with this type and key."""
+    group = _group(message, key.topic)
+    return SourceVersion(
+        _name(message.sender, kind, key.topic, key.name),
+        group,
+        key.version_ms or message.issued_ms or 0,
+        message.sent_ms or 0,
+        (group,) if key.is_list else (),
+    )
+
+
+def message_version(message: ParsedMessage) -> SourceVersion:
+    """Return the version of the message itself. It replaces its lists, even empty ones, and what it retracts.
+
+    Raises:
+        Refused: as `retractions.retracted_topics`.
+    """
+    topics = {**retractions.lists(message), **retractions.retracted_topics(message)}
+    groups = tuple(_group(message, one) for one in topics)
+    return SourceVersion(sent_ms=message.issued_ms or 0, message_ms=message.sent_ms or 0, replaces=groups)
+
+
+def patient_version(message: ParsedMessage, number: tuple[str, str]) -> SourceVersion:
+    """Return the version of the Patient with this record number, as the message describes them."""
+    # A merge message has little more than identifiers.
+    is_authoritative = message.kind == "ADT" and not is_about_merge(message)
+    sent_ms = (message.issued_ms or 0) if is_authoritative else _BEFORE_ANY_ADT_MS
+    return SourceVersion(_name("Patient", number), "", sent_ms, message.sent_ms or 0)
+
+
+def _group(message: ParsedMessage, topic: KeyParts) -> str:
+    return _name(message.sender, topic)
+
+
+def _name(*parts: str | KeyParts) -> str:
+    return json.dumps(["hl7v2", *parts])
