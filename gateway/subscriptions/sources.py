@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.prediction import AccessPredictor
 from consilium.gateway.consent.accounting import FRESH_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import PREFIX
@@ -20,7 +21,6 @@ from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
 from consilium.gateway.search.query import Query
 from consilium.gateway.subscriptions import topics
-from consilium.gateway.subscriptions.ledger import AccessPredictor
 from consilium.ledger.errors import Refused
 
 LOOKS_MAX: Final = 2

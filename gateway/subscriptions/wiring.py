@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 
 from consilium.client.rpc import RpcClient
 from consilium.database import Database
+from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import Drafts
@@ -20,7 +21,6 @@ from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.subscriptions import notifications, topics
 from consilium.gateway.subscriptions.event_collector import EventCollector
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
-from consilium.gateway.subscriptions.ledger import LedgerAccessPredictor
 from consilium.gateway.subscriptions.models import Subscription
 from consilium.gateway.subscriptions.requests import HOOK
 from consilium.gateway.subscriptions.routes import SubscriptionHandler
