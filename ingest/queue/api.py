@@ -32,7 +32,8 @@ class Change:
         condition: The request's condition, if any. `condition.record` names the record to update or delete.
         version: The sender's name and time for this version, and the reports or lists that it replaces.
         patient: For a deletion, the reference of the resource's patient, if the source knows it. The deletion then
-            also applies to a resource that came from another source, or that arrives late.
+            also applies to a resource that came from another source, or that arrives late. For a resource without a
+            subject, such as a Practitioner, it names the chart in which to store it.
     """
 
     reference: str

@@ -56,7 +56,9 @@ class BatchSplitter:
 
         This is the fast path for most batches. It returns None if `sort` is needed.
         """
-        if len(delivery.changes) > AT_HAND_MAX or any(one.resource is None for one in delivery.changes):
+        if len(delivery.changes) > AT_HAND_MAX or any(
+            one.resource is None or one.patient for one in delivery.changes
+        ):
             return None
         checked = _checked(delivery)
         about = {name for one in checked.values() for name in one.about}
@@ -82,8 +84,10 @@ class BatchSplitter:
             raise Refused("bundle.oversized", f"{len(changes)} changes; a batch must have 1 to {CHANGES_MAX}")
         checked = await asyncio.to_thread(_checked, delivery)
         shares = _Shares([None] * len(changes))
-        if checked:
-            await self._sort(delivery, checked, shares)
+        placed = {place: one for place, one in checked.items() if changes[place].patient and not one.about}
+        if grouped := {place: one for place, one in checked.items() if place not in placed}:
+            await self._sort(delivery, grouped, shares)
+        await self._place(delivery, placed, shares)
         await self._gone(delivery, shares)
         return await asyncio.to_thread(self._row, delivery, shares)
 
@@ -145,6 +149,34 @@ class BatchSplitter:
         shares.add(whose, number, item)
         if is_first:
             shares.records[number] = record
+            name = self._people.mark(delivery.source, change.reference) if change.reference else None
+            shares.names.append(ReferenceMapping(name, whose.identity, record))
+
+    async def _place(
+        self, delivery: IngestionBatch, placed: Mapping[int, ValidatedResource], shares: _Shares
+    ) -> None:
+        """Add each resource without a subject to the patient whom its change names."""
+        people = (
+            await self._people.called(delivery.source, {delivery.changes[place].patient for place in placed})
+            if placed
+            else {}
+        )
+        for place, one in placed.items():
+            change = delivery.changes[place]
+            if (whose := people.get(change.patient)) is None:
+                raise Refused("receiving.unknown_patient", change.patient)
+            record = change.record or self._hasher.record(delivery.key, place, whose.identity)
+            item = Item(
+                record,
+                one.kind,
+                one.resource.raw,
+                one.resource.full_url,
+                one.id,
+                change.condition,
+                version=change.version,
+            )
+            shares.add(shares.people.get(whose.identity, whose), place, item)
+            shares.records[place] = record
             name = self._people.mark(delivery.source, change.reference) if change.reference else None
             shares.names.append(ReferenceMapping(name, whose.identity, record))
 
