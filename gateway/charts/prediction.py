@@ -6,7 +6,7 @@ charts leaves no trace in the charts that it cannot open.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Protocol
 
@@ -18,6 +18,7 @@ from consilium.contracts.access import accounting, disclosures
 from consilium.contracts.access.decision import Question, decide_all
 from consilium.contracts.access.facts import gather
 from consilium.contracts.records import records
+from consilium.gateway.charts.successors import successors
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.state import StateReader
 
@@ -27,6 +28,10 @@ class AccessPredictor(Protocol):
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
         """Return the visible records of a bundle."""
+        ...
+
+    async def successors(self, patient: bytes, known: Collection[bytes]) -> dict[bytes, bytes | None]:
+        """Map each of the records that is no longer current to its current version, or to None."""
         ...
 
     async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
@@ -48,6 +53,10 @@ class LedgerAccessPredictor:
         """Return the visible records of a bundle."""
         lines = await records_of(self._rpc, patient)
         return [one.record for one in lines if one.bundle == bundle and one.visible]
+
+    async def successors(self, patient: bytes, known: Collection[bytes]) -> dict[bytes, bytes | None]:
+        """Map each of the records that is no longer current to its current version, or to None."""
+        return successors(await records_of(self._rpc, patient), known)
 
     async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
         """Return the records that the requester could read now, without logging a request."""

@@ -11,15 +11,14 @@ from consilium.gateway.charts.polling import QUESTION
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.subscriptions import notifications, requests
-from consilium.gateway.subscriptions.models import NumberedEvent, QueuedEvent, Subscription
-from consilium.gateway.subscriptions.sources import Source, filter_matching
+from consilium.gateway.subscriptions.models import REMOVED, NumberedEvent, QueuedEvent, Subscription
+from consilium.gateway.subscriptions.sources import DENIED, Records, Source, filter_matching
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 
 LOOKED_AT_ONCE: Final = 8
 NOTIFICATION_BYTES_MAX: Final = 4 * 1024 * 1024
 """Resources beyond this size are omitted from a notification. Their events still reference them."""
-DENIED: Final = frozenset({"accounting.denied", "gateway.denied", "gateway.ended"})
 
 
 class EventEvaluator:
@@ -37,30 +36,55 @@ class EventEvaluator:
     async def look(self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent) -> None:
         """Dequeue an event and number the resources that the subscriber may see.
 
-        If access cannot be determined, this raises Refused and the event stays queued.
+        Changes of the resources that the subscriber has been notified of ignore the filters. If access cannot be
+        determined, this raises Refused and the event stays queued.
         """
         source = self._sources[one.asked.topic]
         # Each event is checked once, so repeated `$events` requests must not count as polling.
         asking = QUESTION.set("")
-        async with self._room:
-            try:
-                news = await source.news(asker, waiting.patient, waiting.about)
-                queries = requests.queries(one.asked, self._base, self._clock_ms())
-                if news and queries:
-                    news = await filter_matching(await source.chart(asker, waiting.patient), queries, news)
-            except Refused as refusal:
-                if refusal.code not in DENIED:
-                    raise
-                news = []
-            finally:
-                QUESTION.reset(asking)
-        found = [(f"{entry.type}/{entry.id}", about) for entry, about in news if _may(asker, entry.type)]
-        await self._store.database.run(self._store.tell, one.id, waiting, found)
+        try:
+            async with self._room:
+                found = await self._matching(one, asker, waiting)
+                if isinstance(source, Records) and (notified := await self._notified(one, waiting)):
+                    found = {
+                        focus: record for focus, record in found.items() if notified.get(focus) != record
+                    }
+                    found = await source.changes(asker, waiting.patient, notified) | found
+        finally:
+            QUESTION.reset(asking)
+        news = [(focus, about) for focus, about in found.items() if _may(asker, focus.partition("/")[0])]
+        await self._store.database.run(self._store.tell, one.id, waiting, news)
+
+    async def _matching(
+        self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent
+    ) -> dict[str, bytes]:
+        """Map the reference of each readable new resource that matches the filters to its ledger id."""
+        source = self._sources[one.asked.topic]
+        try:
+            news = await source.news(asker, waiting.patient, waiting.about)
+            queries = requests.queries(one.asked, self._base, self._clock_ms())
+            if news and queries:
+                news = await filter_matching(await source.chart(asker, waiting.patient), queries, news)
+        except Refused as refusal:
+            if refusal.code not in DENIED:
+                raise
+            return {}
+        return {f"{entry.type}/{entry.id}": about for entry, about in news}
+
+    async def _notified(self, one: Subscription, waiting: QueuedEvent) -> dict[str, bytes]:
+        return await self._store.database.query(self._store.notified, one.id, waiting.patient)
 
     async def sift(self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent) -> None:
         """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises the same errors as `look`."""
+        source = self._sources[one.asked.topic]
         async with self._room:
-            is_news = await self._sources[one.asked.topic].may_be(asker, waiting.patient, waiting.about)
+            is_news = await source.may_be(asker, waiting.patient, waiting.about)
+            if (
+                not is_news
+                and isinstance(source, Records)
+                and (notified := await self._notified(one, waiting))
+            ):
+                is_news = await source.has_changes(waiting.patient, notified)
         if not is_news:
             await self._store.database.run(self._store.tell, one.id, waiting, [])
 
@@ -90,7 +114,7 @@ class EventEvaluator:
         content, room = content or one.asked.content, NOTIFICATION_BYTES_MAX
         resources: dict[str, Entry] = {}
         if content == requests.FULL and asker is not None:
-            for event in events:
+            for event in (each for each in events if each.about != REMOVED):
                 entry = await self._opened(one, asker, event)
                 room -= 0 if entry is None else len(entry.body or encode(entry.resource))
                 if entry is not None and room >= 0:

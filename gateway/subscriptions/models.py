@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -10,6 +10,8 @@ from consilium.gateway.core.subscribers import Subscriber
 from consilium.gateway.subscriptions.requests import Asked
 
 REQUESTED, ACTIVE, ERROR, OFF = "requested", "active", "error", "off"
+REMOVED: Final = b""
+"""The `about` of a numbered event whose resource was deleted, moved, erased or restricted."""
 
 
 class Subscription(msgspec.Struct, frozen=True):

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.rest.bundles import raw
-from consilium.gateway.subscriptions.models import NumberedEvent, Subscription
+from consilium.gateway.subscriptions.models import REMOVED, NumberedEvent, Subscription
 from consilium.gateway.subscriptions.requests import DEFINITIONS, EMPTY, instant
 
 HANDSHAKE, HEARTBEAT, EVENTS = "handshake", "heartbeat", "event-notification"
@@ -72,6 +72,16 @@ def notification(
                 "response": {"status": "200"},
             }
         )
+    last = {event.focus: event.about for event in events} if content != EMPTY else {}
+    entries += [
+        {
+            "fullUrl": f"{base}/{focus}",
+            "request": {"method": "DELETE", "url": focus},
+            "response": {"status": "204"},
+        }
+        for focus, about in last.items()
+        if about == REMOVED
+    ]
     return {
         "resourceType": "Bundle",
         "meta": {"profile": [BUNDLE_PROFILE]},

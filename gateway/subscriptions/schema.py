@@ -66,6 +66,14 @@ EVENTS: Final = SCHEMA.table(
     sa.Column("sent", sa.Boolean, nullable=False),
     sa.Index("ix_subscriptions_events_unsent", "subscription", "sent", "number"),
 )
+NOTIFIED: Final = SCHEMA.table(
+    "notified",
+    sa.Column("subscription", sa.Text, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("focus", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+"""The newest version of each resource that a subscriber has been notified of. Its changes ignore the filters."""
 PROGRESS: Final = SCHEMA.table(
     "progress",
     sa.Column("name", sa.Text, primary_key=True),
@@ -117,7 +125,7 @@ def save_subscription(transaction: DatabaseTransaction, one: Subscription) -> No
 def delete_subscription(transaction: DatabaseTransaction, identifier: str) -> None:
     """Delete a subscription and its events."""
     transaction.execute(SUBSCRIPTIONS.delete().where(SUBSCRIPTIONS.c.id == identifier))
-    for table in (MENTIONS, EVENT_NUMBERS, QUEUE, EVENTS, CONNECTIONS):
+    for table in (MENTIONS, EVENT_NUMBERS, QUEUE, EVENTS, NOTIFIED, CONNECTIONS):
         transaction.execute(table.delete().where(table.c.subscription == identifier))
     _next_revision(transaction)
 
@@ -161,6 +169,7 @@ def _skip_event_numbers(transaction: DatabaseTransaction, has_journal: bool) -> 
         EVENT_NUMBERS,
         QUEUE,
         EVENTS,
+        NOTIFIED,
     ):  # The journal or an erasure may have removed subscriptions.
         transaction.execute(table.delete().where(table.c.subscription.not_in(sa.select(SUBSCRIPTIONS.c.id))))
     for subscription in subscriptions:

@@ -21,10 +21,13 @@ from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
 from consilium.gateway.search.query import Query
 from consilium.gateway.subscriptions import topics
+from consilium.gateway.subscriptions.models import REMOVED
+from consilium.gateway.subscriptions.topics import RECHECK
 from consilium.ledger.errors import Refused
 
 LOOKS_MAX: Final = 2
 """A chart that was being read when a record arrived may lack it, so a second read is allowed."""
+DENIED: Final = frozenset({"accounting.denied", "gateway.denied", "gateway.ended"})
 
 News = tuple[Entry, bytes]
 """A resource and its id on the ledger."""
@@ -81,27 +84,59 @@ class Records:
         wanted = await self._readable(asker, patient, bundle)
         if not wanted:
             return None, []
-        found: list[Entry] = []
+        chart = await self._refreshed(asker, patient, wanted)
+        return chart, [one for one in chart if one.record in wanted]
+
+    async def _refreshed(self, asker: FhirRequester, patient: bytes, wanted: set[bytes]) -> OpenChart:
+        """Return the chart with these records, as far as the subscriber may read them."""
         for _ in range(LOOKS_MAX):
             self._charts.note_news(patient)
             chart = await self._charts.open(asker, patient)
-            found = [one for one in chart if one.record in wanted]
-            if len(found) == len(wanted):
-                return chart, found
+            older = (one for versions in chart.older.values() for one in versions)
+            if wanted <= {one.record for one in (*chart, *older)}:
+                return chart
         if self._charts.is_behind(asker, patient):
             raise Refused("gateway.unreachable", "access decisions are still missing for some records")
-        return chart, found
+        return chart
 
     async def _readable(self, asker: FhirRequester, patient: bytes, bundle: bytes) -> set[bytes]:
+        if bundle == RECHECK:
+            return set()
         return await self._ledger.readable(asker, await self._ledger.records_in(patient, bundle))
+
+    async def has_changes(self, patient: bytes, notified: Mapping[str, bytes]) -> bool:
+        """Return whether any version that a subscriber has received is no longer current."""
+        return bool(await self._ledger.successors(patient, notified.values()))
+
+    async def changes(
+        self, asker: FhirRequester, patient: bytes, notified: Mapping[str, bytes]
+    ) -> dict[str, bytes]:
+        """Map each changed resource among those in `notified` to its new version's ledger id, or to REMOVED.
+
+        A resource whose new version the subscriber may not read looks the same as a deleted one.
+        """
+        current = await self._ledger.successors(patient, notified.values())
+        entries: dict[bytes, str] = {}
+        if wanted := await self._ledger.readable(asker, list(filter(None, current.values()))):
+            try:
+                entries = {
+                    one.record: f"{one.type}/{one.id}"
+                    for one in await self._refreshed(asker, patient, wanted)
+                }
+            except Refused as refusal:
+                if refusal.code not in DENIED:
+                    raise
+        found = {focus: REMOVED for focus, record in notified.items() if record in current}
+        versions = {entries[one]: one for one in current.values() if one is not None and one in entries}
+        return found | {focus: record for focus, record in versions.items() if notified.get(focus) != record}
 
     async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether any record of the bundle is readable."""
         return bool(await self._readable(asker, patient, about))
 
     async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
-        """Return whether the record is still readable."""
-        return bool(await self._ledger.readable(asker, [about]))
+        """Return whether the record is still readable. The notice of a removal always is."""
+        return about == REMOVED or bool(await self._ledger.readable(asker, [about]))
 
     async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Open the patient's chart."""

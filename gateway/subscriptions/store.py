@@ -16,12 +16,19 @@ import sqlalchemy as sa
 from consilium.client.rpc import Cursor
 from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.shared import rows
-from consilium.gateway.subscriptions.models import OFF, NumberedEvent, QueuedEvent, Subscription
+from consilium.gateway.subscriptions.models import (
+    OFF,
+    REMOVED,
+    NumberedEvent,
+    QueuedEvent,
+    Subscription,
+)
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.schema import (
     CONNECTIONS,
     EVENT_NUMBERS,
     EVENTS,
+    NOTIFIED,
     PROGRESS,
     QUEUE,
     QUEUED_PROPOSALS,
@@ -31,6 +38,7 @@ from consilium.gateway.subscriptions.schema import (
     delete_subscription,
     save_subscription,
 )
+from consilium.gateway.subscriptions.topics import RECHECK
 from consilium.ledger.errors import Refused
 
 SUBSCRIPTIONS_MAX: Final = 5_000
@@ -41,6 +49,8 @@ EVENTS_KEPT_MAX: Final = 1_000
 """The number of delivered events kept for `$events`."""
 LEDGER: Final = "ledger"
 PROPOSALS: Final = "proposals"
+_NOT_RECORDS: Final = ("AuditEvent/", "Consent/proposed-")
+"""The references of the resources that never change."""
 
 _IS_UNSENT: Final = EVENTS.c.sent == sa.false()
 _SUBSCRIPTIONS: Final = (
@@ -191,12 +201,21 @@ class Store:
         for identifier in news:
             if (known := self.find(identifier)) is None or known.status == OFF:
                 continue
+            if about == RECHECK and not self._may_have_received(transaction, identifier, patient):
+                continue
             queued = rows.count(transaction, QUEUE, QUEUE.c.subscription == identifier)
             unsent = rows.count(transaction, EVENTS, EVENTS.c.subscription == identifier, _IS_UNSENT)
             if queued + unsent >= QUEUE_MAX:
                 self.say(known, OFF, f"More than {QUEUE_MAX} events were waiting for delivery.")
             else:
                 enqueue(transaction, identifier, patient, about, time_ms)
+
+    def _may_have_received(self, transaction: DatabaseTransaction, identifier: str, patient: bytes) -> bool:
+        ref = self.database.patient_ref(patient)
+        return any(
+            rows.first(transaction, table, table.c.subscription == identifier, table.c.patient == ref)
+            for table in (NOTIFIED, QUEUE)
+        )
 
     # --- delivery -----------------------------------------------------------------------------------------------------
 
@@ -217,6 +236,16 @@ class Store:
             if (row := transaction.execute(later.order_by(QUEUE.c.position).limit(1)).first()) is None:
                 return None
             return QueuedEvent(row.position, *transaction.unpack(row.value, tuple[bytes, bytes, int]))
+
+    def notified(self, identifier: str, patient: bytes) -> dict[str, bytes]:
+        """Map each of a patient's resources that a subscriber has been notified of to the version's ledger id."""
+        is_own = (
+            NOTIFIED.c.subscription == identifier,
+            NOTIFIED.c.patient == self.database.patient_ref(patient),
+        )
+        with self.database.read() as transaction:
+            values = transaction.execute(sa.select(NOTIFIED.c.value).where(*is_own)).scalars().all()
+            return dict(transaction.unpack(one, tuple[str, bytes]) for one in values)
 
     def tell(self, identifier: str, looked_at: QueuedEvent, news: Sequence[tuple[str, bytes]]) -> None:
         """Dequeue an event, and number each of its `news`: a focus reference and a ledger id."""
@@ -297,7 +326,7 @@ def enqueue(
 def save_event(
     transaction: DatabaseTransaction, identifier: str, event: NumberedEvent, *, is_sent: bool
 ) -> None:
-    """Write a numbered event's row."""
+    """Write a numbered event's row, and remember which version the subscriber receives."""
     ref = transaction.database.patient_ref(event.patient)
     value = transaction.pack(ref, event[1:])
     row = {
@@ -308,6 +337,17 @@ def save_event(
         "sent": is_sent,
     }
     transaction.insert(EVENTS, row)
+    key = {
+        "subscription": identifier,
+        "patient": ref,
+        "focus": transaction.database.lookup("subscriptions.focus", event.focus),
+    }
+    if event.about == REMOVED:
+        transaction.execute(
+            NOTIFIED.delete().where(*(NOTIFIED.c[name] == part for name, part in key.items()))
+        )
+    elif not event.focus.startswith(_NOT_RECORDS):
+        transaction.upsert(NOTIFIED, {**key, "value": transaction.pack(ref, (event.focus, event.about))})
 
 
 def _subscriptions(transaction: DatabaseTransaction, condition: sa.ColumnElement[bool]) -> list[Subscription]:

@@ -7,11 +7,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from consilium.contracts.access import accounting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.records import records
+from consilium.contracts.writing import corrections, writing
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 
 PREFIX: Final = "urn:consilium:topic:"
+RECHECK: Final = b""
+"""The `about` of a queued event that adds no record, but may have changed those that a subscriber has received."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +40,14 @@ CONSENT: Final = Topic(f"{PREFIX}consent", frozenset({"Consent"}), named=True)
 """A consent was proposed, and waits for the patient's signature."""
 
 TOPICS: Final[Mapping[str, Topic]] = {one.url: one for one in (RECORD, RESULT, ACCESS, CONSENT)}
-KINDS: Final = (records.COMPLETED.name, accounting.DECIDED.name, accounting.OPENED.name)
+_CHANGING: Final = (
+    corrections.CORRECTED.name,
+    erasure_types.CARRIED.name,
+    writing.HIDDEN_BY.name,
+    writing.CONFIRMED_BY.name,
+)
+"""The events that can supersede or remove records of their first subject."""
+KINDS: Final = (records.COMPLETED.name, *_CHANGING, accounting.DECIDED.name, accounting.OPENED.name)
 """The ledger events that can trigger a topic. Proposed consents are local files and have no event."""
 
 
@@ -45,6 +56,8 @@ def concerns(event: Event) -> tuple[frozenset[str], bytes, bytes] | None:
     if event.kind == records.COMPLETED.name:
         completed = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
         return frozenset({RECORD.url, RESULT.url}), event.subjects[0], completed.bundle
+    if event.kind in _CHANGING:
+        return frozenset({RECORD.url, RESULT.url}), event.subjects[0], RECHECK
     if event.kind == accounting.DECIDED.name:
         patient = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX).patient
     else:

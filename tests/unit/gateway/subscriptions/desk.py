@@ -56,11 +56,15 @@ class FakeLedger:
         self.bundles: dict[bytes, list[bytes]] = {}
         self.closed: set[bytes] = set()
         self.is_away = False
+        self.current: dict[bytes, bytes | None] = {}
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
         if self.is_away:
             raise Refused("rpc.unreachable")
         return self.bundles[bundle]
+
+    async def successors(self, patient: bytes, known: Any) -> dict[bytes, bytes | None]:
+        return {one: self.current[one] for one in known if one in self.current}
 
     async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
         return {*wanted} - self.closed

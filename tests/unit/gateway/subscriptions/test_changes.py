@@ -1,0 +1,63 @@
+"""A subscriber learns what becomes of a record that they were notified of, whatever their filter."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from consilium.contracts.writing import corrections
+from consilium.gateway.charts.assembly import ChartRecord
+from consilium.gateway.subscriptions import topics
+from consilium.ingest.validation.sender_addresses import DELETED
+from consilium.ledger.execution import Event
+from tests.unit.gateway.endpoints import HOSPITAL, PATIENT, RECORDED_MS, chart_of
+from tests.unit.gateway.subscriptions.desk import desk
+
+pytestmark = pytest.mark.integration
+
+
+def result(record: bytes, code: str = "2823-3", **more) -> ChartRecord:
+    resource = {
+        "resourceType": "Observation",
+        "status": "final",
+        "code": {"coding": [{"code": code}]},
+        **more,
+    }
+    return ChartRecord(record * 16, HOSPITAL, RECORDED_MS, json.dumps(resource).encode(), "Observation")
+
+
+@pytest.mark.parametrize("fate", ["retracted", "deleted", "restricted", "erased"])
+async def test_a_change_passes_the_filter(database, monkeypatch, fate):
+    async with desk(database, monkeypatch) as one:
+        made = await one.subscribe(topics.RECORD, "full-resource", filters=("Observation?code=2823-3",))
+        await one.until(made, "active")
+        potassium, sodium, marker = result(b"K"), result(b"N", "2951-2"), result(b"M")
+        charts = one.endpoint.charts.by_patient
+        charts[PATIENT] = chart_of([potassium, sodium])
+        await one.happens(*one.chart.of_types(["Observation"]))
+        focus = f"Observation/{potassium.record.hex()}"
+        assert (await one.hook.next())["events"] == [(1, focus)]
+
+        tag = {"meta": {"tag": [DELETED]}} if fate == "deleted" else {}
+        final = [
+            replace(result(new, "none", status="entered-in-error", **tag), first=old.record, number=2)
+            for new, old in ((b"k", potassium), (b"n", sodium))
+        ]
+        is_readable = fate in ("retracted", "deleted")
+        older = [replace(each, standing=False) for each in (potassium, sodium)]
+        charts[PATIENT] = chart_of([*older, *final, marker] if is_readable else [marker])
+        one.ledger.current = {each.first: None if fate == "erased" else each.record for each in final}
+        one.ledger.closed = set() if is_readable else {each.record for each in final}
+        for _ in range(2):
+            await one.rpc.say(Event(corrections.CORRECTED.name, [PATIENT], bytes(32), 0, RECORDED_MS, b""))
+        told = await one.hook.next()
+        assert told["events"] == [(2, focus)]
+        (entry,) = told["bundle"]["entry"][1:]
+        if fate == "retracted":
+            assert entry["resource"]["status"] == "entered-in-error"
+        else:
+            assert (entry["request"], "resource" in entry) == ({"method": "DELETE", "url": focus}, False)
+        await one.happens(one.chart.find("Observation", marker.record.hex()))
+        assert (await one.hook.next())["events"] == [(3, f"Observation/{marker.record.hex()}")]
