@@ -58,8 +58,8 @@ class ResourceBuilder:
         self._naming = naming or self._by_place
         self._labels = message.labels()
         self._issued_ms = message.issued_ms
-        pv1 = message.first("PV1")
-        self._visit = without_empty(identifier=(pv1 and message.is_converted and identifier(pv1, 19)) or None)
+        self._pv1 = message.first("PV1")
+        self._encounter: str | None = None
         self._keys: Counter[tuple[str, ResourceKey]] = Counter()
 
     def made(self, stands: Callable[[str], bool]) -> Iterator[Resource]:
@@ -92,8 +92,9 @@ class ResourceBuilder:
         value = self._with_patient(draft.value)
         if "contained" in value:
             value["contained"] = [self._with_patient(one) for one in value["contained"]]
-        if self._visit and kind in _VISIT_ELEMENTS:
-            value[_VISIT_ELEMENTS[kind]] = self._visit
+        if self._pv1 is not None and kind in _VISIT_ELEMENTS:
+            visit = without_empty(reference=self._encounter, identifier=identifier(self._pv1, 19))
+            value |= without_empty(**{_VISIT_ELEMENTS[kind]: visit})
         labels = self._labels | draft.labels | confidentiality.of_segments(draft.sources)
         key = self._key(kind, draft.key)
         value, name = self._naming(confidentiality.labelled(value, labels), key)
@@ -102,7 +103,7 @@ class ResourceBuilder:
         if checked.faults:
             return f"its resource would be invalid: {checked.faults[0].path} {checked.faults[0].reason}"
         if kind == "Encounter":
-            self._visit = {**self._visit, "reference": name}
+            self._encounter = name
         return replace(made, checked=checked, version=resource_version(self._message, kind, key))
 
     def _with_patient(self, value: Json) -> Json:

@@ -167,5 +167,5 @@ def read(
         delimiters, codec, profile.time_zone or offset or profile.institution_zone, offset
     )
     kept = [one for one in message.segments if wanted is None or one[:3].decode("ascii", "replace") in wanted]
-    batch = [Segment(one.decode(codec, "replace"), one, 1, conventions) for one in message.headers]
+    batch = [Segment(one, 1, conventions) for one in message.headers]
     return ParsedMessage(parse(kept, conventions), is_guessed, profile, batch)

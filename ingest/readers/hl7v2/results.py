@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Final
 
 from consilium.ingest.readers.converted import Json
@@ -34,6 +35,10 @@ class ResultConverter:
         self._specimens: dict[Segment, str | None] = {}
         self._parent_codes = {one.peek(26, part=1) for one in message.all("OBR")}
 
+    @cached_property
+    def _comments(self) -> list[Json]:
+        return notes_of(self._message.header, *self._message.all("PID"), *self._message.all("PD1"))
+
     def report(self, order: Order, obr: Segment) -> Iterator[Draft]:
         """Yield an order's specimens, its observations, and the report that lists them."""
         is_correction = obr.peek(25).upper() in ("C", "M")
@@ -55,7 +60,7 @@ class ResultConverter:
             yield draft
             references += present(draft.reference)
         value = reports.report(order, obr, contents, references) | without_empty(specimen=collected)
-        if (details := reports.order_details(order, obr)) is not None:
+        if (details := reports.order_details(order, obr, self._comments)) is not None:
             value |= {"contained": [details], "basedOn": [{"reference": f"#{details['id']}"}]}
         yield Draft(value, key, [obr, *contents], labels | confidentiality.of_segments(results))
 

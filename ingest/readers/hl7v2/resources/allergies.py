@@ -80,10 +80,13 @@ def _action_details(iam: Segment, code: Json | None, is_deleted: bool) -> Json:
     clinical, verification = _STATUSES["E"] if is_deleted else lookup(iam, 17, _STATUSES) or ("active", "")
     if clinical and iam.peek(22):  # The date of inactivation.
         clinical = "inactive"
-    if code is not None and iam.peek(27):
+    if code is not None and (identified := concept(iam, 27)) is not None:
+        codings = identified.get("coding", [])
+        is_named = any(identified["text"] in one.values() for one in codings)
         code["coding"] = [
             *code.get("coding", []),
-            *(concept(iam, 27) or {}).get("coding", [{"display": iam.peek(27)}]),
+            *codings,
+            *([] if is_named else [{"display": identified["text"]}]),
         ]
     onset = moment(iam, 11)
     return {

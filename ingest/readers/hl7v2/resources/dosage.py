@@ -38,7 +38,7 @@ def route(treatment: Treatment) -> Json:
 
 
 def dosages(treatment: Treatment, fields: DoseFields, timings: Sequence[Schedule]) -> list[Json]:
-    """Return a Dosage for each timing, or one if there is no timing."""
+    """Return an order's Dosage for each timing, or one if there is no timing."""
     order = treatment.head
     dose = _dose(order, fields.minimum)
     daily = composite_quantity(order, fields.daily_dose)
@@ -48,6 +48,13 @@ def dosages(treatment: Treatment, fields: DoseFields, timings: Sequence[Schedule
     )
     rate = without_empty(rateQuantity=quantity(order, fields.rate, fields.rate + 1))
     instructions = joined(each(wording, order, fields.instructions))
+    return timed_dosages(timings, shared, instructions, dose, rate)
+
+
+def timed_dosages(
+    timings: Sequence[Schedule], shared: Json, instructions: str, dose: Json, rate: Json
+) -> list[Json]:
+    """Combine each timing with the elements that all of an order's Dosages share."""
     if not timings:
         return present(without_empty(text=instructions, **shared, doseAndRate=present(dose | rate)))
     is_sequence = len(timings) > 1 and all(_is_followed(one) for one in timings[:-1])

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from consilium.ingest.readers.converted import Json
-from consilium.ingest.readers.hl7v2.resources.dosage import DoseFields, dosages, route
+from consilium.ingest.readers.hl7v2.resources.dosage import DoseFields, dosages, route, timed_dosages
 from consilium.ingest.readers.hl7v2.resources.orders import authored, order_numbers, order_status
 from consilium.ingest.readers.hl7v2.resources.timing import schedules
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
@@ -65,7 +65,11 @@ _REQUESTS: Final = {
     "RXE": _Request(DoseFields(3, 7, 23, 19), 10, 12, 27, 21),
 }
 _SUBSTITUTIONS: Final = {"N": False, "G": True, "T": True}
-_COMPLETION: Final = {"CP": "completed", "PA": "stopped", "RE": "not-done", "NA": "not-done"}
+_COMPLETION: Final = {
+    **dict.fromkeys(("CP", "GIVEN"), "completed"),
+    **dict.fromkeys(("PA", "STOPPED"), "stopped"),
+    **dict.fromkeys(("RE", "NA", "REFUSED", "NOT GIVEN", "HELD", "MISSED"), "not-done"),
+}
 
 
 def medication_request(order: Order) -> Json | None:
@@ -97,18 +101,7 @@ def medication_dispense(order: Order, dispense: Treatment) -> Json | None:
         note=present(
             without_empty(text=joined(each(wording, rxd, 9, 15, 21))), *notes_of(rxd, *dispense.details)
         ),
-        dosageInstruction=present(
-            *(
-                without_empty(
-                    text=joined((one.text, one.condition)),
-                    timing=one.timing,
-                    asNeededBoolean=one.is_as_needed or None,
-                    **route(dispense),
-                )
-                for one in timings
-            )
-        )
-        or present(route(dispense)),
+        dosageInstruction=timed_dosages(timings, route(dispense), "", {}, {}),
         contained=contained,
     )
 

@@ -94,10 +94,13 @@ def report(order: Order, obr: Segment, contents: Sequence[Segment], results: Seq
     )
 
 
-def order_details(order: Order, obr: Segment) -> Json | None:
-    """Return the ServiceRequest to contain in a report if its OBR gives clinical information or a reason."""
+def order_details(order: Order, obr: Segment, comments: Sequence[Json]) -> Json | None:
+    """Return the ServiceRequest to contain in a report, if there is clinical information or a reason for it.
+
+    `comments` are the message's comments about the patient.
+    """
     reasons, information = each(concept, obr, 31), joined(each(wording, obr, 13, 12, 39))
-    if not (reasons or information):
+    if not (reasons or information or comments):
         return None
     return without_empty(
         resourceType="ServiceRequest",
@@ -106,7 +109,7 @@ def order_details(order: Order, obr: Segment) -> Json | None:
         status="unknown",
         intent="order",
         reasonCode=reasons,
-        note=present(without_empty(text=information)),
+        note=present(without_empty(text=information), *comments),
     )
 
 

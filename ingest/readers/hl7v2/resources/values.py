@@ -21,13 +21,15 @@ _CODED: Final = frozenset({"CE", "CWE", "CNE", "CF", "IS", "ID"})
 _DATES: Final = frozenset({"DT", "TS", "DTM"})
 _NUMBER: Final = r"[+-]?[0-9.,]{1,40}(?:[eE][+-]?[0-9]{1,2})?"
 _STRUCTURED: Final = re.compile(rf"(<=|>=|<|>|=|) ?({_NUMBER})(?: ?([-:/]) ?({_NUMBER}))?")
+_LIKE_SN: Final = re.compile(rf"(?:[<>]?=?)\^{_NUMBER}(?:\^[-:/]\^{_NUMBER})?")
 _COMPARATORS: Final = str.maketrans({"≤": "<=", "≥": ">="})
 _SN_COMPONENTS: Final = 4
 
 
 def kind_of(obx: Segment) -> str:
-    """Return the value's data type."""
-    return obx.peek(2).upper()
+    """Return the value's data type. A value in the form of a structured numeric is one, whatever OBX-2 says."""
+    kind = obx.peek(2).upper()
+    return "SN" if kind not in _CODED and kind != "NR" and _LIKE_SN.fullmatch(obx.source(5)) else kind
 
 
 def values(obx: Segment) -> list[Json]:

@@ -158,7 +158,8 @@ def system_of(name: str) -> str | None:
 def authority(segment: Segment, field: int, component: int, repetition: int = 1) -> str | None:
     """Convert an assigning authority (HD) to a URI, preferring its universal id to its local name."""
     name, universal = (segment.peek(field, component, repetition, part) for part in (1, 2))
-    segment.use(field, component, repetition)
+    if not (name and universal) or universal_authority(universal):
+        segment.use(field, component, repetition)
     return universal_authority(universal) or universal_authority(name) or named_authority(name or universal)
 
 

@@ -56,6 +56,11 @@ class Order:
             self.treatments.append(Treatment(segment))
         elif name in _DETAILS and self.treatments:
             self.treatments[-1].details.append(segment)
+            # One route follows all the RXA segments of an administration.
+            for one in reversed(self.treatments[:-1]) if name == "RXR" else ():
+                if one.details or not one.head.name == self.treatments[-1].head.name == "RXA":
+                    break
+                one.details.append(segment)
         else:
             lists = {"TQ1": self.timings, "OBX": self.results, "SPM": self.specimens, "DG1": self.diagnoses}
             lists.get(name, []).append(segment)

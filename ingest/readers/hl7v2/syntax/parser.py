@@ -19,8 +19,10 @@ FIELDS_MAX: Final = 500
 REPETITIONS_MAX: Final = 100
 TEXT_REPETITIONS_MAX: Final = 20_000
 """The limit for OBX-5, NTE-3 and the fields of Z segments, in which each repetition may be a line of text."""
+REPEATED_VALUES_MAX: Final = 10_000
 DELIMITERS_MAX: Final = 1_000_000
 
+_TEXTS: Final = frozenset({"TX", "FT", "ST"})
 _TEXT_FIELDS: Final = {"OBX": 5, "NTE": 3}
 _BETWEEN_NOTES: Final = frozenset({"PRT", "ROL", "TCD", "SID", "TQ1", "TQ2"})
 """The segments that may stand between a segment and its notes."""
@@ -73,40 +75,48 @@ def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
     numbers: Counter[bytes] = Counter()
     segments: list[Segment] = []
     start = raw[0][:8]
-    for pieces in _continued(raw):
-        numbers[pieces[0][:3]] += 1
-        content = b"".join([pieces[0], *(one[4:] for one in pieces[1:])])
-        text = content.decode(conventions.encoding, "replace")
-        segment = Segment(text, b"\r".join(pieces), numbers[pieces[0][:3]], conventions)
-        if content.find(start, 1) > 0:
+    repeated = 0
+    for one in _continued(raw):
+        numbers[one[:3]] += 1
+        segment = Segment(one, numbers[one[:3]], conventions)
+        if one.find(start, 1) > 0:
             raise malformed(segment.label, "another message starts inside the segment: end its line first")
         _rejoin_text(segment)
-        if text.count(conventions.delimiters.repetition) >= REPETITIONS_MAX:
-            _check_repetitions(segment)
+        if conventions.delimiters.repetition.encode(errors="replace") in one:
+            repeated += _repeated_values(segment)
+        if repeated > REPEATED_VALUES_MAX:
+            reason = f"the message has more than {REPEATED_VALUES_MAX} repetitions outside its texts"
+            raise malformed(segment.label, reason, "bundle.oversized")
         segments.append(segment)
     _attach_notes(segments)
     return segments
 
 
-def _continued(raw: Sequence[bytes]) -> Iterator[list[bytes]]:
+def _continued(raw: Sequence[bytes]) -> Iterator[bytes]:
     """Yield each segment with the ADD segments that continue it."""
     pieces = [raw[0]]
     for one in raw[1:]:
         if one[:3] == b"ADD":
             pieces.append(one)
         else:
-            yield pieces
+            yield b"\r".join(pieces)
             pieces = [one]
-    yield pieces
+    yield b"\r".join(pieces)
 
 
-def _check_repetitions(segment: Segment) -> None:
+def _repeated_values(segment: Segment) -> int:
+    """Check each field's repetitions, and return the number of those that are not lines of a text."""
+    total = 0
     for field in range(1, len(segment) + 1):
-        is_text = _TEXT_FIELDS.get(segment.name) == field or segment.name.startswith("Z")
-        limit = TEXT_REPETITIONS_MAX if is_text else REPETITIONS_MAX
-        if len(segment.repetitions(field)) > limit:
+        count = len(segment.repetitions(field))
+        may_be_text = _TEXT_FIELDS.get(segment.name) == field or segment.name.startswith("Z")
+        limit = TEXT_REPETITIONS_MAX if may_be_text else REPETITIONS_MAX
+        if count > limit:
             reason = f"the field has more than {limit} repetitions"
             raise malformed(f"{segment.label}-{field}", reason, "bundle.oversized")
+        if not may_be_text or (segment.name == "OBX" and segment.peek(2).upper() not in _TEXTS | {"ED", ""}):
+            total += max(count - 1, 0)
+    return total
 
 
 def _rejoin_text(segment: Segment) -> None:
@@ -114,7 +124,7 @@ def _rejoin_text(segment: Segment) -> None:
 
     A result shows them by a status that has moved past OBX-11, and a comment by text in NTE-4.
     """
-    if segment.name == "OBX" and segment.peek(2).upper() in ("TX", "FT", "ST"):
+    if segment.name == "OBX" and segment.peek(2).upper() in _TEXTS:
         if _STATUS.fullmatch(segment.source(11)) or not re.search(r"[^\W\d]", segment.source(5)):
             return
         for count in range(1, len(segment) - 10):

@@ -6,6 +6,7 @@ Sources: HL7 v2.5.1 chapter 2A (CQ, NM); the data type maps of HL7 Version 2 to 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -50,10 +51,7 @@ def unit(segment: Segment, field: int) -> Json:
             segment.unescaped(one.replace("\r", "^")).strip() for one in [*pieces, "", ""][:3]
         )
         return _unit(code, name, system)
-    is_ucum = system_of(segment.peek(field, 3)) == UCUM
-    name = segment.text(field, 2)
-    code = segment.text(field) if is_ucum or not name or name == segment.peek(field) else ""
-    return _unit(code, name, segment.text(field, 3) if is_ucum else "")
+    return _coded_unit(segment, [(field, component) for component in (1, 2, 3)])
 
 
 def quantity(segment: Segment, field: int, unit_field: int) -> Json | None:
@@ -70,8 +68,20 @@ def composite_quantity(segment: Segment, field: int) -> Json | None:
     value = decimal(segment.peek(field))
     if value is None:
         return None
-    segment.use(field)
-    return {"value": value, **_unit(*(segment.peek(field, 2, 1, part) for part in (1, 2, 3)))}
+    segment.use(field, 1)
+    return {"value": value, **_coded_unit(segment, [(field, 2, 1, part) for part in (1, 2, 3)])}
+
+
+def _coded_unit(segment: Segment, places: Sequence[tuple[int, ...]]) -> Json:
+    """Convert the unit whose code, name and system are at `places`. FHIR has no place for a local code and a name."""
+    code, name, system = places
+    is_ucum = bool(segment.peek(*code)) and system_of(segment.peek(*system)) == UCUM
+    is_needed = is_ucum or segment.peek(*name) in ("", segment.peek(*code))
+    return _unit(
+        segment.text(*code) if is_needed else "",
+        segment.text(*name),
+        segment.text(*system) if is_ucum else "",
+    )
 
 
 def _unit(code: str, name: str, system: str) -> Json:

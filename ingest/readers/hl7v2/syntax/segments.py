@@ -10,8 +10,9 @@ Source: HL7 v2.5.1 chapter 2.5.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field as member
 from datetime import tzinfo
 from typing import Final, NamedTuple
 
@@ -19,6 +20,8 @@ from consilium.ingest.readers.hl7v2.syntax.escapes import Delimiters, unescape
 
 COMPONENTS_MAX: Final = 32
 """No data type has more components. Any further ones stay part of the last."""
+SPLIT_SEGMENTS_MAX: Final = 8
+"""The number of segments whose fields stay in memory. A list of fields is ten times the size of a short segment."""
 _DELETED: Final = '""'
 _ALL: Final = -1
 _FIELD_BITS: Final = 16
@@ -26,7 +29,7 @@ _FIELD_BITS: Final = 16
 
 @dataclass(slots=True)
 class Conventions:
-    """How one message is written.
+    """How one message is written, and the caches that its segments share.
 
     Attributes:
         zone: The zone of times that have none, if it is known.
@@ -37,6 +40,10 @@ class Conventions:
     encoding: str
     zone: tzinfo | None = None
     offset: tzinfo | None = None
+    fields: dict[Segment, list[str]] = member(default_factory=dict, repr=False)
+    """The fields of the segments that were read last."""
+    repetitions: tuple[str, list[str]] = member(default=("", []), repr=False)
+    """The repeating field that was read last, and its repetitions."""
 
 
 class Leftover(NamedTuple):
@@ -54,15 +61,14 @@ class Segment:
 
     Attributes:
         number: Its position among the message's segments of the same name.
-        raw: Its bytes in the message.
+        raw: Its bytes in the message, with those of any ADD segments that continue it.
         notes: The NTE segments that follow it.
         dropped: The reason why none of it was converted and whether that matters clinically, or None.
     """
 
     __slots__ = (
-        "_fields",
         "_problems",
-        "_split",
+        "_rejoined",
         "_used",
         "conventions",
         "dropped",
@@ -72,11 +78,8 @@ class Segment:
         "raw",
     )
 
-    def __init__(self, text: str, raw: bytes, number: int, conventions: Conventions) -> None:
-        self._fields = text.split(conventions.delimiters.field)
-        self.name = self._fields[0]
-        if self.name in ("MSH", "BHS", "FHS"):
-            self._fields[1:2] = ["", ""]  # MSH-1 and MSH-2 are the delimiters.
+    def __init__(self, raw: bytes, number: int, conventions: Conventions) -> None:
+        self.name = sys.intern(raw[:3].decode("ascii", "replace"))
         self.number = number
         self.raw = raw
         self.conventions = conventions
@@ -85,11 +88,11 @@ class Segment:
         self._used: dict[int, int] = {}
         """A bit for each used subcomponent, by field and repetition."""
         self._problems: tuple[tuple[int, str], ...] = ()
-        self._split: tuple[int, list[str]] | None = None
+        self._rejoined: slice | None = None
 
     def __len__(self) -> int:
         """Return the number of the last field."""
-        return len(self._fields) - 1
+        return len(self._fields()) - 1
 
     @property
     def label(self) -> str:
@@ -105,7 +108,8 @@ class Segment:
         """Return a field, or the whole segment, as the sender wrote it."""
         if not field:
             return self.raw.decode(self.conventions.encoding, "replace")
-        return self._fields[field] if field < len(self._fields) else ""
+        fields = self._fields()
+        return fields[field] if field < len(fields) else ""
 
     def peek(self, field: int, component: int = 1, repetition: int = 1, part: int = 0) -> str:
         """Return an unescaped value without marking it. A `component` or `part` of 0 includes all of them."""
@@ -181,14 +185,13 @@ class Segment:
 
     def rejoin(self, field: int, count: int) -> None:
         """Append the next `count` fields to a text field whose field separators the sender did not escape."""
-        span = slice(field, field + count + 1)
-        self._fields[span] = [self.conventions.delimiters.field.join(self._fields[span])]
-        self._split = None
+        self._rejoined = slice(field, field + count + 1)
+        self.conventions.fields.clear()
 
     def leftovers(self) -> Iterator[Leftover]:
         """Yield each non-empty value that was not converted."""
         problems = dict(self._problems)
-        for field, value in enumerate(self._fields):
+        for field, value in enumerate(self._fields()):
             if field in problems:
                 yield Leftover(field, 0, 0, value, problems[field])
             elif field and value and field not in self._used:
@@ -219,9 +222,25 @@ class Segment:
         separator = self.conventions.delimiters.repetition
         if separator not in found:
             return found if repetition == 1 else ""
-        if self._split is None or self._split[0] != field:
-            self._split = (field, found.split(separator))
-        return self._split[1][repetition - 1] if repetition <= len(self._split[1]) else ""
+        if self.conventions.repetitions[0] != found:
+            self.conventions.repetitions = (found, found.split(separator))
+        pieces = self.conventions.repetitions[1]
+        return pieces[repetition - 1] if repetition <= len(pieces) else ""
+
+    def _fields(self) -> list[str]:
+        cache = self.conventions.fields
+        fields = cache.get(self)
+        if fields is None:
+            separator = self.conventions.delimiters.field
+            fields = self.source().replace(f"\rADD{separator}", "").split(separator)
+            if self.name in ("MSH", "BHS", "FHS"):
+                fields[1:2] = ["", ""]  # The first two fields are the delimiters.
+            if self._rejoined is not None:
+                fields[self._rejoined] = [separator.join(fields[self._rejoined])]
+            if len(cache) == SPLIT_SEGMENTS_MAX:
+                del cache[next(iter(cache))]
+            cache[self] = fields
+        return fields
 
 
 def _bits(component: int, part: int) -> int:

@@ -7,6 +7,8 @@ import pytest
 from consilium.config.loader import load_config
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ledger.errors import Refused
+from tests.unit.ingest.readers.hl7v2.converting import Converted
+from tests.unit.ingest.readers.hl7v2.messages import result
 
 CONFIGURATION = """
 [node]
@@ -57,3 +59,16 @@ def test_each_setting_comes_from_the_most_specific_profile(tmp_path):
 def test_an_invalid_setting_is_rejected(tmp_path, text, expected):
     with pytest.raises(Refused, match=expected):
         configured(tmp_path, text)
+
+
+def test_a_profile_supplies_the_authority_and_the_character_set(tmp_path):
+    person = {3: "60311^^^^MR", 5: "Dvořák^Eva"}
+    laboratory = result(person=person).replace("|LAB|KH|", "|LAB|ELMLAB|").encode("iso-8859-2")
+    found = Converted(result(person=person).encode() + laboratory, configured(tmp_path, CONFIGURATION))
+    patient = found.one("Patient")
+    assert (patient["identifier"][0]["system"], patient["name"][0]["family"]) == ("urn:hl7v2:ELM", "Dvořák")
+
+
+def test_a_profile_rejects_another_processing_id(tmp_path):
+    found = Converted(result().replace("|LAB|KH|", "|TRAINING|ELMLAB|"), configured(tmp_path, CONFIGURATION))
+    assert found.faults == ["line 1 MSH-11: the sender's profile accepts only the processing ID T"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 from contextlib import closing
 
 import pytest
@@ -14,9 +13,8 @@ from consilium.ingest.readers.content import in_memory
 from consilium.ingest.readers.hl7v2.framing import messages
 from consilium.ingest.readers.hl7v2.reader import Hl7v2
 from consilium.ingest.readers.input_files import Reader, read_chart
-from consilium.ingest.readers.reader import Resource
-from consilium.ingest.validation.problems import Problem
 from consilium.ledger.errors import Refused
+from tests.unit.ingest.readers.hl7v2.converting import Converted
 from tests.unit.ingest.readers.hl7v2.messages import (
     PERSON,
     admission,
@@ -28,41 +26,9 @@ from tests.unit.ingest.readers.hl7v2.messages import (
 )
 
 
-class Read:
-    def __init__(self, raw: bytes) -> None:
-        with closing(in_memory(raw)) as content:
-            assert Hl7v2().is_form_of(content)
-            (document,) = Hl7v2().read(content)
-            items = list(document.items)
-        self.values = [json.loads(one.raw) for one in items if isinstance(one, Resource)]
-        self.faults = [str(one) for one in items if isinstance(one, Problem)]
-        self.remarks = [str(one) for one in document.remarks]
-        self.claims = document.claims
-
-    def all(self, kind: str) -> list[dict]:
-        return [one for one in self.values if one["resourceType"] == kind]
-
-    def one(self, kind: str) -> dict:
-        (found,) = self.all(kind)
-        return found
-
-    @property
-    def originals(self) -> list[bytes]:
-        attached = [one["content"][0]["attachment"] for one in self.all("DocumentReference")]
-        return [
-            base64.b64decode(one["data"])
-            for one in attached
-            if one["contentType"].startswith("x-application")
-        ]
-
-
-def read(text: str | bytes) -> Read:
-    return Read(text.encode() if isinstance(text, str) else text)
-
-
 def test_a_result():
     text = result()
-    found = read(text)
+    found = Converted(text)
     assert not found.faults + found.remarks
     patient, observation, report = (
         found.one(kind) for kind in ("Patient", "Observation", "DiagnosticReport")
@@ -87,7 +53,7 @@ def test_the_digits_of_a_result_stay():
 def test_a_stay_is_one_however_often_it_is_told():
     """And who the patient is, the last ADT message says, not the laboratory."""
     moved = {**PERSON, 5: "Müller-Maier^Jürgen"}
-    found = read(
+    found = Converted(
         admission("A01") + admission("A08") + admission("A03", ended="20240503", person=moved) + result()
     )
     assert len(found.originals) == 4
@@ -102,7 +68,7 @@ def test_what_a_later_message_leaves_out_still_stands():
     merge = message(
         "ADT^A40", segment("MRG", {1: "4699^^^KH^MR"}), segment("PV1", {2: "N"}), person={3: PERSON[3]}
     )
-    found = read(admission("A01") + discharge + merge)
+    found = Converted(admission("A01") + discharge + merge)
     assert found.one("Encounter")["status"] == "finished"
     assert found.one("AllergyIntolerance")
     assert found.one("Condition")
@@ -114,7 +80,7 @@ def test_a_letter_and_a_file():
     pdf = segment(
         "OBX", {1: "2", 2: "ED", 5: f"KH^application^pdf^Base64^{base64.b64encode(b'%PDF-1').decode()}"}
     )
-    found = read(letter(text, pdf, secrecy="V"))
+    found = Converted(letter(text, pdf, secrecy="V"))
     document = found.all("DocumentReference")[0]
     attached = [one["attachment"] for one in document["content"]]
     assert [one["contentType"] for one in attached] == ["text/plain; charset=UTF-8", "application/pdf"]
@@ -125,7 +91,7 @@ def test_a_letter_and_a_file():
 def test_a_vaccination():
     given_ = segment("RXA", {1: "0", 3: "20211015", 5: "140^Influenza^CVX", 15: "L-7", 20: "CP"})
     refused = segment("RXA", {1: "0", 3: "20211015", 5: "140^Influenza^CVX", 20: "RE"})
-    statuses = [one["status"] for one in read(message("VXU^V04", given_, refused)).all("Immunization")]
+    statuses = [one["status"] for one in Converted(message("VXU^V04", given_, refused)).all("Immunization")]
     assert statuses == ["completed", "not-done"]
 
 
@@ -142,21 +108,21 @@ def test_several_patients(tmp_path):
 def test_a_number_that_two_persons_have_is_nobodys():
     """A laboratory that serves two hospitals, and does not say whose numbers these are."""
     one, other = {3: "12", 5: "Muster^Max", 7: "19800101"}, {3: "12", 5: "Beispiel^Eva", 7: "19551224"}
-    found = read(result(person=one) + result(person=other) + result())
+    found = Converted(result(person=one) + result(person=other) + result())
     assert len(found.faults) == 2
     assert "its record number is used by patients with different names" in found.faults[0]
     assert len(found.originals) == 1
 
 
 def test_a_bare_number_is_the_senders():
-    (number,) = read(result(person={3: "12", 5: "Muster^Max"})).one("Patient")["identifier"]
+    (number,) = Converted(result(person={3: "12", 5: "Muster^Max"})).one("Patient")["identifier"]
     assert (number["system"], number["type"]["coding"][0]["code"]) == ("urn:hl7v2:KH", "MR")
 
 
 @pytest.mark.parametrize(("event", "says"), [("A40", "one"), ("A47", "one"), ("A43", "moved")])
 def test_a_merge_is_a_claim_and_moves_nothing(event, says):
     former = segment("MRG", {1: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"})
-    found = read(
+    found = Converted(
         result(person={**PERSON, 3: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"}) + message(f"ADT^{event}", former)
     )
     ((said, mine, theirs),) = [(one.says, one.patient, one.other) for one in found.claims]
@@ -167,7 +133,7 @@ def test_a_merge_is_a_claim_and_moves_nothing(event, says):
 
 @pytest.mark.parametrize(("event", "says"), [("A24", "one"), ("A37", "two")])
 def test_linking_and_parting(event, says):
-    found = read(
+    found = Converted(
         message(f"ADT^{event}", segment("PID", {3: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"})) + result()
     )
     assert [one.says for one in found.claims] == [says]
@@ -187,7 +153,7 @@ def test_classes():
 @pytest.mark.parametrize("end", ["\r", "\n", "\r\n"])
 def test_ends_of_lines(end):
     text = (result() + admission("A01")).replace("\r", end)
-    found = read(text)
+    found = Converted(text)
     assert not found.faults + found.remarks
     assert b"".join(found.originals) == text.encode()
     assert len(found.all("Observation")) == 1
@@ -196,9 +162,9 @@ def test_ends_of_lines(end):
 def test_an_editor_takes_the_last_end_away_and_mixes_the_others():
     text = admission("A01") + result()
     for saved in (text[:-1], text.replace("\r", "\n", 7)):
-        found = read(saved)
+        found = Converted(saved)
         assert [one["resourceType"] for one in found.values] == [
-            one["resourceType"] for one in read(text).values
+            one["resourceType"] for one in Converted(text).values
         ]
         assert not found.faults
 
@@ -207,7 +173,7 @@ def test_frames_and_batches():
     frames = "".join(f"\x0b{one}\x1c\r" for one in (result(), letter()))
     batch = f"FHS|^~\\&\rBHS|^~\\&\r{result()}{letter()}BTS|2\rBHS|^~\\&\r{result()}BTS|1\rFTS|2\r"
     for text in (frames, batch):
-        found = read(text)
+        found = Converted(text)
         assert not found.faults + found.remarks
         assert b"".join(found.originals) == text.encode()
 
@@ -224,21 +190,21 @@ def test_frames_and_batches():
 )
 def test_character_sets(encoding, named):
     raw = result(charset=named).encode(encoding)
-    found = read(raw)
+    found = Converted(raw)
     assert found.one("Patient")["name"][0]["family"] == "Müller"
     assert found.originals == [raw]
     assert not found.remarks
 
 
 def test_a_character_set_that_nobody_names():
-    found = read(result(charset="").encode("cp1252"))
+    found = Converted(result(charset="").encode("cp1252"))
     assert found.one("Patient")["name"][0]["family"] == "Müller"
     assert "read as Windows-1252" in found.remarks[0]
 
 
 def test_own_delimiters():
     table = str.maketrans("|^~&", "#@!%")
-    found = read(result().translate(table))
+    found = Converted(result().translate(table))
     assert found.one("Patient")["name"][0]["given"] == ["Jürgen"]
     assert found.one("Observation")["note"] == [{"text": "slightly % surely"}]
 
@@ -263,21 +229,21 @@ def test_own_delimiters():
     ],
 )
 def test_what_is_damaged_is_left_out_by_name(raw, told):
-    (fault,) = read(raw).faults
+    (fault,) = Converted(raw).faults
     assert told in fault
 
 
 def test_a_short_result_whose_last_line_end_an_editor_took_is_whole():
     person = segment("PID", PERSON)
     short = f"{header('ORU^R01')}\r{person}\rOBX|1|NM|8867-4^Heart rate^LN||72|/min"
-    found = read(short)
+    found = Converted(short)
     assert found.one("Observation")["valueQuantity"]["value"] == 72
     assert "check whether the file is complete" in " ".join(found.remarks)
-    assert "cut off" in read(short.removesuffix("|/min")).faults[0]
+    assert "cut off" in Converted(short.removesuffix("|/min")).faults[0]
 
 
 def test_messages_between_systems_are_skipped():
-    found = read(f"{header('ACK^R01')}\rMSA|AA|1\r{result()}")
+    found = Converted(f"{header('ACK^R01')}\rMSA|AA|1\r{result()}")
     assert "ACK has no patient" in found.remarks[0]
     assert len(found.originals) == 1
 
@@ -285,14 +251,14 @@ def test_messages_between_systems_are_skipped():
 def test_line_breaks_that_nobody_escaped():
     text = segment("OBX", {1: "1", 2: "TX", 3: "X^Comment^L", 5: "one\ntwo", 11: "F"})
     for end in ("\r", "\n"):
-        found = read(message("ORU^R01", text).replace("\r", end))
+        found = Converted(message("ORU^R01", text).replace("\r", end))
         assert found.one("Observation")["valueString"] == "one\ntwo"
 
 
 def test_a_message_is_bounded(monkeypatch):
     monkeypatch.setattr("consilium.ingest.readers.hl7v2.framing.MESSAGE_BYTES_MAX", 500)
     with pytest.raises(Refused, match="a message has more than 500 bytes"):
-        read(letter(segment("OBX", {1: "1", 2: "TX", 5: "x" * 600})))
+        Converted(letter(segment("OBX", {1: "1", 2: "TX", 5: "x" * 600})))
 
 
 @given(

@@ -1,0 +1,69 @@
+"""A message past a limit is rejected with its segment and field, and dense text stays within 20 times its size."""
+
+from __future__ import annotations
+
+import tracemalloc
+from contextlib import closing
+
+import pytest
+
+from consilium.ingest.readers.content import in_memory
+from consilium.ingest.readers.hl7v2.reader import Hl7v2
+from consilium.ingest.validation.problems import Problem
+from consilium.ledger.errors import Refused
+from tests.unit.ingest.readers.hl7v2.converting import Converted
+from tests.unit.ingest.readers.hl7v2.messages import message, result
+
+SIZE_BYTES = 512 * 1024
+MEMORY_FACTOR_MAX = 20
+
+
+def errors_of(raw: bytes) -> str:
+    try:
+        with closing(in_memory(raw)) as content:
+            (document,) = Hl7v2().read(content)
+            return " ".join(str(one) for one in document.items if isinstance(one, Problem))
+    except Refused as refusal:
+        return refusal.detail
+
+
+@pytest.mark.parametrize(
+    ("start", "repeated", "error"),
+    [
+        ("OBX|1|ST|x||", "^~", "line 1 OBX[1]-5: the field has more than 20000 repetitions"),
+        ("OBX|1|ST|x||1|||", "A~", "line 1 OBX[1]-8: the field has more than 100 repetitions"),
+        ("OBX|1|ST|x||", "|", "line 1 OBX[1]: the segment has more than 500 fields"),
+        ("ZZZ|", "\rZZZ|", "line 1 ZZZ[9999]: the message has more than 10000 segments"),
+        (
+            "ZZZ|",
+            "\rOBX|1|CE|x||" + "a^b~" * 99,
+            "line 1 OBX[102]: the message has more than 10000 repetitions",
+        ),
+        ("ZZZ|", "\r", "line 1: a message has more than 250000 lines"),
+        ("OBX|1|CE|x||", "^", ""),
+        ("OBX|1|SN|x||", "a^", ""),
+        ("OBX|1|ST|x", "&a", ""),
+        ("OBX|1|TX|x||", "\\", ""),
+        ("OBX|1|TX|x||", "ab\n", ""),
+        ("OBX|1|ED|x||^application^pdf^Base64^", "AAAA", ""),
+    ],
+    ids=lambda value: value[:14],
+)
+def test_dense_input_takes_bounded_memory(start, repeated, error):
+    Converted(result())  # This loads the FHIR definitions.
+    raw = message("ORU^R01", start + repeated * (SIZE_BYTES // len(repeated))).encode()
+    tracemalloc.start()
+    try:
+        found = errors_of(raw)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert found.startswith(error) if error else not found
+    assert peak <= MEMORY_FACTOR_MAX * len(raw)
+
+
+def test_a_value_that_every_result_repeats_is_bounded(monkeypatch):
+    monkeypatch.setattr("consilium.ingest.readers.hl7v2.builder.OUTPUT_BYTES_MAX", 20_000)
+    found = Converted(message("ORU^R01", "OBR|1||F1|x", f"NTE|1||{'a' * 1_900}", *["OBX|1|NM|x||1"] * 20))
+    assert "the converted resources have more than 20000 bytes" in found.faults[0]
+    assert found.values == []
