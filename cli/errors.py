@@ -66,6 +66,11 @@ AREAS: Final = {
             "reject it.",
             "Get a certificate for all names in `hosts`, or remove the unused names.",
         ),
+        "records.under_replicated": CatalogueEntry(
+            "Some records might not survive the loss of another institution.",
+            "Start the unreachable custodians' nodes, and wait for the automatic repair. If envelopes stay missing, "
+            "no node has them: restore a backup, or import the files again.",
+        ),
         "clock.wrong": CatalogueEntry(
             "This machine's clock differs from most other nodes by more than two seconds, so they reject "
             "its block proposals.",

@@ -1349,6 +1349,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The identity is not a patient.",
             "Name the patient's identity.",
         ),
+        "records.not_durable": _entry(
+            "Too few custodians confirm that they hold the record and their key share. It stays anchored.",
+            "Keep your copy, and ask again later. `consilium node status` shows under `replication` whether the "
+            "network replicates records, and whether a custodian is unreachable.",
+        ),
         "records.not_yours": _entry(
             "Only the patient, a guardian or the managing organisation may do this. Only the patient can "
             "claim the account.",

@@ -26,6 +26,7 @@ from scripts.benchmark import (  # noqa: E402
     patients,
     peers,
     portal,
+    repair,
     report,
     rounds,
     rpc,
@@ -65,7 +66,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="cluster|peers|overload|steady|steps|rpc|access|fhir|files|portal|sync|observers|devices|patients|state",
+        metavar="cluster|peers|overload|steady|steps|rpc|access|fhir|files|repair|portal|sync|observers|devices|patients|state",
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -82,6 +83,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     _access(commands.add_parser("access", help="from a request to plaintext: decisions, releases, the log"))
     _fhir(commands.add_parser("fhir", help="the FHIR endpoint, compared with a reference server"))
     _files(commands.add_parser("files", help="one large file, killed half-way: time and peak memory"))
+    repair.options(commands.add_parser("repair", help="refilling a wiped vault, and verifying a full one"))
     _portal(commands.add_parser("portal", help="page load times in the portal"))
     _sync(commands.add_parser("sync", help="catching up: by blocks, and by a snapshot of the state"))
     _observers(commands.add_parser("observers", help="what observers cost the validators that they follow"))
@@ -272,6 +274,8 @@ def main() -> int:
         found = asyncio.run(observers.run(options, progress))
     elif options.command == "files":
         found = asyncio.run(files.run(options, progress))
+    elif options.command == "repair":
+        found = asyncio.run(repair.run(options, progress))
     elif options.command == "fhir":
         found = asyncio.run((written if options.write else fhir).run(options, progress))
     elif options.command == "portal":

@@ -83,6 +83,7 @@ def view(said: Mapping[str, Any], pace: BlockRate) -> RenderableType:
         ("newest block", f"{max(0, now_ms - int(said['tip_time_ms'])) // 1000} s ago"),
         ("pending transactions", said["mempool"]["pending"]),
         ("records stored", vault.get("envelopes", "-")),
+        ("replication", said.get("replication", {}).get("note") or "complete"),
         ("free disk space", f"{storage.get('free', 0) / GIB:.1f} GiB"),
         *((f"failing: {one['part']}", one["reason"]) for one in said["failing"]),
     ]

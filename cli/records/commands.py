@@ -10,6 +10,7 @@ from consilium.cli.records import files, writing
 MODULES: Final = {
     "import_command": ("import",),
     "list_command": ("list",),
+    "status_command": ("status",),
     "read": ("read",),
     "move": ("move",),
 }

@@ -93,6 +93,8 @@ class Institution:
                 config.storage.unanchored_grace_s * 1_000, config.custodian.release_staleness_max_ms
             ),
             freshness=freshness,
+            next_block=next_block,
+            about=about,
             metrics=metrics,
             clock_ms=parts.clock,
         )

@@ -56,6 +56,7 @@ from consilium.node.consensus.restart import KINDS as RESTART_KINDS, Restart
 from consilium.node.consensus.rule_watch import RuleWatch
 from consilium.node.consensus.validator_status import ValidatorStatusTracker
 from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
+from consilium.node.custody.envelope_transfer import ANSWERS_HOLDINGS
 from consilium.node.membership.invitations.admission_poller import AdmissionPoller
 from consilium.node.membership.invitations.handler import InvitationHandler
 from consilium.node.membership.invitations.progress import Ledger
@@ -181,7 +182,7 @@ class _Node:
             limits=LIMITS,
             handler=self._receive,
             policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
-            about=f"{contract_digests.about()} {ASKABLE} {LETTERS} {CALLS}",
+            about=f"{contract_digests.about()} {ASKABLE} {ANSWERS_HOLDINGS} {LETTERS} {CALLS}",
         )
         self._peers = BulkLane(self._mesh)
         self._build_agreement()
@@ -392,6 +393,7 @@ class _Node:
                 "key": self._key_watch.status,
                 "ending": self._ending.status,
                 "wallet": lambda: {} if parts.wallet is None else parts.wallet.status(),
+                "replication": self._custody.durability.status,
                 "letters": self._institution.letters_kept,
                 "evidence": lambda: self._evidence.seen,
                 "voting": self._restart.status,

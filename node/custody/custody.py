@@ -18,9 +18,11 @@ from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 from consilium.node.consensus.executor import Executor
 from consilium.node.custody.custodian import Custodian, ShareCache
+from consilium.node.custody.durability import Durability
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.erasure_guard import ErasureGuard, GuardedShares, GuardedVault
 from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.custody.read_repair import ReportingEnvelopes
 from consilium.node.custody.release_reporter import ReleaseReporter
 from consilium.node.custody.replication import KINDS as KINDS, FreshnessCheck, Replicator
 from consilium.node.mempool.submitter import Submitter
@@ -87,6 +89,8 @@ class Custody:
         clock_ms: Callable[[], int],
         freshness: FreshnessCheck,
         erase_patient: Callable[[bytes], object] | None = None,
+        next_block: Callable[[], asyncio.Event] = asyncio.Event,
+        about: Callable[[bytes], str] = lambda peer: "",
     ) -> None:
         chain, anchors = executor.store, AnchorIndex(stores.index)
         institution = None if wallet is None else wallet.identity
@@ -118,7 +122,14 @@ class Custody:
             key=key,
             freshness=freshness,
             is_letter=stores.letters.has_envelope,
+            next_block=next_block,
+            about=about,
+            holds_share=lambda compartment, epoch: stores.shares.share(compartment, epoch) is not None,
         )
+        self.durability = Durability(
+            institution, chain, lambda: executor.context.validators, self._replicator
+        )
+        metrics.replication(self.durability.status)
         guard = ErasureGuard(anchors, lambda: chain.state, lambda: self._replicator.current)
         self.vault: EnvelopeStore = GuardedVault(stores.vault, guard)
         self.custodian: Custodian | None = None
@@ -130,7 +141,7 @@ class Custody:
                 chain_id=chain.chain_id,
                 ledger=LedgerReader(chain, anchors),
                 shares=GuardedShares(stores.shares, guard),
-                envelopes=self.vault,
+                envelopes=ReportingEnvelopes(self.vault, self._replicator.suspect),
                 journal=stores.releases,
                 staleness_max_ms=limits.staleness_max_ms,
                 clock_ms=clock_ms,
@@ -147,6 +158,16 @@ class Custody:
     def current(self) -> bool:
         """Whether this node has caught up with the network since it started."""
         return self._replicator.current
+
+    @property
+    def missing_envelopes(self) -> int:
+        """The number of envelopes that are known to be missing or damaged on this node."""
+        return self._replicator.missing
+
+    @property
+    def scanning_envelopes(self) -> bool:
+        """Whether more envelopes may be missing, because no pass has ended since the start or the last re-sharing."""
+        return not self._replicator.verification.is_complete
 
     @property
     def unattested(self) -> int:
@@ -188,7 +209,8 @@ class Custody:
     def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the background tasks by name. Each can fail independently."""
         parts: dict[str, Callable[[], Awaitable[None]]] = {
-            "replication": self._replicator.run,
+            **self._replicator.parts(),
+            "durability": self.durability.run,
             "eraser": self._eraser.run,
         }
         if self._release_reporter is not None:

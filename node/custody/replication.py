@@ -1,18 +1,16 @@
-"""Replicate the institution's envelopes: fetch missing or damaged ones from other custodians, and drop unanchored
-ones.
+"""Keep the vault in step with the chain: follow anchors and erasures, and drop the envelopes that nothing anchors.
 
-An envelope belongs with its record's author and its compartment's custodians, and the chain determines who may
-request it. Transfers are resumable and proceed one chunk at a time. An envelope is stored only if its digest
-matches the chain. Erased envelopes are neither requested nor served, and nothing is served until the node has
-caught up once, so a restored vault cannot bring erased data back.
+An envelope belongs with its record's author and its compartment's current custodians (`holders`). The replicator
+queues each new one that is missing here, `verification` finds those that were lost or damaged, and `envelope_repair`
+fetches both from other nodes through `envelope_transfer`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Callable
-from typing import Final, NamedTuple, Protocol
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import Final, Protocol
 
 import msgspec
 import structlog
@@ -24,47 +22,46 @@ from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import (
     records,
+    sharings,
     tombstones,
 )
 from consilium.ledger import codec
-from consilium.ledger.errors import PeerFault, Refused
+from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
-from consilium.ledger.state import Overlay, StateReader
 from consilium.ledger.validators import ValidatorSet
+from consilium.node.custody.envelope_repair import WANTED_MAX, EnvelopeRepair
+from consilium.node.custody.envelope_transfer import KINDS as KINDS, EnvelopeTransfer
 from consilium.node.custody.eraser import (
     Eraser,
     recall_erasures,
 )
-from consilium.node.peers.messages import LIMITS, EnvelopePiece, EnvelopeRequest, Kind
+from consilium.node.custody.holders import HolderLookup, Holders
+from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.custody.verification import Findings, Verification
 from consilium.node.peers.port import Peers
-from consilium.runtime.threads import entered, in_vault_thread
+from consilium.runtime.clock import monotonic_s
+from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.vault.anchors import AnchoredInState, AnchorIndex
-from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore, is_whole
+from consilium.storage.vault.port import EnvelopeStore
 
-KINDS: Final = (Kind.ENVELOPE_REQUEST, Kind.ENVELOPE_PIECE)
-FOLLOWED: Final = (records.ANCHORED.name, erasure_types.CARRIED.name)
+FOLLOWED: Final = (records.ANCHORED.name, sharings.RESHARED.name, erasure_types.CARRIED.name)
 EVENTS_PAGE: Final = 1_000
 STATE_PAGE: Final = 2_000
-SWEEP_DIGESTS: Final = 64
-SWEEP_BYTES: Final = 4 * 1024 * 1024
-"""The bytes verified per sweep round. A hundred gigabytes take about a day."""
-WANTED_MAX: Final = 10_000
-"""The limit of the fetch queue. The sweep finds any overflow again later."""
+COLLECT_DIGESTS: Final = 1_000
+SUSPECTS_MAX: Final = 1_000
 PAUSE_S: Final = 2.0
-PIECE_TIMEOUT_S: Final = 10.0
-REPLIES_AT_ONCE: Final = 2
+"""The longest wait for a block, and the interval between steps of garbage collection."""
+FOLLOW_GAP_S: Final = 0.05
+"""The shortest interval between two reads of new events, so that a busy chain is read several blocks at a time."""
 CLOCKS_APART_MS_MAX: Final = 60_000
 """The assumed maximum difference between this node's clock and the validators'."""
-DAMAGED_WEIGHT: Final = 10
-UNASKED_WEIGHT: Final = 5
 
 _log = structlog.get_logger("consilium.replication")
 
-# These skip the canonical encoding check, because this node wrote the data and checksums protect it.
+# This skips the canonical encoding check, because this node wrote the data and checksums protect it.
 _anchored_in: Final = msgspec.msgpack.Decoder(records.Anchored)
-_record_in: Final = msgspec.msgpack.Decoder(records.Record)
 
 
 def follow_state(chain: ChainStore, index: AnchorIndex) -> None:
@@ -80,29 +77,6 @@ def follow_state(chain: ChainStore, index: AnchorIndex) -> None:
                     AnchoredInState(record.envelope, key[1:], record.compartment, record.anchored_ms)
                 )
         index.follow_state(found)
-
-
-class _Holders(NamedTuple):
-    """The institutions (16-byte ids) that should hold an envelope."""
-
-    digest: bytes
-    institutions: frozenset[bytes]
-    erased: bool
-
-
-def _custodians(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
-    known = records.EPOCHS.get(state, compartment, records.epoch_bytes(epoch))
-    return known.custodians if known is not None else []
-
-
-def _holders(identifier: bytes, state: StateReader) -> _Holders | None:
-    """Return the holders of a record's envelope: its author and its compartment's custodians."""
-    record = records.RECORDS.get(state, identifier)
-    if record is None:
-        return None
-    custodians = _custodians(state, record.compartment, record.epoch)
-    erased = records.is_erased(state, record)
-    return _Holders(record.envelope, frozenset([record.author, *custodians]), erased)
 
 
 class FreshnessCheck(Protocol):
@@ -135,6 +109,8 @@ class Replicator:
     """Keeps the vault in step with the chain.
 
     `institution` is None for an observer. Private data, which `is_letter` identifies, is collected elsewhere.
+    `next_block` returns an event that is set at the next commit. `about` and `holds_share` are as in
+    `EnvelopeTransfer`.
     """
 
     def __init__(
@@ -152,15 +128,18 @@ class Replicator:
         key: bytes,
         freshness: FreshnessCheck | None = None,
         is_letter: Callable[[bytes], bool] = lambda digest: False,
+        next_block: Callable[[], asyncio.Event] = asyncio.Event,
+        about: Callable[[bytes], str] = lambda peer: "",
+        holds_share: Callable[[bytes, int], bool] = lambda compartment, epoch: False,
     ) -> None:
         self._freshness = freshness
         self._is_letter = is_letter
+        self._next_block = next_block
         self._institution = institution
         self._chain = chain
         self._vault = vault
         self._index = index
         self._validators = validators
-        self._peers = peers
         self._clock_ms = clock_ms
         self._grace_ms = grace_ms
         self._eraser = eraser
@@ -168,25 +147,53 @@ class Replicator:
         self._began_ms = clock_ms()
         self._tips: dict[bytes, int] = {}
         """The height that each validator has announced since startup."""
-        self._wanted: dict[bytes, bytes] = {}
-        """The envelopes to fetch, as a map from digest to record id."""
         self._current = False
         self._answered = asyncio.Event()
         """Set when a quorum has first announced its height."""
         self._reached: int | None = None
         """The lowest height that a quorum has announced since startup."""
-        self._swept = b""
         self._collected = b""
-        self._asked: tuple[bytes, bytes, int] | None = None
-        self._answer: asyncio.Future[EnvelopePiece] | None = None
-        self._replies = asyncio.Semaphore(REPLIES_AT_ONCE)
+        self._suspects: deque[bytes] = deque(maxlen=SUSPECTS_MAX)
+        self.transfer = EnvelopeTransfer(
+            state=lambda: chain.state,
+            vault=vault,
+            validators=validators,
+            peers=peers,
+            current=lambda: self._current,
+            about=about,
+            holds_share=holds_share,
+            suspect=self.suspect,
+        )
+        self.repair = EnvelopeRepair(lambda: chain.state, vault, self.transfer)
+        self.verification = Verification(
+            institution=institution,
+            state=lambda: chain.state,
+            vault=vault,
+            index=index,
+            eraser=eraser,
+            repair=self.repair,
+            clock_ms=clock_ms,
+        )
+
+    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """Return the background tasks by name."""
+        return {
+            "replication": self.run,
+            "envelope repair": self.repair.run,
+            "envelope serving": self.transfer.run,
+            "vault verification": lambda: self.verification.run(lambda: self._current),
+        }
 
     async def run(self) -> None:
-        """Run until cancelled. Only a local fault ends the task."""
-        told = ""
+        """Follow the chain until cancelled. Only a local fault ends the task."""
+        told, collected_s = "", monotonic_s()
         while True:
+            next_block = self._next_block()
             try:
-                await self.round()
+                await self._catch_up()
+                if monotonic_s() - collected_s >= PAUSE_S:
+                    collected_s = monotonic_s()
+                    await in_vault_thread(self._collect)
                 told = ""
             except Refused as refusal:
                 if refusal.code != "vault.unavailable":
@@ -194,22 +201,29 @@ class Replicator:
                 if refusal.detail != told:
                     _log.warning("vault.unavailable", reason=refusal.detail)
                 told = refusal.detail
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(PAUSE_S):
-                    await self._answered.wait()
+            await asyncio.sleep(FOLLOW_GAP_S)
+            await _any_of(next_block, self._answered)
             self._answered.clear()
 
     async def round(self) -> None:
-        """Follow the chain to its tip, fetch missing envelopes, and run one step of verification and collection."""
-        tip = self._chain.tip
-        while await asyncio.to_thread(self._follow):
-            pass
-        self._current = self._current or self._is_current(tip.height, tip.time_ms)
-        await in_vault_thread(self._sweep)
-        for digest, record in list(self._wanted.items()):
-            if await self._fetch(digest, record):
-                self._wanted.pop(digest, None)
+        """Follow the chain to its tip, and run one step each of verification, repair and garbage collection."""
+        await self._catch_up()
+        await self.verification.step()
+        await self.repair.drain()
         await in_vault_thread(self._collect)
+
+    async def _catch_up(self) -> None:
+        tip = self._chain.tip
+        while (found := await asyncio.to_thread(self._follow)) is not None:
+            self.verification.count_new(found.own)
+            self.repair.add(found.missing)
+        self._current = self._current or self._is_current(tip.height, tip.time_ms)
+        if self._suspects:
+            self.repair.add(await in_vault_thread(self._examine_suspects))
+
+    def suspect(self, digest: bytes) -> None:
+        """Have an envelope verified soon, because a read found it missing or damaged. Any thread may call this."""
+        self._suspects.append(digest)
 
     @property
     def current(self) -> bool:
@@ -258,94 +272,70 @@ class Replicator:
     @property
     def missing(self) -> int:
         """How many envelopes are known to be missing or damaged here."""
-        return len(self._wanted)
+        return self.repair.queued + self.verification.unqueued
+
+    async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
+        """Handle a message of one of KINDS. Raises PeerFault or Refused if the peer is at fault."""
+        await self.transfer.handle(peer, kind, body)
 
     # --- scanning (in a thread) ---------------------------------------------------------------------------------------
 
-    def _follow(self) -> bool:
-        """Process one page of events, after first indexing a base snapshot's state. Return False at the tip."""
+    def _follow(self) -> Findings | None:
+        """Process one page of events, after first indexing a base snapshot's state. Return None at the tip."""
         base = Place(self._chain.base, EVENT_INDEX_LAST)
         if self._chain.base and self._index.followed() < base:
             follow_state(self._chain, self._index)
             recall_erasures(self._chain, self._eraser)
             self._index.follow([], base)
-            return True
+            return Findings([], [])
         followed = self._index.followed()
         page, upto = self._chain.events_of_kinds(followed, EVENTS_PAGE, FOLLOWED)
         if upto == followed:
-            return False
-        tip = self._chain.state
-        state = Overlay(tip)  # A page usually concerns few patients, so cache the reads.
-        anchored: list[tuple[bytes, bytes]] = []
-        own: dict[bytes, bytes] = {}
+            return None
+        lookup = HolderLookup(self._chain.state)
+        anchored: list[Holders] = []
+        gained: list[Holders] = []
         for _, event in page:
             if event.kind == erasure_types.CARRIED.name:
                 self._eraser.apply(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
                 continue
-            identifier = _anchored_in.decode(event.data).record
-            raw = tip.get(keys.RECORD + identifier)
-            record = None if raw is None else _record_in.decode(raw)
-            if record is not None and record.envelope != tombstones.BLANK:
-                anchored.append((record.envelope, identifier))
-                if self._belongs_here(record, state):
-                    own[record.envelope] = identifier
-        self._index.follow(anchored, upto)
-        for digest, identifier in own.items():
-            self._look(digest, identifier, state, whole=False)
-        return True
+            if event.kind == sharings.RESHARED.name:
+                self.verification.recount_soon()
+                if len(gained) < WANTED_MAX:  # The next verification pass finds the others.
+                    gained += self._gained(
+                        lookup, codec.decode(event.data, sharings.Reshared, EVENT_BYTES_MAX)
+                    )
+                continue
+            holders = lookup.of(_anchored_in.decode(event.data).record)
+            if holders is not None and holders.digest != tombstones.BLANK:
+                anchored.append(holders)
+        self._index.follow([(one.digest, one.identifier) for one in anchored], upto)
+        own = [one for one in anchored if one.includes(self._institution)]
+        found = self.verification.examine(lookup, own, reads=False)
+        return Findings(found.own, [*gained, *found.missing])
 
-    def _belongs_here(self, record: records.Record, state: Overlay) -> bool:
-        """Return whether this institution should hold the record.
+    def _gained(self, lookup: HolderLookup, reshared: sharings.Reshared) -> list[Holders]:
+        """Return the records whose envelopes this institution lacks after re-sharing has made it a custodian."""
+        known = records.COMPARTMENTS.get(self._chain.state, reshared.compartment)
+        if known is None or self._institution not in reshared.added:
+            return []
+        listed = LedgerReader(self._chain, self._index).records_in(known.patient, reshared.compartment)
+        found = (
+            one for one in map(lookup.of, listed) if one is not None and one.record.epoch == reshared.epoch
+        )
+        return self.verification.examine(lookup, found, reads=False).missing
 
-        Most records belong elsewhere, so only the sweep examines those.
-        """
-        if record.author == self._institution:
-            return True
-        return self._institution in state.recall(_custodians, record.compartment, record.epoch)
-
-    def _sweep(self) -> None:
-        """Verify the next few anchored envelopes. Successive rounds cover all of them."""
-        page = self._index.anchored(self._swept, SWEEP_DIGESTS)
-        read = 0
-        state = self._chain.state
-        for digest, identifier in page:
-            self._swept = digest
-            read += self._look(digest, identifier, state, whole=not self._vault.remote)
-            if read > SWEEP_BYTES:
-                return
-        if len(page) < SWEEP_DIGESTS:
-            self._swept = b""
-
-    def _look(self, digest: bytes, identifier: bytes, state: StateReader, *, whole: bool) -> int:
-        """Queue the envelope for fetching if it belongs here and is missing, or damaged if `whole`.
-
-        Return the bytes read.
-        """
-        holders = _holders(identifier, state)
-        if holders is None:
-            return 0
-        if holders.erased:
-            if not self._vault.erased(digest):
-                self._eraser.destroy([digest])
-            return 0
-        if holders.digest != digest or self._institution not in holders.institutions:
-            return 0
-        size = self._vault.size(digest)
-        good = size is not None and (not whole or self._is_whole(digest))
-        if not good and not self._vault.erased(digest) and len(self._wanted) < WANTED_MAX:
-            self._wanted[digest] = identifier
-        return (size or 0) if whole else 0
-
-    def _is_whole(self, digest: bytes) -> bool:
-        whole = is_whole(self._vault, digest)
-        if not whole:
-            _log.error("vault.damaged", digest=digest.hex())
-        return whole
+    def _examine_suspects(self) -> list[Holders]:
+        lookup = HolderLookup(self._chain.state)
+        digests = {self._suspects.popleft() for _ in range(len(self._suspects))}
+        found = [lookup.of(one) for one in map(self._index.record_of, digests) if one is not None]
+        known = [one for one in found if one is not None and one.digest in digests]
+        return self.verification.examine(lookup, known, reads=True).missing
 
     def _collect(self) -> None:
         """Delete the unanchored envelopes that are older than the grace period."""
-        page = self._vault.digests(self._collected, SWEEP_DIGESTS)
-        self._collected = page[-1][0] if len(page) == SWEEP_DIGESTS else b""
+        page = self._vault.digests(self._collected, COLLECT_DIGESTS)
+        self._collected = page[-1][0] if len(page) == COLLECT_DIGESTS else b""
         latest_ms = self._clock_ms() - self._grace_ms
         unneeded = [
             digest
@@ -370,99 +360,12 @@ class Replicator:
             return False
         return True
 
-    # ---- fetching
 
-    async def _fetch(self, digest: bytes, identifier: bytes) -> bool:
-        """Fetch an envelope from any holder. Return False if none served it, so that it is retried."""
-        holders = await asyncio.to_thread(_holders, identifier, self._chain.state)
-        if holders is None or holders.erased or await asyncio.to_thread(self._vault.erased, digest):
-            return True
-        connected = self._peers.connected()
-        for validator in self._validators().validators:
-            if validator.key in connected and validator.institution in holders.institutions:
-                try:
-                    if await self._fetch_from(validator.key, digest, identifier):
-                        _log.info("vault.fetched", digest=digest.hex(), peer=validator.key.hex())
-                        return True
-                except Refused as refusal:
-                    if refusal.code == "vault.unavailable":
-                        raise
-                    if refusal.code == "vault.deleted":
-                        return True
-                    self._peers.fault(validator.key, PeerFault(str(refusal), DAMAGED_WEIGHT))
-        return False
-
-    async def _fetch_from(self, peer: bytes, digest: bytes, identifier: bytes) -> bool:
-        begun = await in_vault_thread(self._vault.received, digest)
-        try:
-            return await self._fetch_rest(peer, digest, identifier)
-        except Refused as refusal:
-            if not begun or refusal.code != "vault.damaged":
-                raise
-        # The partial data may have come from another peer, so retry from the start before blaming this one.
-        return await self._fetch_rest(peer, digest, identifier)
-
-    async def _fetch_rest(self, peer: bytes, digest: bytes, identifier: bytes) -> bool:
-        """Fetch the rest of an envelope from one peer. A partial download is kept for the next attempt."""
-        async with entered(lambda: self._vault.resume(digest), in_vault_thread) as incoming:
-            number, size = incoming.size // PIECE_BYTES, None
-            while size is None or number * PIECE_BYTES < size:
-                answer = await self._ask(peer, EnvelopeRequest(digest, identifier, number))
-                if answer is None or answer.size is None:
-                    return False
-                expected = min(PIECE_BYTES, answer.size - number * PIECE_BYTES)
-                if (size is not None and size != answer.size) or len(answer.data) != expected:
-                    raise Refused("vault.damaged", f"a piece of {digest.hex()[:16]} does not fit the others")
-                size = answer.size
-                await in_vault_thread(incoming.write, answer.data)
-                number += 1
-            await in_vault_thread(incoming.finish)
-            return True
-
-    async def _ask(self, peer: bytes, request: EnvelopeRequest) -> EnvelopePiece | None:
-        self._asked = peer, request.digest, request.piece
-        self._answer = asyncio.get_running_loop().create_future()
-        try:
-            if not self._peers.send(peer, Kind.ENVELOPE_REQUEST, codec.encode(request)):
-                return None
-            async with asyncio.timeout(PIECE_TIMEOUT_S):
-                return await self._answer
-        except TimeoutError:
-            return None
-        finally:
-            self._asked = self._answer = None
-
-    # ---- answering
-
-    async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message of one of KINDS. Raises PeerFault or Refused where the peer is at fault."""
-        if kind == Kind.ENVELOPE_PIECE:
-            answer = codec.decode(body, EnvelopePiece, LIMITS[Kind.ENVELOPE_PIECE])
-            waiting = self._answer if self._asked == (peer, answer.digest, answer.piece) else None
-            if waiting is not None and not waiting.done():
-                waiting.set_result(answer)
-            return
-        request = codec.decode(body, EnvelopeRequest, LIMITS[Kind.ENVELOPE_REQUEST])
-        async with self._replies:
-            try:
-                reply = await in_vault_thread(self._reply, peer, request)
-            except Refused as refusal:
-                _log.warning("vault.not_served", reason=str(refusal))
-                reply = EnvelopePiece(request.digest, request.piece, None, b"")
-        self._peers.send(peer, Kind.ENVELOPE_PIECE, codec.encode(reply))
-
-    def _reply(self, peer: bytes, request: EnvelopeRequest) -> EnvelopePiece:
-        nothing = EnvelopePiece(request.digest, request.piece, None, b"")
-        if not self._current:
-            return nothing
-        holders = _holders(request.record, self._chain.state)
-        institution = next((v.institution for v in self._validators().validators if v.key == peer), None)
-        if holders is None or holders.digest != request.digest or institution not in holders.institutions:
-            raise PeerFault("the peer requested an envelope that it is not entitled to hold", UNASKED_WEIGHT)
-        if holders.erased or self._vault.erased(request.digest):
-            return nothing
-        size = self._vault.size(request.digest)
-        data = self._vault.piece(request.digest, request.piece)
-        if size is None or (data is None and size):
-            return nothing
-        return EnvelopePiece(request.digest, request.piece, size, data or b"")
+async def _any_of(*events: asyncio.Event) -> None:
+    """Wait until one of the events is set, or for PAUSE_S."""
+    waiting = [asyncio.create_task(event.wait()) for event in events]
+    try:
+        await asyncio.wait(waiting, timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in waiting:
+            task.cancel()

@@ -74,6 +74,14 @@ SERIES: Final[dict[str, str]] = {
     "and absent if backups are not configured.",
     "consilium_backup_journal_age_seconds": "Time since the backup target last had all journaled changes. If it "
     "exceeds a few seconds, the target or the database is unreachable.",
+    "consilium_replicated": "1 if the network replicates records, or 0 if its replication factor is 1 or it has "
+    "fewer than three custodian institutions.",
+    "consilium_records_under_replicated": "Records that belong on this node and have too few reachable custodians, "
+    "or whose envelope is missing here.",
+    "consilium_envelopes_missing": "Envelopes that are missing or damaged on this node and wait for repair. If the "
+    "number does not fall, no reachable node has them.",
+    "consilium_envelopes_fetched": "Envelopes that this node has fetched from other nodes, for new records or as "
+    "a repair.",
     "consilium_letters": "Private data items that this node stores for applications.",
     "consilium_letter_bytes": "Bytes of private data in the vault.",
     "consilium_emergency_events": "Emergency access events in blocks, by `kind`: `declared`, `reviewed`, "

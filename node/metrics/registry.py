@@ -21,6 +21,7 @@ from consilium.node.custody.local_reads.committer import ReadBacklog
 from consilium.node.metrics.backups import BackupCollector
 from consilium.node.metrics.descriptions import named
 from consilium.node.metrics.emergency import EmergencyMetrics
+from consilium.node.metrics.replication import ReplicationCollector
 from consilium.p2p.frame import Lane
 from consilium.p2p.metrics import MeshMetrics
 from consilium.runtime.process_metrics import add_process_metrics
@@ -319,6 +320,10 @@ class Metrics:
     ) -> None:
         """Register the metrics for unattested releases and erasures. Call this once."""
         self._show(_AttestationCollector(releases, unattested, clock_ms))
+
+    def replication(self, status: Callable[[], dict[str, Any]]) -> None:
+        """Register the metrics of record replication. Call this once."""
+        self._show(ReplicationCollector(status))
 
     def letters(self, totals: Callable[[], PrivateDataTotals]) -> None:
         """Register the private data metrics. Call this once."""

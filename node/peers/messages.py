@@ -38,6 +38,10 @@ BLOCKS_BYTES_MAX: Final = (
     BLOCKS_RESPONSE_BYTES + BLOCK_PAYLOAD_BYTES_MAX + BLOCK_BYTES_MAX + CERTIFICATE_BYTES_MAX + 4_096
 )
 
+HOLDINGS_RECORDS_MAX: Final = 256
+HOLDINGS_BYTES_MAX: Final = 2 * PIECE_BYTES + 32 * HOLDINGS_RECORDS_MAX
+"""An answer ends once it has PIECE_BYTES of envelopes, and none of them is larger than that."""
+
 LENGTH_BYTES: Final = 16
 """An upper bound on the encoding overhead of one length-prefixed item."""
 
@@ -61,6 +65,8 @@ class Kind(IntEnum):
     LETTER_ANSWER = 23
     CALL_ASK = 24
     CALL_ANSWER = 25
+    HOLDINGS_ASK = 26
+    HOLDINGS_ANSWER = 27
     SNAPSHOT_REQUEST = 30
     SNAPSHOT_OFFER = 31
     PART_REQUEST = 32
@@ -92,6 +98,41 @@ class EnvelopePiece(codec.Wire, frozen=True):
     piece: codec.Uint
     size: Annotated[int, msgspec.Meta(ge=0, le=STREAM_BYTES_MAX)] | None
     data: Annotated[bytes, msgspec.Meta(max_length=PIECE_BYTES)]
+
+
+class HoldingsAsk(codec.Wire, frozen=True):
+    """A request to confirm, or to send, the envelopes of these (record id, envelope digest) pairs."""
+
+    nonce: codec.Bytes16
+    records: Annotated[
+        list[tuple[codec.Bytes16, codec.Bytes32]], msgspec.Meta(max_length=HOLDINGS_RECORDS_MAX)
+    ]
+    with_envelopes: bool
+
+
+class Holding(codec.Wire, frozen=True):
+    """What a node holds of one record.
+
+    `size` is None if it cannot serve the envelope. `has_share` is set only in a confirmation. `envelope` is empty in
+    a confirmation, and if the envelope must be fetched in chunks.
+    """
+
+    size: Annotated[int, msgspec.Meta(ge=0, le=STREAM_BYTES_MAX)] | None
+    has_share: bool
+    envelope: Annotated[bytes, msgspec.Meta(max_length=PIECE_BYTES)]
+
+
+class Holdings(codec.Wire, frozen=True):
+    """The holdings for the first records of a `HoldingsAsk`, in its order."""
+
+    holdings: Annotated[list[Holding], msgspec.Meta(max_length=HOLDINGS_RECORDS_MAX)]
+
+
+class HoldingsAnswer(codec.Wire, frozen=True):
+    """The response to a `HoldingsAsk`. `sealed` is the encoded `Holdings`, or None if the vault is unavailable."""
+
+    nonce: codec.Bytes16
+    sealed: Annotated[bytes, msgspec.Meta(max_length=HOLDINGS_BYTES_MAX)] | None
 
 
 class LetterRequest(codec.Wire, frozen=True):
@@ -201,6 +242,8 @@ LIMITS: Final[dict[int, int]] = {
     Kind.BLOCKS_REQUEST: 32,
     Kind.ENVELOPE_REQUEST: 96,
     Kind.ENVELOPE_PIECE: PIECE_BYTES + 96,
+    Kind.HOLDINGS_ASK: 64 + 56 * HOLDINGS_RECORDS_MAX,
+    Kind.HOLDINGS_ANSWER: HOLDINGS_BYTES_MAX + 64,
     Kind.LETTER_ASK: LETTER_BYTES_MAX + 512,
     Kind.LETTER_ANSWER: LETTER_BYTES_MAX + 128,
     Kind.CALL_ASK: CALL_BYTES_MAX + 64,

@@ -18,14 +18,23 @@ import msgspec
 
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.peers.messages import LIMITS, CallAnswer, CallAsk, Kind, LetterAnswer, LetterAsk
+from consilium.node.peers.messages import (
+    LIMITS,
+    CallAnswer,
+    CallAsk,
+    HoldingsAnswer,
+    HoldingsAsk,
+    Kind,
+    LetterAnswer,
+    LetterAsk,
+)
 from consilium.node.peers.port import Peers
 
 NONCE_BYTES: Final = 16
 UNSENT: Final = bytes(NONCE_BYTES)
 """The placeholder nonce of a request that has not been sent."""
 
-_Ask = TypeVar("_Ask", bound=LetterAsk | CallAsk)
+_Ask = TypeVar("_Ask", bound=HoldingsAsk | LetterAsk | CallAsk)
 
 
 class PeerRequests(Generic[_Ask]):
@@ -38,7 +47,7 @@ class PeerRequests(Generic[_Ask]):
     def __init__(
         self,
         ask: type[_Ask],
-        answer: type[LetterAnswer] | type[CallAnswer],
+        answer: type[HoldingsAnswer] | type[LetterAnswer] | type[CallAnswer],
         peers: Peers,
         answered: Callable[[bytes, _Ask], Awaitable[bytes | None]],
         *,
@@ -108,6 +117,7 @@ class PeerRequests(Generic[_Ask]):
 
 
 _KINDS: Final[dict[type[codec.Wire], tuple[Kind, Kind]]] = {
+    HoldingsAsk: (Kind.HOLDINGS_ASK, Kind.HOLDINGS_ANSWER),
     LetterAsk: (Kind.LETTER_ASK, Kind.LETTER_ANSWER),
     CallAsk: (Kind.CALL_ASK, Kind.CALL_ANSWER),
 }

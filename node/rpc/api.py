@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
+from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.results import AccountingRow, Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
@@ -242,6 +243,10 @@ class NodeApi(Protocol):
         self, transaction: bytes, operation: int, signature: bytes, record: bytes, start: int, bytes_max: int
     ) -> ReleasedPiece:
         """Release one record of any size like `release`, returning its envelope's bytes from offset `start`."""
+        ...
+
+    async def durability(self, records: Sequence[bytes]) -> list[RecordDurability]:
+        """Ask the records' custodians whether they hold the envelopes and key shares. Raises Refused `rpc.busy`."""
         ...
 
     async def accounting(

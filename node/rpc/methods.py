@@ -29,6 +29,7 @@ from consilium.node.rpc.dispatch import (
     Method,
 )
 from consilium.node.rpc.documents import LIST
+from consilium.node.rpc.durability import DURABILITY
 from consilium.node.rpc.identity import RESOLVE
 from consilium.node.rpc.institutions import ASK
 from consilium.node.rpc.jsonrpc import refusal_data
@@ -312,6 +313,7 @@ _ROWS: Final = (
     RESOLVE,
     LIST,
     REASONS,
+    DURABILITY,
     Method("state.get", "Return the certified value under a state key.", StateParams, state),
     Method(
         "receipt.get",

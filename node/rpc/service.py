@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
 from consilium.client.crypto.obligations import digest_of_sealed
+from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
@@ -291,6 +292,10 @@ class Service:
         return ReleasedPiece(
             released.sealed_partials, released.size, await self._vault_calls.run(b"".join, pieces)
         )
+
+    async def durability(self, records: Sequence[bytes]) -> list[RecordDurability]:
+        """See `NodeApi.durability`."""
+        return await self._custody.durability.of(records)
 
     async def accounting(
         self, transaction: bytes, operation: int, signature: bytes, after: Cursor, limit: int

@@ -58,8 +58,8 @@ class NodeStatus:
     custody: Custody
     sections: Mapping[str, Callable[[], Any]]
     """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
-    `letters`, `evidence`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`, `joining`, `standing`
-    and `portal`.
+    `replication`, `letters`, `evidence`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`,
+    `joining`, `standing` and `portal`.
     """
     clock_ms: Callable[[], int]
     names: Mapping[bytes, str] = field(default_factory=dict)

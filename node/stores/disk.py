@@ -111,14 +111,34 @@ def _make_stores(config: Config) -> None:
         chain = LevelKV(folder / CHAIN_FOLDER, create=True)
         stack.callback(chain.close)
         create_chain(chain, genesis_block(genesis), outcome, genesis.validator_set)
-        vault = LevelKV(folder / VAULT_FOLDER, create=True, write_buffer_bytes=VAULT_BUFFER_BYTES)
-        stack.callback(vault.close)
-        Vault(vault, envelope_digest, create=True)
-        shares = LevelKV(folder / SHARES_FOLDER, create=True, write_buffer_bytes=SHARES_BUFFER_BYTES)
-        stack.callback(shares.close)
-        ShareVault(shares, create=True)
+        _make_custody_store(config, VAULT_FOLDER)
+        _make_custody_store(config, SHARES_FOLDER)
         owner = promise_owner(genesis.chain_id, key.public)
         stack.callback(PromiseStore(folder / PROMISE_FOLDER, owner, create=True).close)
+
+
+def _make_custody_store(config: Config, name: str) -> None:
+    buffer_bytes = VAULT_BUFFER_BYTES if name == VAULT_FOLDER else SHARES_BUFFER_BYTES
+    with contextlib.closing(
+        LevelKV(config.data_dir / name, create=True, write_buffer_bytes=buffer_bytes)
+    ) as store:
+        if name == VAULT_FOLDER:
+            Vault(store, envelope_digest, create=True)
+        else:
+            ShareVault(store, create=True)
+
+
+def replace_lost_stores(config: Config) -> list[str]:
+    """Create an empty vault or share store if it is absent, for the other custodians to refill. Return their names.
+
+    Raises Refused `store.missing` if the data folder has no store at all, because its disk may not be mounted.
+    """
+    install_restored(config)
+    require_stores(config)
+    lost = [name for name in (VAULT_FOLDER, SHARES_FOLDER) if not names_in(config.data_dir / name)]
+    for name in lost:
+        _make_custody_store(config, name)
+    return lost
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +229,7 @@ def renew_stores(
     """Reset a damaged chain or vote log, so that the node resynchronises from its peers. Return the folders set aside.
 
     Old stores are kept as possible evidence. An intact vote log is kept; without one, the restart rule applies
-    (docs/internals/consensus.md). The vault and shares are always kept, because peers cannot replace them. An
+    (docs/internals/consensus.md). The vault and shares are always kept, because peers may lack their contents. An
     intact chain is kept too, unless `note_contradiction` marked it as diverged.
 
     Raises Refused `store.sound` if nothing is damaged and `even_if_sound` is false, `store.locked` while the node

@@ -41,5 +41,6 @@ def _everything() -> Metrics:
     metrics.owing(_Nothing(), lambda: 0, lambda: 0)
     metrics.backups(lambda: (0, 0))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
+    metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
     metrics.beside(lambda: 0, lambda: 0)
     return metrics

@@ -18,6 +18,7 @@ from consilium.client.crypto.sharing import make_compartment
 from consilium.contracts.erasure import erasure_types
 from consilium.contracts.records import (
     records,
+    sharings,
     tombstones,
 )
 from consilium.ledger import codec
@@ -27,7 +28,7 @@ from consilium.ledger.execution import Event
 from consilium.ledger.state import MemoryState
 from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import Validator, ValidatorSet
-from consilium.node.custody import replication as replication
+from consilium.node.custody import envelope_transfer, replication
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.replication import Replicator
 from consilium.node.peers.messages import LIMITS, EnvelopePiece, EnvelopeRequest, Kind
@@ -77,6 +78,14 @@ class Chain:
     @property
     def state(self) -> MemoryState:
         return MemoryState(self._values)
+
+    def place(self, custodians: Sequence[bytes], threshold: int) -> None:
+        """Give the compartment other custodians, as re-sharing does."""
+        epoch = records.Epoch([SECRET.point] * threshold, list(custodians), 5)
+        self._values[records.EPOCHS.key(COMPARTMENT, records.epoch_bytes(0))] = codec.encode(epoch)
+        data = codec.encode(sharings.Reshared(COMPARTMENT, 0, 1, list(custodians)))
+        event = Event(sharings.RESHARED.name, [PATIENT], b"t" * 32, 0, NOW_MS, data)
+        self._events.append((Place(len(self._events) + 1, 0), event))
 
     def anchor(self, number: int, envelope: bytes) -> bytes:
         """By institution 2, in a compartment of which institution 1 is custodian."""
@@ -135,8 +144,8 @@ class Chain:
     def tip(self) -> Any:
         return SimpleNamespace(height=len(self._events), time_ms=self.time_ms)
 
-    def state_rows(self) -> list[tuple[bytes, bytes, bytes]]:
-        return [(bytes(32), key, value) for key, value in self._values.items()]
+    def state_rows(self, after: bytes = b"", limit: int | None = None) -> list[tuple[bytes, bytes, bytes]]:
+        return [(key, key, value) for key, value in sorted(self._values.items()) if key > after][:limit]
 
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
         return [one for one in self.events(after, len(self._events)) if subject in one[1].subjects][:limit]
@@ -172,7 +181,10 @@ class FakeSubmitter:
 
 
 class Node:
-    """One institution's replicator and vault, joined to others by `net`. `keep` makes another vault on its store."""
+    """One institution's replicator and vault, joined to others by `net`. `keep` makes another vault on its store.
+
+    Its peers are of an earlier release, which sends only chunks, until a test sets `about`.
+    """
 
     def __init__(
         self,
@@ -194,6 +206,7 @@ class Node:
         self.asked = 0
         self.tamper: Callable[[EnvelopePiece], EnvelopePiece] = lambda piece: piece
         self.silent = False
+        self.about = ""
         self._net = net
         self._tasks: set[asyncio.Future[None]] = set()
         net[self.key] = self
@@ -227,6 +240,8 @@ class Node:
             eraser=self.eraser,
             key=self.key,
             is_letter=self.letters.has_envelope,
+            about=lambda peer: self.about,
+            holds_share=lambda compartment, epoch: self.shares.share(compartment, epoch) is not None,
         )
         for key in KEYS:
             self.replicator.tip_claimed(key, 0)
@@ -239,11 +254,11 @@ class Node:
         target = self._net.get(peer)
         if target is None:
             return False
-        if kind == Kind.ENVELOPE_REQUEST:
+        if kind in (Kind.ENVELOPE_REQUEST, Kind.HOLDINGS_ASK):
             self.asked += 1
         elif self.silent:
             return True
-        else:
+        elif kind == Kind.ENVELOPE_PIECE:
             piece = codec.decode(body, EnvelopePiece, LIMITS[kind])
             body = codec.encode(self.tamper(piece))
         task: asyncio.Future[None] = asyncio.ensure_future(self._deliver(target, kind, body))
@@ -350,7 +365,7 @@ async def test_a_lying_holder_is_at_fault_and_leaves_nothing(
 async def test_a_silent_holder_is_passed_over(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(replication, "PIECE_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(envelope_transfer, "PIECE_TIMEOUT_S", 0.01)
     custodian, author = nodes[:2]
     author.put(sealed(1))
     chain.anchor(1, sealed(1))

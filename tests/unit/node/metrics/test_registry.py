@@ -29,6 +29,7 @@ def everything() -> Metrics:
     metrics.owing(SimpleNamespace(untold=0, untold_since_ms=None), lambda: 0, lambda: 0)
     metrics.backups(lambda: (3_600.0, 0.25))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
+    metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
     metrics.beside(lambda: 0, lambda: 0)
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
     return metrics

@@ -1,0 +1,69 @@
+"""`consilium records status`: show whether records are durable."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Annotated
+
+import msgspec
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier
+from consilium.appkit.cli.nodes import require_known
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.signing import unsigned
+from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.durability import durability_of, wait_until_durable
+from consilium.client.session import Session
+
+app = group()
+
+
+@app.command(
+    "status",
+    epilog=example(
+        "consilium records status --node demo/node-1 --patient 5b0c…",
+        "consilium records status 77a1… --node demo/node-1 --wait 60",
+    ),
+)
+@unsigned
+async def status(
+    session: Session,
+    records: Annotated[
+        list[bytes] | None, argument("[RECORD]...", "The records' ids.", parser=identifier("a record's id"))
+    ] = None,
+    patient: Annotated[bytes | None, variant(options.Patient, "Show all records of this patient.")] = None,
+    wait_s: Annotated[
+        int | None, option("--wait SECONDS", "Wait until all are durable, and fail after this time.", min=0)
+    ] = None,
+) -> Answer:
+    """Show whether records are durable: held by enough custodians to survive the loss of an institution.
+
+    The custodians are asked now. A record that too few of them confirm is only anchored.
+    """
+    if bool(records) == (patient is not None):
+        raise typer.BadParameter("give either the records' ids or --patient")
+    asked = list(records or ())
+    if patient is not None:
+        await require_known(session.rpc, patient)
+        asked = [line.record for line in await records_of(session.rpc, patient) if line.visible]
+    if wait_s is not None:
+        await wait_until_durable(session.rpc, asked, wait_s)
+    found = await durability_of(session.rpc, asked)
+    rows = [
+        (
+            one.record.hex(),
+            f"{one.status}, but no node has its envelope" if one.lost else one.status,
+            f"{one.holders} of {one.needed}" if one.needed else "",
+        )
+        for one in found
+    ]
+    counts = Counter(one.status for one in found)
+    title = ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "0 records"
+    if not (await session.rpc.status())["replication"]["replicated"]:
+        title += "; this network does not replicate records"
+    value = [{**msgspec.structs.asdict(one), "record": one.record.hex()} for one in found]
+    return Answer(value, table(title, ("record", "status", "custodians"), rows))

@@ -1,0 +1,244 @@
+"""Bulk repair of envelopes, the verification pass, and the durability that custodians confirm."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from consilium.client.crypto.envelope import envelope_digest
+from consilium.contracts.erasure import erasure_types
+from consilium.contracts.network import rules
+from consilium.contracts.people import identity
+from consilium.contracts.records import records
+from consilium.ledger import codec
+from consilium.node.custody import envelope_repair, verification
+from consilium.node.custody.durability import Durability
+from consilium.node.custody.envelope_transfer import ANSWERS_HOLDINGS
+from consilium.node.custody.read_repair import ReportingEnvelopes
+from consilium.storage import schema
+from consilium.testkit.contracts import NORTH, ContractHarness
+from tests.unit.node.custody.test_replication import (
+    COMPARTMENT,
+    ERASURE,
+    INSTITUTIONS,
+    PATIENT,
+    VALIDATORS,
+    Chain,
+    Node,
+    rounds,
+    sealed,
+)
+
+
+def record(number: int) -> bytes:
+    return number.to_bytes(16, "big")
+
+
+def envelope(number: int) -> bytes:
+    return b"envelope %d" % number
+
+
+@pytest.fixture
+def chain() -> Chain:
+    """Institutions 0, 1 and 2 are custodians, and 1 is the author."""
+    chain = Chain()
+    chain.place(INSTITUTIONS[:3], 2)
+    member = identity.IDENTITIES.get(ContractHarness().populate().state, NORTH.id)
+    assert member is not None
+    chain._values |= {identity.IDENTITIES.key(one): codec.encode(member) for one in INSTITUTIONS}
+    chain._values[records.BUNDLES.key(INSTITUTIONS[1], b"b" * 16)] = codec.encode(
+        records.Bundle(PATIENT, 1, 1, b"")
+    )
+    at_version(chain, 5)
+    return chain
+
+
+def at_version(chain: Chain, version: int) -> None:
+    switches = rules.Switches([rules.Switched(rules.SHARED, version, 0, True)], [])
+    chain._values[rules.SWITCHES.key()] = codec.encode(switches)
+
+
+@pytest.fixture
+async def nodes(chain: Chain) -> AsyncIterator[list[Node]]:
+    net: dict[bytes, Node] = {}
+    made = [Node(net, place, chain) for place in range(4)]
+    serving = [asyncio.create_task(one.replicator.transfer.run()) for one in made]
+    for one in made:
+        one.about = ANSWERS_HOLDINGS
+    await rounds(*made)
+    yield made
+    for task in serving:
+        task.cancel()
+    await asyncio.gather(*serving, return_exceptions=True)
+
+
+def write(chain: Chain, author: Node, envelopes: list[bytes]) -> list[bytes]:
+    author.vault.put_many([(envelope_digest(one), one) for one in envelopes])
+    return [chain.anchor(number, one) for number, one in enumerate(envelopes)]
+
+
+async def test_small_envelopes_come_in_batches_and_large_ones_in_chunks(
+    chain: Chain, nodes: list[Node]
+) -> None:
+    custodian, author, _, stranger = nodes
+    medium = [bytes([number]) * 600_000 for number in range(3)]
+    written = [*map(envelope, range(500)), *medium, sealed(1, 2_500_000)]
+    digests = write(chain, author, written)
+    await rounds(custodian, stranger)
+    assert [custodian.vault.get(one) for one in digests] == written
+    assert custodian.asked <= 10
+    assert (custodian.replicator.missing, custodian.replicator.repair.fetched) == (0, 504)
+    assert stranger.vault.totals().envelopes == stranger.asked == 0
+
+
+async def test_a_batch_gives_a_stranger_nothing(chain: Chain, nodes: list[Node]) -> None:
+    custodian, author, _, stranger = nodes
+    write(chain, author, [envelope(0)])
+    await rounds(author)
+    wanted = [one for one in [verification.HolderLookup(chain.state).of(record(0))] if one]
+    for asker, expected in ((stranger, b""), (custodian, envelope(0))):
+        found = await asker.replicator.transfer.ask(author.key, wanted, envelopes=True)
+        assert [one.envelope for one in found or ()] == [expected]
+
+
+async def test_a_pass_finds_what_the_queue_could_not_hold(
+    chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(envelope_repair, "WANTED_MAX", 10)
+    monkeypatch.setattr(verification, "STEP_DIGESTS", 8)
+    custodian, author = nodes[:2]
+    write(chain, author, list(map(envelope, range(50))))
+    await custodian.replicator._catch_up()
+    assert (custodian.replicator.repair.queued, custodian.replicator.missing) == (10, 50)
+    await custodian.replicator.repair.drain()
+    assert custodian.replicator.missing == 40
+    await rounds(*[custodian] * 7)
+    assert (custodian.vault.totals().envelopes, custodian.replicator.missing) == (50, 0)
+    assert custodian.replicator.verification.placements.total() == 50
+
+
+async def test_a_node_that_starts_from_a_snapshot_fetches_its_envelopes(
+    chain: Chain, nodes: list[Node]
+) -> None:
+    custodian, author = nodes[:2]
+    write(chain, author, list(map(envelope, range(5))))
+    chain.base = chain.tip.height
+    await rounds(custodian)
+    assert custodian.vault.totals().envelopes == 5
+
+
+async def test_a_new_custodian_fetches_from_a_former_one(chain: Chain, nodes: list[Node]) -> None:
+    former, author, _, newcomer = nodes
+    digests = write(chain, author, list(map(envelope, range(3))))
+    await rounds(former, newcomer)
+    author.vault.forget(digests)
+    chain.place(INSTITUTIONS[1:], 2)
+    await newcomer.replicator._catch_up()
+    assert newcomer.replicator.missing == 3
+    assert not newcomer.replicator.verification.is_complete
+    await rounds(newcomer, author)
+    assert newcomer.vault.totals().envelopes == author.vault.totals().envelopes == 3
+    assert newcomer.replicator.verification.is_complete
+
+
+async def test_an_erased_record_is_not_repaired(chain: Chain, nodes: list[Node]) -> None:
+    custodian, author, other, _ = nodes
+    erased, kept = write(chain, author, [envelope(0), envelope(1)])
+    await custodian.replicator._catch_up()
+    chain.erase(erasure_types.Erased(ERASURE, PATIENT, [record(0)], [erased], None, None))
+    await custodian.replicator.repair.drain()  # Neither node has applied the erasure yet.
+    assert author.vault.has(erased)
+    await rounds(custodian, other)
+    for node in (custodian, other):
+        assert (node.vault.has(erased), node.vault.has(kept), node.replicator.missing) == (False, True, 0)
+
+
+async def test_a_peer_that_sends_other_bytes_is_at_fault_and_the_next_is_asked(
+    chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    custodian, author, other, _ = nodes
+    (digest,) = write(chain, author, [envelope(0)])
+    await rounds(other)
+    monkeypatch.setattr(author.vault, "get", lambda digest: b"other bytes")
+    await rounds(custodian)
+    assert custodian.vault.get(digest) == envelope(0)
+    assert [peer for peer, _ in custodian.faults] == [author.key]
+
+
+async def test_an_envelope_that_is_lost_everywhere_is_missing_until_a_client_brings_it(
+    chain: Chain, nodes: list[Node]
+) -> None:
+    custodian, author = nodes[:2]
+    chain.anchor(0, envelope(0))
+    await rounds(author, custodian, author)
+    assert author.replicator.missing == custodian.replicator.missing == 1
+    digest = author.put(envelope(0))
+    await rounds(author, custodian)
+    assert author.replicator.missing == custodian.replicator.missing == 0
+    assert custodian.vault.has(digest)
+
+
+async def test_a_failed_read_starts_the_repair_without_a_pass(chain: Chain, nodes: list[Node]) -> None:
+    custodian, author = nodes[:2]
+    (digest,) = write(chain, author, [envelope(0)])
+    await rounds(custodian)
+    custodian.vault.forget([digest])
+    assert ReportingEnvelopes(custodian.vault, custodian.replicator.suspect).get(digest) is None
+    await custodian.replicator._catch_up()
+    await custodian.replicator.repair.drain()
+    assert custodian.vault.has(digest)
+
+
+def durability(chain: Any, node: Node, place: int) -> Durability:
+    return Durability(INSTITUTIONS[place], chain, lambda: VALIDATORS, node.replicator)
+
+
+async def test_a_record_is_durable_only_while_three_custodians_hold_envelope_and_share(
+    chain: Chain, nodes: list[Node]
+) -> None:
+    first, author, third, stranger = nodes
+    (digest,) = write(chain, author, [envelope(0)])
+
+    async def found(number: int = 0) -> tuple[str, int]:
+        answers = [await durability(chain, nodes[place], place).of([record(number)]) for place in (1, 3)]
+        assert answers[0] == answers[1]
+        return answers[0][0].status, answers[0][0].holders
+
+    assert await found(1) == ("unknown", 0)
+    for node in (first, author, stranger):
+        node.shares.put_share(COMPARTMENT, 0, b"share")
+    assert await found() == ("anchored", 1)
+    await rounds(*nodes)
+    assert await found() == ("anchored", 2)
+    third.shares.put_share(COMPARTMENT, 0, b"share")
+    assert await found() == ("durable", 3)
+    first.store.write([(schema.ENVELOPE + digest, b"damaged")], sync=True)
+    assert await found() == ("anchored", 2)
+    await rounds(first)
+    assert await found() == ("durable", 3)
+    del third._net[third.key]
+    assert await found() == ("anchored", 2)
+    chain.erase(erasure_types.Erased(ERASURE, PATIENT, [record(0)], [digest], None, None))
+    assert await found() == ("erased", 0)
+
+
+async def test_the_status_counts_under_replicated_records(chain: Chain, nodes: list[Node]) -> None:
+    first, author, third, _ = nodes
+    write(chain, author, [envelope(0), envelope(1)])
+
+    def counts() -> tuple[int, int, int, str]:
+        status = durability(chain, first, 0).status()
+        return status["records"], status["under_replicated"], status["missing"], status["note"]
+
+    await first.replicator._catch_up()
+    assert counts() == (2, 2, 2, "2 envelopes are missing or damaged on this node")
+    await rounds(first)
+    assert counts() == (2, 0, 0, "")
+    del third._net[third.key]
+    assert counts() == (2, 2, 0, "2 records have too few reachable custodians")
+    at_version(chain, 4)
+    assert counts()[:3] == (2, 0, 0)
+    assert counts()[3].startswith("records are not replicated")
