@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
 
+from consilium.client.custody import placement
 from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.records import Imported
 from consilium.client.rpc import RpcClient
@@ -57,7 +58,12 @@ async def require_custody(session: Session, patient: bytes) -> None:
 
 
 async def unserved(session: Session, imported: Imported, others: Collection[bytes]) -> tuple[bytes, ...]:
-    """Return the custodians without a key share, for imported compartments that cannot yet reach their threshold."""
+    """Return the custodians without a key share, for imported compartments that cannot yet reach their threshold.
+
+    On a replicated network there are none, because `open_compartments` also delivers to unnamed custodians.
+    """
+    if (await placement.membership(session)).is_replicated:
+        return ()
     served = {session.identity, *others}
     lacking: dict[bytes, None] = {}
     for compartment in dict.fromkeys(imported.compartments):

@@ -38,7 +38,7 @@ class ProxyClient(RpcClient):
         super().__init__("proxy.invalid")
         self.urls = (f"institution {institution.hex()}",)  # for messages only: `_open` never connects
         self._proxy = own
-        self._institution = institution
+        self.institution = institution
         self._encryption_key = encryption_key
         self._key_read_s = monotonic_s()
 
@@ -84,7 +84,7 @@ class ProxyClient(RpcClient):
     ) -> _T:
         try:
             return await ask_institution(
-                self._proxy, self._institution, await self._current_key(), method, params, kind
+                self._proxy, self.institution, await self._current_key(), method, params, kind
             )
         except Refused as refusal:
             if refusal.code != "institutions.unreached":
@@ -94,7 +94,7 @@ class ProxyClient(RpcClient):
     async def _current_key(self) -> bytes:
         """Return the institution's encryption key. The institution may replace it, so this reads it again at times."""
         if monotonic_s() - self._key_read_s > KEY_CACHED_S:
-            raw, _ = await self._proxy.state(IDENTITIES.key(self._institution))
+            raw, _ = await self._proxy.state(IDENTITIES.key(self.institution))
             if raw is not None:
                 self._encryption_key = IDENTITIES.decode(raw).encryption_key
             self._key_read_s = monotonic_s()

@@ -18,7 +18,7 @@ from consilium.client import wallet as wallets
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts import access, disclosures
 from consilium.client.operations.consent import consent
-from consilium.client.operations.records import records
+from consilium.client.operations.records import durability, records
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -42,10 +42,12 @@ async def admitted(cluster: LocalCluster) -> tuple[Session, list[bytes]]:
     patient = Wallet.create("patient")
     await records.enrol(home, "patient", patient)
     owner = cluster.session(0, patient)
-    patient = await records.open_compartments(owner, patient, home.identity, lambda kept: None)
+    others = {cluster.institution(one).identity: cluster.clients[one] for one in (1, 2)}
+    patient = await records.open_compartments(owner, patient, home.identity, lambda kept: None, others=others)
     header = HeaderFields("Observation", "1", "application/fhir+json")
     payloads = [Payload(f"note {number}".encode(), header) for number in range(3)]
     imported = await records.import_records(home, patient.identity, payloads)
+    await durability.wait_until_durable(home.rpc, imported.records)
     now_ms = int(time.time() * 1000)
     await consent.grant(
         owner,
@@ -60,10 +62,14 @@ async def admitted(cluster: LocalCluster) -> tuple[Session, list[bytes]]:
 
 
 async def told(cluster: LocalCluster, node: int, patient: bytes, kind: str) -> dict[str, Any]:
-    """The next event of a kind about the patient at a node, as it is told there."""
+    """The second event of a kind about the patient at a node, because two custodians release each record."""
+    remaining = 2
     told_of = cluster.clients[node].subscribe(None, [kind], patient)
     async with asyncio.timeout(TIMEOUT_S), contextlib.aclosing(told_of):
         async for item in told_of:
+            remaining -= 1
+            if remaining:
+                continue
             return {"height": item.cursor.height, "time_ms": item.event.time_ms, "at_s": time.monotonic()}
     raise AssertionError("the subscription ended")
 
@@ -74,7 +80,7 @@ async def test_a_read_is_a_line_decided_and_released(measured: Callable[[str, ob
         reader = cluster.session(1)
         waiting = asyncio.create_task(told(cluster, 2, owner.identity, accounting.RELEASED.name))
         asked = await access.request(reader, "TREAT", record_ids=ids)
-        opened = await access.fetch(reader, asked, cluster.clients[0])
+        opened = await access.fetch(reader, asked, *cluster.clients[:2])
         read_s = time.monotonic()
         assert [one.record for one in opened] == ids
         line = await waiting
@@ -83,17 +89,14 @@ async def test_a_read_is_a_line_decided_and_released(measured: Callable[[str, ob
         await cluster.commit(2)
         await cluster.wait_height(line["height"] + 1)
         found = await disclosures.consult(owner, owner.identity)
-        decided, released, consulted = (one.content for one in found.lines)
+        decided, *releases, consulted = (one.content for one in found.lines)
         assert isinstance(decided, Decided)
-        assert isinstance(released, Released)
         assert isinstance(consulted, Consulted)
         assert (decided.reader, decided.allow, decided.records) == (reader.identity, True, 3)
-        assert (released.custodian, released.request, released.records) == (
-            cluster.institution(0).identity,
-            asked.transaction,
-            3,
+        assert all(isinstance(one, Released) for one in releases)
+        assert sorted((one.custodian, one.request, one.records, one.verdict) for one in releases) == sorted(
+            (cluster.institution(one).identity, asked.transaction, 3, decided.verdict) for one in (0, 1)
         )
-        assert decided.verdict == released.verdict == 0
         assert disclosures.verify(found.to_json(), cluster.genesis).lines == found.lines
 
 
@@ -102,7 +105,7 @@ async def test_what_a_killed_custodian_released_is_attested_after_its_restart() 
         owner, ids = await admitted(cluster)
         reader = cluster.session(1)
         asked = await access.request(reader, "TREAT", record_ids=ids[:2])
-        await access.fetch(reader, asked, cluster.clients[0])
+        await access.fetch(reader, asked, *cluster.clients[:2])
         await cluster.kill(0)  # it gathers for a second before it speaks
         await cluster.commit(1)
         await cluster.restart(0)
@@ -112,7 +115,7 @@ async def test_what_a_killed_custodian_released_is_attested_after_its_restart() 
         session = Session(cluster.clients[3], cluster.genesis, owner.wallet)
         found = await disclosures.consult(session, owner.identity)
         releases = [one.content for one in found.lines if isinstance(one.content, Released)]
-        assert [(one.request, one.records) for one in releases] == [(asked.transaction, 2)]
+        assert [(one.request, one.records) for one in releases] == [(asked.transaction, 2)] * 2
 
 
 async def test_the_patient_takes_the_accounting_home(tmp_path: Path) -> None:
@@ -120,7 +123,7 @@ async def test_the_patient_takes_the_accounting_home(tmp_path: Path) -> None:
         owner, ids = await admitted(cluster)
         reader = cluster.session(1)
         asked = await access.request(reader, "TREAT", record_ids=ids)
-        await access.fetch(reader, asked, cluster.clients[0])
+        await access.fetch(reader, asked, *cluster.clients[:2])
         wallet, secret, out = tmp_path / "ada.wallet", tmp_path / "passphrase", tmp_path / "disclosures"
         wallets.save(owner.wallet, wallet, PASSPHRASE)
         secret.write_text(PASSPHRASE)
@@ -136,11 +139,13 @@ async def test_the_patient_takes_the_accounting_home(tmp_path: Path) -> None:
         node = ("--node", cluster.nodes[0].url())
         asking = ("accounting", *node, "--wallet", str(wallet), "--passphrase-file", str(secret))
         shown = await run(*asking, "--out", str(out), "--receipts")
-        assert [one["kind"] for one in shown["lines"]] == ["decided", "released", "consulted"]
-        assert shown["lines"][0]["released_by"] == cluster.institution(0).identity.hex()
+        assert [one["kind"] for one in shown["lines"]] == ["decided", "released", "released", "consulted"]
+        assert all(
+            cluster.institution(one).identity.hex() in shown["lines"][0]["released_by"] for one in (0, 1)
+        )
         check = ("check", str(out), "--genesis", str(cluster.genesis_path))
         proved = await run(*check)
-        assert (proved["lines"], proved["shown"], proved["receipts"]) == (3, 3, 3)
+        assert (proved["lines"], proved["shown"], proved["receipts"]) == (4, 4, 4)
         assert proved["files"] == ["accounting.csv", "accounting.fhir.json"]
         lines = (out / "accounting.csv").read_bytes()
         (out / "accounting.csv").write_bytes(lines.replace(b"allow", b"deny "))
@@ -150,4 +155,4 @@ async def test_the_patient_takes_the_accounting_home(tmp_path: Path) -> None:
         receipts[0].write_bytes(receipts[1].read_bytes())
         assert (await run(*check, status=1))["error"]["code"] == "accounting.broken"
         (log,) = await run("log", *node, "--patient", owner.identity.hex())
-        assert [one["records"] for one in log["released"]] == [3]
+        assert [one["records"] for one in log["released"]] == [3, 3]

@@ -213,8 +213,8 @@ async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) 
     async with LocalCluster(nodes=4) as cluster:
         gone = await record(cluster, "gone", [(SMALL, GENERAL), (LARGE, GENERAL), (SMALL, HIV), (LARGE, HIV)])
         half = await record(cluster, "half", [(SMALL, GENERAL), (SMALL, GENERAL)])
-        general, sensitive = gone.digests[:2], gone.digests[2:]
-        for node, digests in ((0, gone.digests + half.digests), (AWAY, sensitive)):
+        general = gone.digests[:2]
+        for node, digests in ((0, gone.digests + half.digests), (AWAY, gone.digests + half.digests)):
             for digest in digests:
                 await until(lambda node=node, digest=digest: holds(cluster, node, digest))  # type: ignore[misc]
 
@@ -240,13 +240,9 @@ async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) 
         opened_by = await owner.state(records.PATIENTS, gone.patient.identity)
         assert opened_by is not None
         shares = [needles.shares_in(backup, opened_by.compartments) for backup in backups]
-        assert [len(one.windows) for one in shares] == [9, 8, 8]
-        for node, expected in (
-            (0, gone.needles.names()),
-            (1, gone.needles.names()),
-            (AWAY, {name for name in gone.needles.names() if name.split("/")[1] in "23"}),
-        ):
-            await until(lambda node=node, expected=expected: there(cluster, node, gone.needles, expected))  # type: ignore[misc]
+        assert [len(one.windows) for one in shares] == [9, 9, 9]
+        for node in HOLDERS:
+            await until(lambda node=node: there(cluster, node, gone.needles, gone.needles.names()))  # type: ignore[misc]
             own = shares[HOLDERS.index(node)]
             await until(lambda node=node, own=own: there(cluster, node, own, own.names()))  # type: ignore[misc]
             assert gone.secrets.joined(half.secrets).found(cluster.nodes[node].path) == {}
@@ -260,13 +256,13 @@ async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) 
         one, _ = await erasing.request(
             cluster.session(0, half.patient), "objected", record_ids=half.imported.records[:1]
         )
-        assert one.holders == sorted(named[:2])
+        assert one.holders == sorted(named)
 
         async def attested(erasure: bytes, missing: list[bytes]) -> bool:
             return (await erasing.status(owner, erasure)).missing == missing
 
         await until(lambda: attested(verdict.erasure, [named[2]]))
-        await until(lambda: attested(one.erasure, []))
+        await until(lambda: attested(one.erasure, [named[2]]))
         await settle_without(cluster, AWAY)
         early = await prove(owner, verdict.erasure, cluster)
         assert (early.complete, early.missing, early.patient) == (False, (named[2],), gone.patient.identity)
@@ -297,8 +293,9 @@ async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) 
         # --- the holder that was away comes back
         assert lost.found(cluster.nodes[AWAY].path) != {}
         await cluster.restart(AWAY)
-        await never_served_until_gone(cluster, AWAY, sensitive)
+        await never_served_until_gone(cluster, AWAY, gone.digests)
         await until(lambda: attested(verdict.erasure, []))
+        await until(lambda: attested(one.erasure, []))
         assert await clean(cluster, AWAY, lost.joined(shares[2]))
 
         # --- a backup of before is restored

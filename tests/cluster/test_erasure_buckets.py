@@ -45,7 +45,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 BUCKET, KEY, SECRET = "envelopes", "key", "secret"
 STUDY_BYTES = PART_BYTES + 500_000
 """Two parts of an upload."""
-CUSTODIAN, AUTHOR = 0, 1
+CUSTODIAN, AUTHOR, THIRD = 0, 1, 2
 
 
 class Store:
@@ -128,7 +128,10 @@ async def test_what_is_erased_leaves_the_bucket_and_does_not_return(endpoint: st
         patient = Wallet.create("patient")
         await recording.enrol(custodian, "patient", patient)
         owner = cluster.session(CUSTODIAN, patient)
-        await recording.open_compartments(owner, patient, custodian.identity, lambda kept: None)
+        others = {cluster.institution(one).identity: cluster.clients[one] for one in (AUTHOR, THIRD)}
+        await recording.open_compartments(
+            owner, patient, custodian.identity, lambda kept: None, others=others
+        )
         await cluster.wait_level()
         small, kept = canary("small", 2_000), canary("kept", 2_000)
         imported = await recording.import_records(
@@ -150,14 +153,15 @@ async def test_what_is_erased_leaves_the_bucket_and_does_not_return(endpoint: st
             known = await author.state(records.RECORDS, identifier)
             assert known is not None
             digests.append(known.envelope)
-            await until(lambda digest=known.envelope: holds(cluster, CUSTODIAN, digest))  # type: ignore[misc]
+            for node in (CUSTODIAN, THIRD):
+                await until(lambda node=node, digest=known.envelope: holds(cluster, node, digest))  # type: ignore[misc]
             raw = await cluster.clients[AUTHOR].get_envelope(known.envelope)
             context = Context(author.chain_id, identifier, known.compartment, known.epoch, known.author)
             found = needles.of_envelope(name, raw, context, author.wallet)
             sought, staying = (sought, found) if name == "kept" else (sought.joined(found), staying)
         erased = [digests[0], digests[2]]
 
-        # --- before: two vaults have each of them, an upload broke off, and there are backups of node and bucket
+        # --- before: three vaults have each of them, an upload broke off, and there are backups of node and bucket
         assert await asyncio.to_thread(store.found, sought, tmp_path / "before") == sought.names()
         copies = [one for one in await asyncio.to_thread(store.versions) if one[2]]
         broken = f"{cluster.nodes[CUSTODIAN].name}/{name_of(digests[2])}"
@@ -197,7 +201,8 @@ async def test_what_is_erased_leaves_the_bucket_and_does_not_return(endpoint: st
             for digest in erased:
                 assert await code_of(cluster.clients[node].get_envelope(digest)) == "vault.deleted"
         assert await asyncio.to_thread(store.names_of, erased) != []
-        await cluster.restart(AUTHOR)  # looks through its bucket at every start, and each hour
+        for node in (AUTHOR, THIRD):  # A node looks through its bucket at every start, and each hour.
+            await cluster.restart(node)
 
         # --- and with it, a node's own backup of before
         await cluster.kill(CUSTODIAN)

@@ -13,6 +13,7 @@ import pytest
 from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import Desk
@@ -104,6 +105,12 @@ async def test_a_patched_record_keeps_the_category_of_its_imported_reason(
         await send(endpoint, "PATCH", place, {"status": "completed"}, 200)
         await anchored(endpoint, place)
         status = (await endpoint.get(f"{place}/$anchor"))["parameter"]
+        polling = Retry(first_s=0.05, within_s=WITHIN_S)
+        durable = {"name": "durable", "valueBoolean": True}
+        told = await polling.poll(
+            lambda: endpoint.get(f"{place}/$anchor"), lambda one: durable in one["parameter"]
+        )
+        assert durable in told["parameter"]
     await cluster.wait_level()
     record_id = next(one["valueString"] for one in status if one["name"] == "record")
     record = await session.state(records.RECORDS, bytes.fromhex(record_id))

@@ -58,7 +58,10 @@ async def test_envelopes_are_replicated_and_repaired() -> None:
         custodian, author, reader = (cluster.session(index) for index in (0, 1, 2))
         await recording.enrol(custodian, "patient", patient)
         owner = cluster.session(0, patient)
-        patient = await recording.open_compartments(owner, patient, custodian.identity, lambda kept: None)
+        others = {cluster.institution(one).identity: cluster.clients[one] for one in (1, 3)}
+        patient = await recording.open_compartments(
+            owner, patient, custodian.identity, lambda kept: None, others=others
+        )
         await settle(cluster)
         imported = await recording.import_records(
             author, patient.identity, [Payload(raw, HeaderFields("Binary", "1", "x")) for raw in PAYLOADS]
@@ -71,9 +74,9 @@ async def test_envelopes_are_replicated_and_repaired() -> None:
             digests.append(record.envelope)
         for digest in digests:
             await until(lambda digest=digest: cluster.clients[0].get_envelope(digest))  # type: ignore[misc]
-        for node in (2, 3):
-            with pytest.raises(Refused):
-                await cluster.clients[node].get_envelope(digests[0])
+            await until(lambda digest=digest: cluster.clients[3].get_envelope(digest))  # type: ignore[misc]
+        with pytest.raises(Refused):
+            await cluster.clients[2].get_envelope(digests[0])
 
         # The custodian loses one envelope and has another one damaged: both come back from the author's node.
         await cluster.kill(0)

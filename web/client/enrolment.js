@@ -16,6 +16,10 @@ import { identityOf } from "./wallet.js";
 export const CLASSES = ["general", "psychiatry", "substance-use", "hiv", "reproductive", "genetics", "violence",
   "adolescent-confidential", "restricted"];
 const SENSITIVE_THRESHOLD_MIN = 2;
+const REPLICATED_FROM_VERSION = 5;
+const REPLICATED_THRESHOLD_MIN = 2;
+const FACTOR_MIN = 3;
+const CUSTODIANS_MAX = 16;
 const ATTEMPTS = 20;
 const PAUSE_MS = 500;
 
@@ -31,8 +35,8 @@ export function enrolment(wallet, chainId, institution) {
 }
 
 /**
- * Open all compartments of a patient who was just enrolled. The general one is kept by `custodian` alone; the others take
- * several institutions, of the network's founders. `save` is awaited with the wallet that has the secrets, before
+ * Open all compartments of a patient who was just enrolled. `custodian` and the next current members hold them, as
+ * many as the network's replication factor requires. `save` is awaited with the wallet that has the secrets, before
  * anything is published: one that is lost can never be made again. Run again after an interruption, it goes on.
  * @param {import("./session.js").Session} session
  * @param {{custodian: string, save: (wallet: import("./wallet.js").Wallet) => any}} how
@@ -41,10 +45,10 @@ export async function openCompartments(session, { custodian, save }) {
   const patient = session.identity;
   if (!(await session.state("patient", patient))) {
     const least = (await session.state("settings"))?.sensitive_threshold_min ?? SENSITIVE_THRESHOLD_MIN;
-    const several = custodiansFrom(session.founding, custodian).slice(0, least + 1);
+    const place = await placing(session, custodian, least);
     const made = CLASSES.map((_, code) => {
-      const custodians = code === 0 ? [custodian] : several;
-      const secret = makeSecret(code === 0 ? 1 : Math.min(least, custodians.length), custodians.length);
+      const { custodians, threshold } = place(code === 0);
+      const secret = makeSecret(threshold, custodians.length);
       return { compartment: newId(), code, custodians, secret };
     }).sort((one, other) => (one.compartment < other.compartment ? -1 : 1));
     session.wallet = session.wallet.keeping(...made.map(({ compartment, secret }) => ({ compartment, epoch: 0, secret })));
@@ -80,11 +84,32 @@ export function foundersOf(founding, role = null) {
   return found.filter((one) => role === null || one.roles.includes(role)).map((one) => identityOf(one.key));
 }
 
-// The custodian, then the next founders that keep records.
-function custodiansFrom(founding, custodian) {
-  const ids = foundersOf(founding, "custodian");
-  const start = ids.indexOf(custodian) + 1;
-  return [...new Set([custodian, ...ids.slice(start), ...ids.slice(0, start)])];
+// Returns a function that chooses a compartment's custodians and threshold, like client/custody/placement.py.
+async function placing(session, custodian, least) {
+  const [{ validators }, { value: rules, timeMs }] = await Promise.all([session.rpc.call("node.status", {}), session.stateAt("rules")]);
+  const due = [...(rules?.past ?? []), ...(rules?.waiting.filter((one) => one.is_accepted && one.is_equipped) ?? [])];
+  const version = due.findLast((one) => one.name === "shared" && one.from_ms <= timeMs && one.is_due !== false)?.version ?? 1;
+  const factor = version < REPLICATED_FROM_VERSION ? 1 : (await session.state("replication"))?.factor ?? FACTOR_MIN;
+  const members = await mayKeep(session, [...new Set(validators.map((one) => one.institution))].sort());
+  const ring = [custodian, ...members.filter((one) => one > custodian), ...members.filter((one) => one < custodian)];
+  if (Math.min(factor, members.length) >= FACTOR_MIN) {
+    return (general) => {
+      const threshold = Math.max(REPLICATED_THRESHOLD_MIN, general ? 1 : least);
+      const custodians = ring.slice(0, Math.min(threshold + factor - REPLICATED_THRESHOLD_MIN, CUSTODIANS_MAX));
+      return { custodians, threshold: Math.min(threshold, custodians.length) };
+    };
+  }
+  const others = ring.length > least ? [] : await mayKeep(session, foundersOf(session.founding, "custodian"));
+  const custodians = [...new Set([...ring, ...others])].slice(0, least + 1);
+  return (general) => (general ? { custodians: [custodian], threshold: 1 } : { custodians, threshold: Math.min(least, custodians.length) });
+}
+
+async function mayKeep(session, institutions) {
+  const may = await Promise.all(institutions.map(async (id) => {
+    const [known, departure] = await Promise.all([session.state("identity", id), session.state("departure", id)]);
+    return known?.status === "active" && known.roles.includes("custodian") && !departure?.is_leaving;
+  }));
+  return institutions.filter((_, i) => may[i]);
 }
 
 /**

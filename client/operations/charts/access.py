@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
@@ -19,7 +19,7 @@ from consilium.client.crypto import boxes, group, records as sealing
 from consilium.client.crypto.envelope import Context, ParsedEnvelope, SignedHeader, parse_anchored
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
-from consilium.client.custody import institutions
+from consilium.client.custody import institutions, routing
 from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.custody.releases import (
     FETCH_BYTES_MAX as FETCH_BYTES_MAX,
@@ -54,6 +54,8 @@ LARGE: Final = "vault.oversized"
 
 LATE_S: Final = 0.5
 """How long to wait for slower custodians before checking on the ledger whether the responses so far suffice."""
+SPARE_AFTER_S: Final = 2.0
+"""How long to wait for the custodians that were asked first before also asking the spare ones."""
 OPENING_THREADS: Final = min(4, os.cpu_count() or 1)
 """The number of decryption threads per read. More threads than cores only contend for the GIL."""
 RECORDS_PER_THREAD_MIN: Final = 16
@@ -255,7 +257,8 @@ async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial:
     Args:
         session: The reader's session.
         asked: The result of `request`.
-        custodians: The custodians to ask. By default, all institutions are asked through the session's node.
+        custodians: The custodians to ask. By default, all institutions are asked through the session's node. If those
+            named are too few to decrypt a record, that node also relays the request to the record's other custodians.
         partial: Whether to return the readable records and list the others as withheld.
 
     Returns:
@@ -366,11 +369,14 @@ async def _collect(
     envelope_bytes_max: int | None,
     opening: Callable[[], None],
 ) -> Fetched:
-    """Ask each custodian once."""
-    session = known.session
-    names_all = all(one.records is not None for one in asked.decision.verdicts if one.allow)
+    """Ask each custodian at most once.
+
+    For a decision that lists its records, the first round asks only enough custodians to decrypt them.
+    """
+    session, clients = known.session, list(custodians)
+    allows = [one for one in asked.decision.verdicts if one.allow]
+    names_all = all(one.records is not None for one in allows)
     answers: dict[int, Answer | Refused] = {}
-    tried = 0
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
 
     async def release(custodian: RpcClient) -> Answer | Refused:
@@ -382,22 +388,89 @@ async def _collect(
         return answer
 
     async with ConcurrentRequests[int, Answer | Refused]() as custody:
-        for place, custodian in enumerate(custodians):
-            custody.ask(place, release(custodian))
+
+        def ask(places: Iterable[int]) -> None:
+            for place in sorted(places):
+                custody.ask(place, release(clients[place]))
+
+        spare = set(routing.relayed(clients).values()) if names_all else set()
+        ask(set(range(len(clients))) - spare)
         if names_all:
             with suppress(Refused):  # the code that needs these entries retries later
+                epochs = {(one.compartment, one.epoch) for one in allows if one.compartment is not None}
+                needed = await routing.needed_relays(session, clients, epochs)
+                ask(needed)
+                spare -= needed
                 await known.prepare(asked)  # while the custodians are working
-        while custody.waiting:
-            late_s = None if len(answers) == tried else 0.0 if names_all else LATE_S
-            if (heard := await custody.next(late_s)) is not None:
-                answers[heard[0]] = heard[1]
-                continue
-            tried = len(answers)
-            if (found := await _early(known, asked, _in_order(answers))) is not None:
+        late_s = 0.0 if names_all else LATE_S
+
+        async def wait(spare: Collection[int]) -> Fetched | None:
+            if (
+                spare
+                and (found := await _wait(known, asked, custody, answers, late_s, SPARE_AFTER_S)) is not None
+            ):
                 return found
+            ask(spare)
+            return await _wait(known, asked, custody, answers, late_s, None)
+
+        if (found := await wait(spare)) is not None:
+            return found
+        heard, lacking = await _below_threshold(known, answers)
+        clients += await routing.further_custodians(session, clients, heard)
+        further = range(len(custodians), len(clients))
+        ask(further[:lacking])
+        if (found := await wait(further[lacking:])) is not None:
+            return found
     found = await _read(known, asked, _in_order(answers))
-    by_client = [(custodians[place], answers[place]) for place in sorted(answers)]
+    by_client = [(clients[place], answers[place]) for place in sorted(answers)]
     return replace(found, withheld=(*found.withheld, *await _unanswered(known, asked, by_client, found)))
+
+
+async def _wait(
+    known: _LedgerCache,
+    asked: Asked,
+    custody: ConcurrentRequests[int, Answer | Refused],
+    answers: dict[int, Answer | Refused],
+    late_s: float,
+    patience_s: float | None,
+) -> Fetched | None:
+    """Add the custodians' responses to `answers`, and return the records if they decrypt before all have responded.
+
+    The responses are examined after `late_s` without a new one. With `patience_s`, the wait ends after that long
+    without a response, and the last response is examined too, because the caller has spare custodians.
+    """
+    tried = len(answers)
+    while custody.waiting or (patience_s is not None and len(answers) > tried):
+        if (heard := await custody.next(late_s if len(answers) > tried else patience_s)) is not None:
+            answers[heard[0]] = heard[1]
+            continue
+        if len(answers) == tried:
+            break
+        tried = len(answers)
+        if (found := await _early(known, asked, _in_order(answers))) is not None:
+            return found
+    return None
+
+
+async def _below_threshold(
+    known: _LedgerCache, answers: Mapping[int, Answer | Refused]
+) -> tuple[dict[routing.EpochId, set[int]], int]:
+    """Return the share indexes that have answered for each epoch with a released record that needs more of them.
+
+    Also return the most partial decryptions that any such record lacks.
+    """
+    indexes: dict[bytes, set[int]] = {}
+    for answer in answers.values():
+        for identifier, partial in answer.partials.items() if isinstance(answer, Answer) else ():
+            indexes.setdefault(identifier, set()).add(partial.index)
+    short: dict[routing.EpochId, set[int]] = {}
+    most = 0
+    for identifier, record in (await known.entries(list(indexes))).items():
+        heard = indexes[identifier]
+        if record is not None and (lacking := (await known.key(record)).threshold - len(heard)) > 0:
+            place = record.compartment, record.epoch
+            short[place], most = short.get(place, heard) & heard, max(most, lacking)
+    return short, most
 
 
 async def _unanswered(

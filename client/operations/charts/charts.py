@@ -33,7 +33,7 @@ from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 
 Custodians = RpcClient | Sequence[RpcClient]
-"""One custodian's node or several. Sensitive records need several custodians to decrypt."""
+"""One custodian's node or several. The session's node relays to the others if a record needs more."""
 SLICE_RECORDS: Final = access.RECORDS_PER_REQUEST_MAX
 WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest envelope that is decrypted in memory if the caller can stream larger ones to files."""
@@ -106,8 +106,8 @@ async def read_chart(
         The chart, which is empty if the ledger denies all access.
 
     Raises:
-        Refused: as `read_patient`. Without `partial`, one unreadable record fails the call, such as a sensitive
-            record requested from a single custodian.
+        Refused: as `read_patient`. Without `partial`, one unreadable record fails the call, such as a record
+            of which too few custodians answer.
     """
     slices: list[Slice] = []
     parts = read_patient(

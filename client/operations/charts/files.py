@@ -15,7 +15,7 @@ import asyncio
 import contextlib
 import mimetypes
 import stat
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -29,7 +29,7 @@ from consilium.client.crypto.record_streams import (
 )
 from consilium.client.crypto.records import data_key_with_partials
 from consilium.client.crypto.release import Partial, open_release
-from consilium.client.custody import institutions
+from consilium.client.custody import institutions, routing
 from consilium.client.custody.encrypted_files import Note, Sealer, StagedFile, envelope_bytes, fingerprint
 from consilium.client.custody.partial_files import PartFile, part_bytes
 from consilium.client.custody.quorum_request import ConcurrentRequests
@@ -354,10 +354,17 @@ async def fetch(
         raise problem
 
     custodians = custodians or await institutions.all_nodes(session.rpc)
+
+    async def further(sources: Sequence[_Source]) -> list[RpcClient]:
+        heard = {(known.compartment, known.epoch): {one.partial.index for one in sources}}
+        return await routing.further_custodians(session, custodians, heard)
+
     attempts = reading.copy_attempts()
     while True:
         try:
-            sources, others = await _sources(asked, custodians, record, signature, key.threshold, opening)
+            sources, others = await _sources(
+                asked, custodians, record, signature, key.threshold, opening, further
+            )
             break
         except Refused as refusal:
             is_new = refusal.code == reading.NOT_COPIED and reading.is_being_copied(asked, [known])
@@ -392,26 +399,31 @@ async def _sources(
     signature: bytes,
     threshold: int,
     opening: Callable[[Sequence[_Source]], object],
+    further: Callable[[Sequence[_Source]], Awaitable[Sequence[RpcClient]]],
 ) -> tuple[list[_Source], tuple[RpcClient, ...]]:
     """Return the first custodians whose responses decrypt the record, and those still pending.
 
-    Raises the most relevant custodian error if too few release the record.
+    If only some of the needed custodians release the record, those that `further` returns are asked too. Raises the
+    most relevant custodian error if there are still too few.
     """
     sources: list[_Source] = []
     refusals: list[Refused] = []
     async with ConcurrentRequests[RpcClient, _Source]() as asking:
-        for custodian in custodians:
-            asking.ask(custodian, _ask(asked, custodian, record, signature))
-        while (answer := await asking.next()) is not None:
-            if isinstance(answer[1], Refused):
-                refusals.append(answer[1])
-                continue
-            sources.append(answer[1])
-            if len(sources) >= threshold:
-                # one response is invalid; another custodian may send a valid one
-                with contextlib.suppress(Refused):
-                    await asyncio.to_thread(opening, sources)
-                    return sources, asking.waiting
+        for is_named in (True, False):
+            if not is_named:
+                custodians = await further(sources) if 0 < len(sources) < threshold else ()
+            for custodian in custodians:
+                asking.ask(custodian, _ask(asked, custodian, record, signature))
+            while (answer := await asking.next()) is not None:
+                if isinstance(answer[1], Refused):
+                    refusals.append(answer[1])
+                    continue
+                sources.append(answer[1])
+                if len(sources) >= threshold:
+                    # one response is invalid; another custodian may send a valid one
+                    with contextlib.suppress(Refused):
+                        await asyncio.to_thread(opening, sources)
+                        return sources, asking.waiting
     if len(sources) < threshold:
         raise (
             reading.by_relevance(refusals)[0]

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.crypto.records import AuthorKeys, SealedRecord, seal
 from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
+from consilium.client.custody import placement
 from consilium.client.custody.fanout import Vaults, deposit, send_to_all
 from consilium.client.documents import part2_notice
 from consilium.client.rpc import Committed, RpcClient
@@ -27,7 +28,6 @@ from consilium.client.wallet.classes import (
     committed,
     verify_class_map,
 )
-from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.classes import (
     CLASSES,
     GENERAL,
@@ -35,16 +35,15 @@ from consilium.contracts.kernel.classes import (
 from consilium.contracts.people import identity as identities
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
-from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import (
-    OPERATION_BODY_BYTES_MAX,
     Operation,
     Transaction,
     Verified,
     identity_of,
 )
 from consilium.runtime.prefetch import in_threads
+from consilium.runtime.transient_errors import is_transient_error
 
 ENVELOPES_PER_CALL_MAX: Final = 64
 ENVELOPE_CALL_BYTES: Final = 4 * 1024 * 1024
@@ -190,16 +189,17 @@ async def open_compartments(
 ) -> Wallet:
     """Create a patient's compartments for all sensitivity categories. Calling it again resumes after a crash.
 
-    `custodian` alone holds the general compartment. Sensitive compartments get one more custodian than the network's
-    threshold, so that one may be unavailable.
+    On a replicated network, every compartment gets at least three of the current members as custodians, of which at
+    least two must cooperate. Otherwise `custodian` alone holds the general compartment, and sensitive compartments get
+    one more custodian than the network's threshold.
 
     Args:
         session: The patient's session on the custodian's node.
         patient: The patient's wallet, which stores the new secrets.
         custodian: The primary custodian.
         save: Stores the wallet durably. It is called before publication, because a lost secret cannot be recreated.
-        others: Additional custodians with their clients. If too few are given, the next genesis custodians are used
-            and get their shares later (`deliver_shares`).
+        others: Additional custodians with their clients. If too few are given, the next members are used. On a
+            replicated network they get their shares through the session's node, and otherwise from `deliver_shares`.
 
     Returns:
         The wallet with its compartment secrets.
@@ -210,14 +210,11 @@ async def open_compartments(
     opened = await session.state(records.PATIENTS, patient.identity)
     begun = None
     if opened is None:
-        settled = await session.state(settings.SETTINGS) or settings.DEFAULTS
-        least = settled.sensitive_threshold_min
-        several = _sensitive_custodians(session, custodian, list(others), least + 1)
+        network = await placement.membership(session)
         fresh = {new_id(): code for code in CLASSES}
         made = []
         for identifier, code in sorted(fresh.items()):
-            held = [custodian] if code == GENERAL else several
-            threshold = 1 if code == GENERAL else min(least, len(held))
+            held, threshold = network.place(custodian, list(others), general=code == GENERAL)
             secret = make_compartment(threshold, len(held))
             patient = patient.keeping(KeptCompartment(identifier, 0, secret))
             made.append(
@@ -226,13 +223,14 @@ async def open_compartments(
                     code == GENERAL,
                     committed(session.chain_id, patient, identifier, code),
                     list(secret.commitments),
-                    held,
+                    list(held),
                 )
             )
         await asyncio.to_thread(save, patient)
         body = records.OpenCompartments(patient.identity, made)
         begun = (await session.submit([operation("records.open_compartments", body)], certified=True)).id
-    await deliver_shares(session, patient, {custodian: session.rpc, **others}, after=begun)
+    to = await placement.with_relays(session, {custodian: session.rpc, **others})
+    await deliver_shares(session, patient, to, after=begun)
     return patient
 
 
@@ -276,7 +274,7 @@ async def deliver_shares(
     def is_enough(served: Collection[bytes]) -> bool:
         return all(sum(one in served for one in epoch.custodians) >= epoch.threshold for epoch in epochs)
 
-    return await send_to_all({one: to[one] for one in parcels}, hand, is_enough)
+    return await send_to_all({one: to[one] for one in parcels}, hand, is_enough, can_spare=is_transient_error)
 
 
 async def deliver_begun(
@@ -287,29 +285,12 @@ async def deliver_begun(
     Args:
         patient: The patient's wallet with the new secrets.
         begun: The transaction that started the epochs.
-        to: The custodians' clients, by institution.
+        to: The custodians' clients, by institution. On a replicated network, the session's node relays to the others.
 
     Raises:
         Refused: as `deliver_shares`.
     """
-    await deliver_shares(session, patient, to, after=begun.id)
-
-
-def _sensitive_custodians(
-    session: Session, custodian: bytes, others: Sequence[bytes], wanted: int
-) -> list[bytes]:
-    """Choose the custodians of sensitive compartments: `custodian`, all `others`, then genesis custodians up to
-    `wanted`.
-    """
-    founders = []
-    for founding in session.genesis.operations:
-        if founding.name == "identity.found":
-            body = codec.decode(founding.body, identities.FoundInstitution, OPERATION_BODY_BYTES_MAX)
-            if identities.CUSTODIAN in body.roles:
-                founders.append(identity_of(body.key))
-    start = founders.index(custodian) + 1 if custodian in founders else 0
-    ring = [*founders[start:], *founders[:start]]
-    return list(dict.fromkeys([custodian, *others, *ring]))[: max(wanted, 1 + len(others))]
+    await deliver_shares(session, patient, await placement.with_relays(session, to), after=begun.id)
 
 
 async def import_records(

@@ -1,0 +1,67 @@
+"""Decide which custodians a read asks: at first only as many as the threshold needs, and more if those are too few."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.proxy import ProxyClient
+from consilium.client.session import Session
+from consilium.contracts.people import identity as identities
+from consilium.contracts.records import records
+
+EpochId = tuple[bytes, int]
+"""A compartment's id and an epoch number."""
+
+
+def relayed(clients: Sequence[RpcClient]) -> dict[bytes, int]:
+    """Return the position of each client that reaches its institution through another node."""
+    return {one.institution: place for place, one in enumerate(clients) if isinstance(one, ProxyClient)}
+
+
+async def needed_relays(
+    session: Session, clients: Sequence[RpcClient], wanted: Collection[EpochId]
+) -> set[int]:
+    """Return the positions of the relayed clients that complete these epochs' thresholds, preferring earlier ones.
+
+    The caller always asks its direct clients, which are assumed to be the custodians that no relayed client reaches.
+    """
+    places, chosen = relayed(clients), set[int]()
+    if not places:
+        return chosen
+    for epoch in (await _epochs(session, wanted)).values():
+        reachable = [places[one] for one in epoch.custodians if one in places]
+        direct = min(len(clients) - len(places), len(epoch.custodians) - len(reachable))
+        reachable.sort(key=lambda place: (place not in chosen, place))
+        chosen.update(reachable[: max(0, epoch.threshold - direct)])
+    return chosen
+
+
+async def further_custodians(
+    session: Session, asked: Sequence[RpcClient], heard: Mapping[EpochId, Collection[int]]
+) -> list[RpcClient]:
+    """Return clients that reach, through the session's node, the custodians that a caller did not name.
+
+    `heard` has the share indexes that have answered for each epoch that is still below its threshold.
+    """
+    known = relayed(asked)
+    lacking = {
+        custodian: None
+        for place, epoch in (await _epochs(session, heard)).items()
+        for index, custodian in enumerate(epoch.custodians, 1)
+        if index not in heard[place] and custodian not in known
+    }
+    entries = await session.states(identities.IDENTITIES, list(lacking)) if lacking else []
+    return [
+        ProxyClient(session.rpc, custodian, entry.encryption_key)
+        for custodian, entry in zip(lacking, entries, strict=True)
+        if entry is not None
+    ]
+
+
+async def _epochs(session: Session, wanted: Collection[EpochId]) -> dict[EpochId, records.Epoch]:
+    keys = [records.EPOCHS.key(compartment, records.epoch_bytes(number)) for compartment, number in wanted]
+    found = await session.rpc.states(keys) if keys else []
+    return {
+        one: records.EPOCHS.decode(raw) for one, raw in zip(wanted, found, strict=True) if raw is not None
+    }
