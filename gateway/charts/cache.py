@@ -202,7 +202,8 @@ class OpenCharts:
                 raise
             before_it = self._cached(key)
             if before_it is not None:  # Fall back to the cached chart, which may lack newer records.
-                return replace(before_it.read, is_behind=True)
+                chart = replace(before_it.read.chart, is_incomplete=True)
+                return replace(before_it.read, chart=chart, is_behind=True)
             raise Refused("gateway.unreachable", str(refusal)) from None
         raise Refused(
             "gateway.unreachable", "the patient's permissions kept changing while the chart was opened"

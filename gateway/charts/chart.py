@@ -49,7 +49,8 @@ class OpenChart:
     """The current resources that a requester may read for one patient, in recording order.
 
     The chart expires at block time `until_ms`. `older` holds earlier versions by type and id, newest first. `index`
-    caches search indexes for the chart's lifetime.
+    caches search indexes for the chart's lifetime. `is_incomplete` is true if a record that the requester may read
+    could not be retrieved.
     """
 
     patient: bytes
@@ -57,6 +58,7 @@ class OpenChart:
     until_ms: int
     older: Mapping[tuple[str, str], Sequence[Entry]] = field(default_factory=dict)
     index: dict[Any, Any] = field(default_factory=dict)
+    is_incomplete: bool = False
     _places: dict[tuple[str, str], Entry] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:

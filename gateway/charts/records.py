@@ -35,6 +35,8 @@ PARSED_FACTOR: Final = 10
 CHART_BYTES_MIN: Final = 16 * 1024
 OPENING_S: Final = 20.0
 """The timeout for the access decision and the custodians' responses."""
+REPAIR_WAIT_S: Final = 1.0
+"""How long to wait for the repair of an older record's envelope. A new record gets longer to be copied."""
 OUTAGES: Final = ("rpc.", "custodian.stale")
 """Prefixes of the errors of a custodian that may answer the next request."""
 
@@ -82,7 +84,7 @@ class ReadChart:
             place: [entry for entry in versions if entry.decision is None]
             for place, versions in self.chart.older.items()
         }
-        chart = OpenChart(patient, entries, self.chart.until_ms, older)
+        chart = OpenChart(patient, entries, self.chart.until_ms, older, is_incomplete=True)
         return replace(self, chart=chart, read=own, denied=frozenset(), is_behind=True, large=())
 
 
@@ -147,6 +149,10 @@ class ChartReader:
             _own(asker, patient, own), self._others(asker, wanted, compartments, is_told=is_told)
         )
         is_behind = isinstance(theirs, Refused) or theirs.is_incomplete
+        # A record outside the reader's scope must not show that it exists, even during an outage.
+        unreached = (
+            {one.record for one in others if scope.permits(one)} if isinstance(theirs, Refused) else set()
+        )
         if isinstance(theirs, Refused):
             if not ours and before is None:
                 raise theirs
@@ -155,17 +161,22 @@ class ChartReader:
             raise Refused("gateway.denied")
         read = [*known, *((one, None) for one in ours), *theirs.opened]
 
-        def arranged() -> AssembledChart:
+        def arranged() -> tuple[AssembledChart, set[bytes]]:
             standing = {one.record for one in newest_lines(lines, shown)}
-            return assemble_chart(session.chain_id, patient, institution, _written(lines, standing, read))
+            written = _written(lines, standing, read)
+            return assemble_chart(session.chain_id, patient, institution, written), standing
 
-        made = await asyncio.to_thread(arranged)
+        made, standing = await asyncio.to_thread(arranged)
         until_ms = self._clock_ms() + RELEASE_WINDOW_MS if before is None else before.chart.until_ms
-        chart = OpenChart(patient, made.entries, min(until_ms, theirs.until_ms or until_ms), made.older)
-        failed = (
+        # A lost record that a newer version has replaced leaves no gap in the chart.
+        failed = standing & (
             theirs.failed
             | (set(own) - {one.record for one in ours})
             | (denied & before.failed if before else set())
+        )
+        until_ms = min(until_ms, theirs.until_ms or until_ms)
+        chart = OpenChart(
+            patient, made.entries, until_ms, made.older, is_incomplete=bool(failed or unreached)
         )
         large = theirs.large | denied.intersection(one.record for one in (before.large if before else ()))
         readable = large.union(one.record for one, _ in read)
@@ -213,7 +224,13 @@ class ChartReader:
         unanswered = set(wanted)
         about = charts.Asker(asker.application, asker.automated)
         parts = charts.read_records(
-            asker.session, self._custodians, asker.purpose, wanted, about, with_files=True
+            asker.session,
+            self._custodians,
+            asker.purpose,
+            wanted,
+            about,
+            patience_s=REPAIR_WAIT_S,
+            with_files=True,
         )
         try:
             async for part in parts:

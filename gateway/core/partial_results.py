@@ -1,6 +1,7 @@
 """The standard warning that a search result or list may be incomplete.
 
-The text is identical for every patient, so it does not reveal whether any records were withheld.
+The text is identical for every patient, so it does not reveal whether any records were withheld. A second warning
+appears only if a record that the requester may read could not be retrieved.
 
     bundle["entry"].append(partial_results.entry())          # searches and `$everything`
     section["emptyReason"] = partial_results.NO_INFORMATION  # empty sections
@@ -19,6 +20,13 @@ TEXT: Final = (
 REMEDY: Final = (
     "Ask the patient, who can extend their consent, or have the treatment relationship attested. If life is "
     "at risk, break the glass (`Patient/[id]/$break-the-glass`) and send the header `Purpose-Of-Use: BTG`."
+)
+MISSING: Final = (
+    "Records that you may read could not be retrieved, so this result is incomplete. Do not conclude that an "
+    "allergy, medication or condition is absent."
+)
+MISSING_REMEDY: Final = (
+    "Try again in a few minutes. If the warning stays, tell your institution's node operator."
 )
 NO_INFORMATION: Final[dict[str, Any]] = {
     "coding": [
@@ -47,3 +55,19 @@ def outcome() -> dict[str, Any]:
 def entry() -> dict[str, Any]:
     """Return the warning as a Bundle entry. It is not a match and does not count towards `total`."""
     return {"resource": outcome(), "search": {"mode": "outcome"}}
+
+
+def missing_outcome() -> dict[str, Any]:
+    """Return the warning that allowed records are missing, as an OperationOutcome."""
+    issue = {
+        "severity": "warning",
+        "code": "incomplete",
+        "details": {"text": MISSING},
+        "diagnostics": MISSING_REMEDY,
+    }
+    return {"resourceType": "OperationOutcome", "id": "incomplete", "issue": [issue]}
+
+
+def missing_entry() -> dict[str, Any]:
+    """Return the warning that allowed records are missing, as a Bundle entry."""
+    return {"resource": missing_outcome(), "search": {"mode": "outcome"}}

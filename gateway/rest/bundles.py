@@ -30,11 +30,17 @@ def bundle_entry(entry: Entry, base: str, mode: str = "match") -> dict[str, Any]
 
 
 def searchset(
-    entries: Iterable[dict[str, Any]], address: str, total: int | None, further: str | None = None
+    entries: Iterable[dict[str, Any]],
+    address: str,
+    total: int | None,
+    further: str | None = None,
+    *,
+    is_incomplete: bool = False,
 ) -> dict[str, Any]:
     """Return a searchset Bundle, with the warning that results may be incomplete.
 
-    `total` counts the matches on all pages, and `further` is the URL of the next page.
+    `total` counts the matches on all pages, and `further` is the URL of the next page. `is_incomplete` adds the
+    warning that allowed records are missing.
     """
     links = [{"relation": "self", "url": address}]
     if further is not None:
@@ -44,5 +50,9 @@ def searchset(
         "type": "searchset",
         **({} if total is None else {"total": total}),
         "link": links,
-        "entry": [*entries, partial_results.entry()],
+        "entry": [
+            *entries,
+            *([partial_results.missing_entry()] if is_incomplete else []),
+            partial_results.entry(),
+        ],
     }

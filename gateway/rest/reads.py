@@ -156,7 +156,8 @@ class _Reader:
             query = urlencode([*more, ("_from", start + count)])
             further = f"{base}{request.path.removeprefix(ROOT)}?{query}"
         entries = [bundle_entry(one, base) for one in page]
-        return await fhir_response(request, searchset(entries, self_of(request), len(found), further))
+        bundle = searchset(entries, self_of(request), len(found), further, is_incomplete=chart.is_incomplete)
+        return await fhir_response(request, bundle)
 
     async def original(self, request: web.Request) -> web.StreamResponse:
         """Serve a record's original bytes, wrapped in a Binary if the client accepts only FHIR."""

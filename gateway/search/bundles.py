@@ -10,6 +10,7 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from consilium.gateway.charts.chart import Entry
+from consilium.gateway.core import partial_results
 from consilium.gateway.rest.bundles import bundle_entry, searchset
 from consilium.gateway.search.pages import Page
 from consilium.gateway.search.projection import is_whole, shown
@@ -18,7 +19,9 @@ from consilium.gateway.search.query import Query
 CURSOR: Final = "_cursor"
 
 
-def bundle_of(page: Page, base: str, address: str, cursor: str | None) -> dict[str, Any]:
+def bundle_of(
+    page: Page, base: str, address: str, cursor: str | None, *, is_incomplete: bool = False
+) -> dict[str, Any]:
     """Return a page's Bundle. `address` is the search URL without its query, and `cursor` leads to the next page."""
     query = page.query
     is_count = query.summary == "count"
@@ -31,8 +34,11 @@ def bundle_of(page: Page, base: str, address: str, cursor: str | None) -> dict[s
         f"{address}?{urlencode(query.given)}".rstrip("?"),
         page.total if query.total or is_count else None,
         None if cursor is None else f"{address}?{CURSOR}={cursor}",
+        is_incomplete=is_incomplete,
     )
-    if is_count:
+    if is_count and is_incomplete:
+        bundle["entry"] = [partial_results.missing_entry()]
+    elif is_count:
         del bundle["entry"]
     return bundle
 

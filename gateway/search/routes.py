@@ -113,7 +113,10 @@ class _Searcher:
         )
         cursor = None if page.further is None else cursors.write(page.further, mark)
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
-        return await fhir_response(request, bundle_of(page, base, address, cursor))
+        is_incomplete = any(chart.is_incomplete for chart in charts)
+        return await fhir_response(
+            request, bundle_of(page, base, address, cursor, is_incomplete=is_incomplete)
+        )
 
     def _after(
         self, cursors: Cursors, kind: str, given: Sequence[tuple[str, str]], mark: bytes

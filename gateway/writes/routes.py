@@ -4,7 +4,7 @@
     PUT    [type]/[id]            update; supports If-Match
     PATCH  [type]/[id]            update by JSON Patch or merge patch
     POST   [base]                 transaction or batch
-    GET    [type]/[id]/$anchor    the record's ledger status and block height
+    GET    [type]/[id]/$anchor    the record's ledger status and block height, and whether it is durable
 
 Source: FHIR R4 http.html.
 """
@@ -16,6 +16,8 @@ from typing import Any, Final
 
 from aiohttp import hdrs, web
 
+from consilium.client.operations.records.durability import durability_of
+from consilium.client.rpc.durability import DURABLE
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry
 from consilium.gateway.core.capability import DeclaredCapabilities
@@ -34,6 +36,7 @@ from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ingest.validation.references import ABOUT
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
 
 NOT_HERE: Final = frozenset(
     {"AuditEvent", "Bundle", "Consent", "Group", "List", "OperationOutcome", "Parameters", "Subscription"}
@@ -103,7 +106,7 @@ class _Writer:
         return await fhir_response(request, await self._bundles.take(asker, raw, value, base_of(request)))
 
     async def anchor(self, request: web.Request) -> web.StreamResponse:
-        """Report whether the current version is on the ledger, and at which height."""
+        """Report whether the current version is on the ledger, at which height, and whether it is durable."""
         asker, kind = await self._who(request, "r")
         identifier = request.match_info["id"]
         newest = await self._fresh.newest(asker, kind, identifier)
@@ -117,6 +120,7 @@ class _Writer:
         ]
         if kept is not None and kept.taken.height is not None:
             said.append({"name": "height", "valuePositiveInt": kept.taken.height})
+        said += await _durability(asker, newest.entry.record)
         return await fhir_response(request, {"resourceType": "Parameters", "parameter": said})
 
     async def _who(self, request: web.Request, interaction: str) -> tuple[FhirRequester, str]:
@@ -130,6 +134,21 @@ class _Writer:
     async def _brought(self, request: web.Request, kind: str) -> IncomingResource:
         raw, value = await _resource(request)
         return IncomingResource(kind, raw, value, base_of(request), request.headers.get("If-None-Exist", ""))
+
+
+async def _durability(asker: FhirRequester, record: bytes) -> list[dict[str, Any]]:
+    """Return the parameters that say whether a record is durable. It is not, if the node cannot tell."""
+    try:
+        (found,) = await durability_of(asker.session.rpc, [record])
+    except Refused as refusal:
+        if not is_transient_error(refusal):
+            raise
+        return [{"name": "durable", "valueBoolean": False}]
+    counts = {"holders": found.holders, "holders-needed": found.needed} if found.needed else {}
+    return [
+        {"name": "durable", "valueBoolean": found.status == DURABLE},
+        *({"name": name, "valueUnsignedInt": count} for name, count in counts.items()),
+    ]
 
 
 def _patch_target(entry: Entry) -> Any:

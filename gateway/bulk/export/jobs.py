@@ -223,7 +223,7 @@ class Exports:
     async def _write(self, run: _Run) -> None:
         database, store = self._database, self._store
         files, copies = Files(format_of(run.order.format)), ExportPolicy(run.asker, self._clock_ms())
-        processed = 0
+        processed, is_incomplete = 0, False
         async for some in open_readable_charts(self._charts, run.asker, run.order.patients):
             # Register the charts before any await, so that no revocation is missed.
             others_of = [chart.patient for chart in some if _note_others(run, chart)]
@@ -234,10 +234,13 @@ class Exports:
                 await database.run(
                     store.append, run.id, await asyncio.to_thread(files.add, taken, chart.patient)
                 )
+            is_incomplete |= any(chart.is_incomplete for chart in some)
             processed += OPENED_AT_ONCE
         await database.run(store.append, run.id, await asyncio.to_thread(files.close))
         self._stored_others |= bool(run.others_of)
-        await database.run(store.finish, run.id, files.listed, others_ended=run.others_ended)
+        await database.run(
+            store.finish, run.id, files.listed, others_ended=run.others_ended, is_incomplete=is_incomplete
+        )
 
 
 def _note_others(run: _Run, chart: OpenChart) -> bool:

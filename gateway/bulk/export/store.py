@@ -54,6 +54,7 @@ class Export(msgspec.Struct):
         error: The code and detail of its failure, or None.
         others_until_ms: The earliest expiry of the decisions that allowed other institutions' records, if any.
         others_ended: Whether other institutions' records have been removed.
+        is_incomplete: Whether an allowed record of one of the charts could not be retrieved.
     """
 
     id: str
@@ -73,6 +74,7 @@ class Export(msgspec.Struct):
     files: dict[str, File] = {}
     others_until_ms: int | None = None
     others_ended: bool = False
+    is_incomplete: bool = False
 
     @property
     def has_others(self) -> bool:
@@ -192,12 +194,14 @@ class ExportStore:
                     }
                     transaction.insert(CHUNKS, row)
 
-    def finish(self, run: str, files: dict[str, File], *, others_ended: bool) -> None:
+    def finish(
+        self, run: str, files: dict[str, File], *, others_ended: bool, is_incomplete: bool = False
+    ) -> None:
         """Mark a job as finished, and publish its files."""
         with self._database.write() as transaction:
             export = _running(transaction, run)
             export.files, export.done_ms = files, self._clock_ms()
-            export.ends_ms = export.done_ms + KEPT_MS
+            export.ends_ms, export.is_incomplete = export.done_ms + KEPT_MS, is_incomplete
             if others_ended or export.others_ended:
                 _end_others(transaction, export)
             elif not any(one.others for one in files.values()):

@@ -86,7 +86,8 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
             raise Refused("gateway.not_found", "the export has no files yet")
         if name == NOTES:
             ended = [outcome_of("warning", "expired", ENDED)] if export.others_ended else []
-            lines = b"".join(encode(one) + b"\n" for one in (partial_results.outcome(), *ended))
+            missing = [partial_results.missing_outcome()] if export.is_incomplete else []
+            lines = b"".join(encode(one) + b"\n" for one in (partial_results.outcome(), *missing, *ended))
             return web.Response(body=lines, content_type=NDJSON.media_type, headers=PRIVATE)
         if (file := export.files.get(name)) is None:
             raise Refused("gateway.not_found", "the export file does not exist or has expired")

@@ -63,7 +63,8 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         if has_summary(types, on_demand) and asker.scopes.may("r", "Patient"):
             made = summary_reference(chart, base, instant(parts.clock_ms()))
             entries.append({"resource": made, "search": {"mode": "match"}})
-        return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
+        bundle = searchset(entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
+        return await fhir_response(request, bundle)
 
     return [
         method(path, handler)

@@ -60,6 +60,8 @@ def summarize(
     """
     # The narrative follows references, so it must not see the types that the requester may not read.
     patient = _patient(chart)
+    caveat = f"{partial_results.MISSING} {_SILENCE}" if chart.is_incomplete else _SILENCE
+    status = "preliminary" if chart.is_incomplete else "final"
     chart = OpenChart(chart.patient, [entry for entry in chart if may_read(entry.type)], chart.until_ms)
     sections, apart = fill(chart, made_ms)
     shown = [one.entry for filled in (*sections, apart) for one in filled.entries]
@@ -67,15 +69,15 @@ def summarize(
     composition = {
         "resourceType": "Composition",
         "meta": {"profile": [f"{PROFILES}Composition-uv-ips"]},
-        "text": _narrative("additional", f"<p>{_escaped(_SILENCE)}</p>"),
-        "status": "final",
+        "text": _narrative("additional", f"<p>{_escaped(caveat)}</p>"),
+        "status": status,
         "type": coded(_LOINC, "60591-5", display="Patient summary Document"),
         "subject": {"reference": about},
         "date": instant(made_ms),
         "author": [{"type": "Device", "display": "Consilium, from the records that the reader may read"}],
         "title": "Patient summary",
         "section": [
-            _text_section("silence", "What may be missing", _SILENCE),
+            _text_section("silence", "What may be missing", caveat),
             *(_section(one, chart, base, names) for one in sections if one.entries or one.section.required),
             *([_unconfirmed_section(apart, chart, base, names)] if apart.entries else []),
         ],

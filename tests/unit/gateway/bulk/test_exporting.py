@@ -161,6 +161,14 @@ async def test_charts_go_out_as_files_and_are_deleted(exports_of):
     assert count(made.database, CHUNKS) == 0
 
 
+async def test_an_export_says_if_records_are_missing(exports_of):
+    chart = a_chart(patient=BEN)
+    made = await exports_of(FakeCharts(a_chart(patient=ADA), chart))
+    for chart.is_incomplete, expected in ((False, ["silence"]), (True, ["silence", "incomplete"])):
+        _, manifest = await exported(made)
+        assert [one["id"] for one in await notes(made, manifest)] == expected
+
+
 async def test_a_long_file_comes_whole_and_in_parts(exports_of, caplog):
     many = [a_result(number, note=[{"text": "x" * 10_000}]) for number in range(400)]
     made = await exports_of(FakeCharts(a_chart(*many)))

@@ -35,6 +35,19 @@ async def test_a_summary_is_a_document(serve):
             assert (summary["type"], types_in(summary)) == ("document", ["Composition", "Patient"])
 
 
+@pytest.mark.parametrize("is_incomplete", [False, True])
+async def test_a_summary_and_a_document_list_say_if_records_are_missing(serve, is_incomplete):
+    chart = a_chart()
+    chart.is_incomplete = is_incomplete
+    client = await serve(FakeCharts(chart), patient_documents.routes)
+    async with client.get(SUMMARY) as answer:
+        composition = (await answer.json())["entry"][0]["resource"]
+    assert composition["status"] == ("preliminary" if is_incomplete else "final")
+    assert ("could not be retrieved" in composition["section"][0]["text"]["div"]) == is_incomplete
+    async with client.get(DOCREF, params={"patient": ADA.hex()}) as answer:
+        assert ("could not be retrieved" in await answer.text()) == is_incomplete
+
+
 async def test_a_denial_says_the_same_of_everybody(serve):
     client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     said = set()

@@ -33,6 +33,24 @@ async def test_a_search_answers_with_matches_and_what_may_be_missing(fhir_endpoi
     assert bundle["entry"][-1]["resource"]["id"] == "silence"
 
 
+@pytest.mark.parametrize(
+    "path", [OF_PATIENT, f"{OF_PATIENT}&_summary=count", f"Patient/{PERSON}/$everything"]
+)
+async def test_an_incomplete_chart_adds_a_warning(fhir_endpoint, monkeypatch, path):
+    async def warnings():
+        resources = [one["resource"] for one in (await fhir_endpoint.get(path)).get("entry", ())]
+        return [
+            one["code"]
+            for resource in resources
+            for one in resource.get("issue", ())
+            if one["severity"] == "warning"
+        ]
+
+    assert await warnings() == []
+    monkeypatch.setattr(fhir_endpoint.chart, "is_incomplete", True)
+    assert await warnings() == ["incomplete"]
+
+
 async def test_a_form_finds_the_same(fhir_endpoint):
     by_address = await fhir_endpoint.get(f"{OF_PATIENT}&status=final")
     answer, raw = await fhir_endpoint.ask(

@@ -84,6 +84,7 @@ async def test_what_was_created_is_read_at_once(desk: Desk) -> None:
     assert await desk.endpoint.get(f"Observation/{made['id']}") == made
     told = await desk.endpoint.get(f"Observation/{made['id']}/$anchor")
     assert told["parameter"][0] == {"name": "standing", "valueCode": "pending"}
+    assert {"name": "durable", "valueBoolean": False} in told["parameter"]
 
 
 async def test_the_audit_feed_learns_the_patient_of_each_write_and_read(desk, monkeypatch):

@@ -1,0 +1,43 @@
+"""A chart from which an allowed record is missing says so, and other charts do not."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.client.operations.charts.access import COPIED_S
+from consilium.client.operations.records import corrections
+from consilium.contracts.kernel.classes import RESTRICTED
+from consilium.contracts.records import records
+from consilium.gateway.charts import records as chart_records
+from consilium.gateway.core.requester import FhirRequester
+from consilium.testkit.memory.network import MemoryNetwork, network
+from tests.unit.gateway.charts.test_cache import charts_of, permit, record
+
+
+async def lose(care: MemoryNetwork, identifier: bytes) -> None:
+    known = await care.north.state(records.RECORDS, identifier)
+    assert known is not None
+    care.service._custody.vault.forget([known.envelope])
+    await care.pass_time(int(2_000 * COPIED_S))
+
+
+async def test_only_a_lost_record_that_the_reader_may_read_makes_a_chart_incomplete(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(chart_records, "REPAIR_WAIT_S", 0.0)
+    async with network() as care:
+
+        async def opened() -> tuple[list[str], bool]:
+            chart = await charts_of(care).open(FhirRequester(care.south), care.petra.identity)
+            return [one.type for one in chart], chart.is_incomplete
+
+        await record(care, care.petra)
+        allergy = await record(care, care.petra, "AllergyIntolerance")
+        await lose(care, await record(care, care.petra, "Observation", RESTRICTED))
+        await permit(care, care.petra)
+        assert await opened() == (["Patient", "Condition", "AllergyIntolerance"], False)
+        await lose(care, allergy)
+        assert await opened() == (["Patient", "Condition"], True)
+        await corrections.correct(care.north, {await record(care, care.petra, "AllergyIntolerance"): allergy})
+        await care.tick()
+        assert await opened() == (["Patient", "Condition", "AllergyIntolerance"], False)
