@@ -13,6 +13,7 @@ import string
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
+from itertools import chain
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -40,6 +41,7 @@ from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.lost_records import lost_records
 from consilium.ingest.matching.patient_matching import (
     Document,
     MatchedPatient,
@@ -314,14 +316,23 @@ class Intake:
         """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not
         set.
 
+        A file that was already imported is accepted if its patient has records that no node has any more.
         Calling this for all files before importing any also checks the files against each other.
         """
         if self._whose.named:
             # Report a wrong wallet first, because it matters more than a duplicate file.
             await asyncio.to_thread(self._whose.owner, file)
-        if not again:
+        if not again and not await self._may_restore(file):
             await self.require_new(file)
         await asyncio.to_thread(self._whose.owner, file)
+
+    async def _may_restore(self, file: ValidatedFile) -> bool:
+        """Return whether a completed import of the file was for a patient who now has lost records."""
+        started = await asyncio.to_thread(self._journal.imports, file.sha256)
+        for patient in {one.patient for one in started if one.done}:
+            if await lost_records(self._session, await asyncio.to_thread(self._journal.recorded, patient)):
+                return True
+        return False
 
     async def require_new(self, file: ValidatedFile) -> None:
         """Check that the file has not been imported.
@@ -382,6 +393,8 @@ class Intake:
         corrected = await self._writer.correct(patient)
         index = await self._index(patient, wallet)
         prepared = await self._classing.prepare(file.bundle, patient, index.birth_date)
+        # A queued run must decide alike in every attempt, so only the import of a file restores records.
+        lost = () if run else await lost_records(self._session, chain.from_iterable(index.resources))
         found = await asyncio.to_thread(
             self._deduplicator(patient, index, run.seed if run else b"").sort,
             prepared.payloads,
@@ -389,6 +402,7 @@ class Intake:
             run.deletions if run else (),
             again=again,
             recorded=run.recorded if run else (),
+            lost=lost,
         )
         class_map, notes = None, owner.notes
         if wallet is not None:

@@ -74,6 +74,7 @@ class DeduplicationResult:
         history: The earlier versions of each new version.
         same: Maps a skipped payload's id to the existing record.
         about_patient: The URLs of the resources that name their patient, with their `meta.lastUpdated`.
+        restored: The number of known resources that are recorded again, because no node has their envelopes.
         moved: The number of resources that were withdrawn from another patient's chart.
         unwithdrawn: The number of resources that only an erasure can withdraw, and that stay in the chart.
     """
@@ -91,6 +92,7 @@ class DeduplicationResult:
     older: int = 0
     erased: int = 0
     alike: int = 0
+    restored: int = 0
     moved: int = 0
     unwithdrawn: int = 0
 
@@ -107,6 +109,7 @@ class DeduplicationResult:
     def notes(self) -> tuple[str, ...]:
         """Warnings for the operator."""
         notes = (
+            (self.restored, "records that no node had any more, and that were restored as new versions: {}"),
             (self.older, "records skipped because a newer version was already imported: {}"),
             (
                 self.erased,
@@ -158,6 +161,7 @@ class RecordDeduplicator:
         """The resources that this batch contains, by the identity of their list of versions."""
         self._renamed: dict[str, str] = {}
         """Maps the reference of each skipped conversion to that of the record in the chart."""
+        self._lost: set[bytes] = set()
         self._identified: dict[bytes, dict[int, Versions]] = {}
 
     def sort(
@@ -168,15 +172,18 @@ class RecordDeduplicator:
         *,
         again: bool = False,
         recorded: Collection[bytes] = (),
+        lost: Collection[bytes] = (),
     ) -> DeduplicationResult:
         """Select the payloads to record, or all of them if `again` is set, and the resources to withdraw.
 
         `entries` belong to the first payloads, in order. The ledger already has the payloads with ids in `recorded`.
+        A duplicate of a record in `lost` becomes that record's next version.
 
         Raises:
             Refused: `bundle.condition_failed`.
         """
         found, incoming = self._found, self._fingerprinted(payloads, entries)
+        self._lost = set(lost)
         if again:
             found.payloads, found.noted = [one.payload for one in incoming], [one.new for one in incoming]
             return found
@@ -373,12 +380,29 @@ class RecordDeduplicator:
         self._identify(self._index.find(new.record))
 
     def _skip(self, one: _Incoming, known: RecordFingerprint | None, *, is_older: bool = False) -> None:
+        if known is not None and known.record in self._lost and known.content == one.new.content:
+            self._restore(one, known)
+            return
         self._found.older += is_older
         self._found.known += not is_older
         if known is not None:
             self._found.same[one.new.record] = known.record
             if one.new.essence and known.reference not in ("", one.new.reference):
                 self._renamed[one.new.reference] = known.reference
+
+    def _restore(self, one: _Incoming, lost: RecordFingerprint) -> None:
+        """Record a resource again, as the next version of a record that has the same content and is lost."""
+        found, versions = self._found, self._index.find(lost.record)
+        stated = next(old for old in versions if old.record == lost.record)
+        new = stated._replace(record=one.new.record, earlier=lost.record)
+        self._lost.remove(lost.record)
+        found.restored += 1
+        found.corrected[new.record] = lost.record
+        found.history[new.record] = [old for old in versions if old.record]
+        found.payloads.append(one.payload)
+        found.noted.append(new)
+        self._added.add(new.record)
+        self._index.add(new, versions)
 
     def _relinked(self, payload: Payload) -> Payload:
         """Make a converted resource's references to skipped resources point to the records in the chart."""
