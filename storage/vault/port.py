@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from consilium.ledger.errors import Refused
@@ -21,6 +21,14 @@ class Totals(NamedTuple):
 
     envelopes: int
     bytes: int
+
+
+class Undeleted(Refused):
+    """The error of a scrub that has removed everything except these envelopes, for example under an object lock."""
+
+    def __init__(self, detail: str, digests: Iterable[bytes]) -> None:
+        super().__init__("vault.unavailable", detail)
+        self.digests = frozenset(digests)
 
 
 class Incoming(Protocol):

@@ -5,8 +5,8 @@ and are in its backup. Unindexed objects are never served and digests are verifi
 An object appears in the bucket only after its digest is verified.
 
 Deletion updates the index without waiting for the store. `scrub` then deletes the objects until the store confirms.
-For erased envelopes, it also deletes old versions and restored copies. If the bucket does not allow that, nothing
-is attested, so prefer a bucket without versioning.
+For erased envelopes, it also deletes old versions and restored copies. If the bucket does not allow that, their
+erasure is not attested, so prefer a bucket without versioning.
 
 RECEIVING rows track objects that may be in the bucket but are not indexed (a digest), and this node's multipart
 uploads (a digest and an upload id). Other clients' uploads are aborted only for erased envelopes.
@@ -34,6 +34,7 @@ from consilium.storage.vault.port import (
     STREAM_BYTES_MAX,
     Incoming,
     Totals,
+    Undeleted,
     checked_envelopes,
 )
 from consilium.storage.vault.rows import Row, row_in, totals_row, totals_write
@@ -142,40 +143,43 @@ class S3Vault:
         """Delete erased objects with their versions and unfinished uploads, and objects that were dropped or orphaned.
 
         At startup and periodically, it also deletes erased objects that were restored to the bucket. Return False
-        while any is being uploaded. Raises Refused `vault.unavailable`.
+        while any is being uploaded. Raises Refused `vault.unavailable`, as `Undeleted` if all other work is done.
         """
-        done = self._on_disk.scrub()
-        done = self._settle([key[1:] for key, _ in self._index.iterate(schema.RECEIVING)]) and done
+        is_disk_clean = self._on_disk.scrub()
+        busy, failed = self._settle([key[1:] for key, _ in self._index.iterate(schema.RECEIVING)])
         now_ms = self._clock_ms()
         if self._looked_ms is None or now_ms >= self._looked_ms + RETURNED_EVERY_MS:
             returned = [
                 digest
                 for name in self._bucket.names(FOLDER)
-                if (digest := digest_in(name)) is not None and self.erased(digest)
+                if (digest := digest_in(name)) is not None and digest not in failed and self.erased(digest)
             ]
-            done = self._settle(returned) and done
-            self._looked_ms = now_ms
-        return done
+            self._index.write([(schema.RECEIVING + digest, b"") for digest in returned], sync=False)
+            also_busy, also_failed = self._settle(returned)
+            busy, failed, self._looked_ms = busy | also_busy, failed | also_failed, now_ms
+        if not failed:
+            return is_disk_clean and not busy
+        more = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
+        detail = f"not deleted: {next(iter(failed.values())).detail}{more}"
+        raise Undeleted(detail, {*failed, *busy}) if is_disk_clean else Refused("vault.unavailable", detail)
 
-    def _settle(self, left: Sequence[bytes]) -> bool:
+    def _settle(self, left: Sequence[bytes]) -> tuple[set[bytes], dict[bytes, Refused]]:
         """Clean up the objects and uploads in RECEIVING rows.
 
-        Return False if any is being uploaded. All are attempted before `vault.unavailable` is raised.
+        Return the digests that are being uploaded, and the errors by digest.
         """
-        done, failed = True, list[Refused]()
+        busy, failed = set[bytes](), dict[bytes, Refused]()
         for start in range(0, len(left), DELETED_AT_ONCE):
             rows = left[start : start + DELETED_AT_ONCE]
-            with self._in_use.deleting({row[:DIGEST_BYTES] for row in rows}) as free:
+            digests = {row[:DIGEST_BYTES] for row in rows}
+            with self._in_use.deleting(digests) as free:
                 mine = [row for row in rows if row[:DIGEST_BYTES] in free]
-                done = done and len(mine) == len(rows)
-                failed += self._abort_uploads([row for row in mine if len(row) > DIGEST_BYTES])
-                failed += self._delete_objects([row for row in mine if len(row) == DIGEST_BYTES])
-        if failed:
-            more = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
-            raise Refused("vault.unavailable", f"not deleted: {failed[0].detail}{more}")
-        return done
+                busy |= digests - free
+                failed |= self._abort_uploads([row for row in mine if len(row) > DIGEST_BYTES])
+                failed |= self._delete_objects([row for row in mine if len(row) == DIGEST_BYTES])
+        return busy, failed
 
-    def _delete_objects(self, digests: Sequence[bytes]) -> list[Refused]:
+    def _delete_objects(self, digests: Sequence[bytes]) -> dict[bytes, Refused]:
         """Delete unindexed objects, permanently if they are erased, and return the errors."""
         before = {digest: (self.has(digest), self.erased(digest)) for digest in digests}
         erased = [name_of(digest) for digest, known in before.items() if known == (False, True)]
@@ -188,15 +192,15 @@ class S3Vault:
                 if name_of(digest) not in failed and known == (self.has(digest), self.erased(digest))
             ]
             self._index.write([(schema.RECEIVING + digest, None) for digest in settled], sync=False)
-        return list(failed.values())
+        return {digest: failed[name_of(digest)] for digest in before if name_of(digest) in failed}
 
-    def _abort_uploads(self, rows: Sequence[bytes]) -> list[Refused]:
-        failed: list[Refused] = []
+    def _abort_uploads(self, rows: Sequence[bytes]) -> dict[bytes, Refused]:
+        failed: dict[bytes, Refused] = {}
         for row in rows:
             try:
                 self.abort(row[:DIGEST_BYTES], row[DIGEST_BYTES:].decode())
             except Refused as refusal:
-                failed.append(refusal)
+                failed[row[:DIGEST_BYTES]] = refusal
         return failed
 
     def erased(self, digest: bytes) -> bool:
