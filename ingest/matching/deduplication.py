@@ -31,6 +31,7 @@ from consilium.ingest.matching.fingerprints import (
 from consilium.ingest.matching.ordering import is_deleted_by, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
 from consilium.ingest.matching.report_results import listed_results, with_results
+from consilium.ingest.matching.series import only_measurement, settled_preliminaries
 from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.sender_addresses import base_in
@@ -212,6 +213,8 @@ class RecordDeduplicator:
         for deletion in deletions:
             self._delete(deletion)
         self._withdraw_omitted(replaced, "Observation")
+        for final, versions in settled_preliminaries(self._index.resources):
+            self._withdraw(_bare(sent_ms=final.sent_ms, sequence=final.sequence), versions)
         self._take_reports(reports, incoming, deletions)
         self._withdraw_omitted(replaced)
         if self._renamed:
@@ -260,7 +263,9 @@ class RecordDeduplicator:
         if not unnamed:
             return {}
         claimed = set(map(id, named))
-        return pair_conversions(unnamed, [one for one in self._index.resources if id(one) not in claimed])
+        return pair_conversions(
+            unnamed, [one for one in self._index.resources if one and id(one) not in claimed]
+        )
 
     def _take(self, one: _Incoming, pair: _Pair | None) -> None:
         """Record a resource, or skip it as a duplicate or an older version."""
@@ -349,6 +354,10 @@ class RecordDeduplicator:
                 raise _failed(f"{condition.instead} names {len(matches)} records")
             return matches[0] if matches else []
         if versions := self._index.find(condition.record, new.key, new.name):
+            return versions
+        if new.stage >= Stage.CORRECTED and (
+            versions := only_measurement(self._index.resources, new.key, new.series)
+        ):
             return versions
         versions = self._index.find(self._marks.mark("name", one.version.former))
         # An earlier release gave serial results one name, so only the result of the same time continues its record.
@@ -465,6 +474,8 @@ class RecordDeduplicator:
         versions = self._index.find(
             mark("key", version.key), deletion.record, mark("name", deletion.reference)
         )
+        series = mark("key", version.series)
+        versions = versions or only_measurement(self._index.resources, mark("key", version.key), series)
         former = self._index.find(mark("name", version.former))
         return versions or ([] if former and former[-1].key else former)
 

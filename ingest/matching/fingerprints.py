@@ -75,6 +75,7 @@ class RecordFingerprint(NamedTuple):
         concept: The hash of a converted resource's main code.
         period: The start and end of the time that the resource is about.
         birth_date: A Patient's birth date, which the classification of later records needs.
+        series: The hash of `SourceVersion.series`.
     """
 
     record: bytes
@@ -97,6 +98,7 @@ class RecordFingerprint(NamedTuple):
     concept: bytes = b""
     period: tuple[int | None, int | None] = (None, None)
     birth_date: str = ""
+    series: bytes = b""
 
     @property
     def identifiers(self) -> list[bytes]:
@@ -154,6 +156,7 @@ class Fingerprinter:
             stage=stage_of(resource),
             period=(header.period_start_ms, header.period_end_ms),
             birth_date=str(resource.get("birthDate", "")) if kind == "Patient" else "",
+            series=self.mark("key", version.series),
         )
         if original := self.mark("original", _original_text(resource)):
             return found._replace(source=original, essence=original)

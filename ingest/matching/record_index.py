@@ -39,7 +39,8 @@ class RecordIndex:
             self.replaced[one.group] = max(self.replaced.get(one.group, (0, 0)), (one.sent_ms, one.sequence))
             return
         versions = versions or self.find(one.record, one.earlier, one.key, one.name)
-        if not versions:
+        # A resource has no versions left if a batch has dropped its only one.
+        if not versions and all(self._versions.get(name) is not versions for name in (one.key, one.name)):
             self.resources.append(versions)
         position = next(
             (at for at, old in enumerate(versions) if one.record and old.record == one.record), None
@@ -57,7 +58,9 @@ class RecordIndex:
     @property
     def birth_date(self) -> str:
         """The birth date in the chart's most recently added Patient that has one, or an empty text."""
-        return next((one[-1].birth_date for one in reversed(self.resources) if one[-1].birth_date), "")
+        return next(
+            (one[-1].birth_date for one in reversed(self.resources) if one and one[-1].birth_date), ""
+        )
 
 
 def last_record(versions: Versions) -> RecordFingerprint | None:

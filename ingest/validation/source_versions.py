@@ -17,6 +17,7 @@ class SourceVersion(NamedTuple):
         message_ms: When the sender created the message. It orders versions that have the same `sent_ms`.
         replaces: The groups that this message carries completely. Their older members are withdrawn.
         former: The reference under which an earlier release stored the resource, if it differs.
+        series: The `key` without the result's own time, which the measurements of one test in one order share.
     """
 
     key: str = ""
@@ -25,3 +26,4 @@ class SourceVersion(NamedTuple):
     message_ms: int = 0
     replaces: tuple[str, ...] = ()
     former: str = ""
+    series: str = ""

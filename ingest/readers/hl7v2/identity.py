@@ -27,6 +27,7 @@ class ResourceKey:
     Attributes:
         is_list: Whether the message carries the whole topic, so that omitted members are retracted.
         version_ms: When the sender issued this version, if the message says so.
+        series: The name without its time, which a result shares with other measurements of the same test.
         former: The key under which release ef180154 stored the resource, if it differs.
     """
 
@@ -34,6 +35,7 @@ class ResourceKey:
     name: KeyParts = ()
     is_list: bool = False
     version_ms: int | None = field(default=None, compare=False)
+    series: KeyParts = field(default=(), compare=False)
     former: ResourceKey | None = field(default=None, compare=False)
 
 
@@ -70,18 +72,14 @@ def report(header: Segment, order: Order) -> ResourceKey:
 
 
 def result(obx: Segment, owner: ResourceKey) -> ResourceKey:
-    """Return a result's key within its report."""
-    name = (_code(obx, 3), _value(obx, 4))
-    former = owner.former and ResourceKey(owner.former.topic, name)
-    return ResourceKey(owner.topic, name, owner.is_list, owner.version_ms, former)
-
-
-def measurement(obx: Segment, stay: KeyParts) -> ResourceKey:
-    """Return the key of an observation that belongs to a visit instead of an order."""
-    former = result(obx, ResourceKey(("measured", *stay)))
-    if not _value(obx, 14):
-        return former
-    return ResourceKey(former.topic, (*former.name, minute_of(_value(obx, 14))), former=former)
+    """Return a result's key within its report or visit. It includes OBX-14 if that is not the report's own time."""
+    series, observed = (_code(obx, 3), _value(obx, 4)), minute_of(_value(obx, 14))
+    name = series if observed in ("", owner.topic[-1]) else (*series, observed)
+    former = ResourceKey((owner.former or owner).topic, series)
+    is_renamed = (former.topic, former.name) != (owner.topic, name)
+    return ResourceKey(
+        owner.topic, name, owner.is_list, owner.version_ms, series, former if is_renamed else None
+    )
 
 
 def request(header: Segment, order: Order) -> KeyParts:

@@ -124,7 +124,7 @@ class ResultConverter:
                 self._isolates.add(order, obx, value, draft.reference, labels)
 
     def _key(self, obx: Segment, owner: ResourceKey | None) -> ResourceKey:
-        return identity.measurement(obx, self._stay) if owner is None else identity.result(obx, owner)
+        return identity.result(obx, owner or ResourceKey(("measured", *self._stay)))
 
     def _texts(self, results: Sequence[Segment]) -> list[list[Segment]]:
         """Group the consecutive lines of each text."""

@@ -24,6 +24,7 @@ def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> Sou
         key.version_ms or message.issued_ms or 0,
         message.sent_ms or 0,
         (group,) if key.is_list else (),
+        series=_name(message.sender, kind, key.topic, key.series) if key.series else "",
     )
 
 

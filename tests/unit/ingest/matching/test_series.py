@@ -1,0 +1,61 @@
+"""Serial results of one order stay separate, and versions of one result do not, in any order of arrival."""
+
+from __future__ import annotations
+
+import itertools
+import json
+
+import pytest
+
+from consilium.ingest.matching.deduplication import RecordDeduplicator
+from consilium.ingest.matching.fingerprints import Fingerprinter, Stage
+from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.payloads import prepare
+from consilium.ingest.readers.input_files import read_chart
+from tests.unit.ingest.readers.hl7v2.messages import message, segment
+
+
+def glucose(value: str, status: str, observed: str, sent: str) -> str:
+    obr = segment("OBR", {3: "F1", 4: "2339-0^Glucose^LN", 7: "202603100500"})
+    time = observed and f"20260310{observed}"
+    obx = segment("OBX", {2: "NM", 3: "2339-0^Glucose^LN", 5: value, 11: status, 14: time})
+    return message("ORU^R01", obr, obx, sent=f"20260310{sent}+0100")
+
+
+def chart_after(*files: str) -> list[float]:
+    """Import each file, and return the values of the current results."""
+    index, resources = RecordIndex(), {}
+    for text in files:
+        bundle = read_chart(text.encode())
+        found = RecordDeduplicator(Fingerprinter(bytes(32), bytes(32)), index).sort(
+            prepare(bundle).payloads, bundle.entries
+        )
+        resources |= {one.record: json.loads(one.raw) for one in found.payloads}
+    current = (one[-1] for one in index.resources if one and not one[-1].withdrawal)
+    results = (one for one in current if one.kind == "Observation" and one.stage is not Stage.RETRACTED)
+    return sorted(resources[one.record]["valueQuantity"]["value"] for one in results)
+
+
+@pytest.mark.parametrize(
+    ("events", "expected"),
+    [
+        (
+            [("2.1", "F", "0600", "0605"), ("5.4", "F", "1000", "1005"), ("7.9", "F", "1400", "1405")],
+            [2.1, 5.4, 7.9],
+        ),
+        (
+            [("2.1", "F", "0600", "0605"), ("5.4", "F", "1000", "1005"), ("5.9", "C", "1000", "1100")],
+            [2.1, 5.9],
+        ),
+        ([("2.1", "F", "0600", "0605"), ("5.4", "P", "1000", "1005")], [2.1, 5.4]),
+        ([("3.9", "P", "", "0600"), ("4.0", "P", "0700", "0705"), ("6.8", "F", "0900", "0905")], [6.8]),
+    ],
+)
+def test_the_chart_is_the_same_in_any_order(events, expected):
+    for order in itertools.permutations([glucose(*one) for one in events]):
+        assert chart_after(*order) == chart_after("".join(order)) == expected
+
+
+@pytest.mark.parametrize(("status", "expected"), [("C", [3.1]), ("W", [])])
+def test_a_correction_without_a_time_applies_to_the_only_result(status, expected):
+    assert chart_after(glucose("2.1", "F", "0600", "0605"), glucose("3.1", status, "", "0700")) == expected
