@@ -44,6 +44,7 @@ from consilium.contracts.network import (
     documents,
     governance,
     quotas,
+    renewal,
     replication,
     rules,
 )
@@ -120,6 +121,7 @@ _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.C
 _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = ()
 """The contracts that replace version 4's contracts of the same name."""
 _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
+    renewal.CONTRACT,  # key replacement after a theft or a departure
     replication.CONTRACT,  # the vote on the replication factor
     resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )

@@ -788,6 +788,34 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Evidence on the chain shows that this key signed conflicting votes.",
             "Give the validator a new key, and propose that one.",
         ),
+        "keys.needs_upgrade": _entry(
+            "The network's current protocol version does not support this replacement of keys.",
+            "Upgrade the protocol first: `consilium governance switch shared --from 7d`.",
+        ),
+        "keys.not_authorised": _entry(
+            "No current vote lets this institution renew the keys that the named institution held.",
+            "Run `consilium keys renew-patients`, which proposes the vote, and ask the members to approve it.",
+        ),
+        "keys.not_exposed": _entry(
+            "The institution never held this compartment's whole secret, or the epoch began after the vote.",
+            "The compartment needs no new epoch. Only the patient or a representative can start one.",
+        ),
+        "keys.not_new": _entry(
+            "The identity has used this encryption key before.",
+            "Generate new keys with `consilium keys replace`.",
+        ),
+        "keys.not_replaced": _entry(
+            "The institution has not replaced its own keys, so a thief could read the new ones.",
+            "Run `consilium keys replace` first.",
+        ),
+        "keys.unfinished": _entry(
+            "Some patients or staff do not have their new keys yet, or some custodians lack their new key shares.",
+            "Fix the causes that the message lists, and run the command again. It resumes where it stopped.",
+        ),
+        "keys.bad_handover": _entry(
+            "The handover file is damaged or incomplete, or it is for another institution or network.",
+            "Ask the departing institution to run `consilium keys hand-over` again.",
+        ),
         "governance.keys_stay": _entry(
             "The network's current protocol version does not support replacing a validator's key.",
             "Upgrade the protocol first: `consilium governance switch shared --from 7d`.",
@@ -1171,6 +1199,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "wallet.missing": _entry(
             "The wallet's file cannot be read.",
             "Check the path, and that this user may read the file.",
+        ),
+        "wallet.command_failed": _entry(
+            "The program that [custodian] passphrase_command names did not print the wallet's passphrase.",
+            "Run the program as the node's user in the node's folder, and fix the error that it reports.",
+        ),
+        "wallet.no_token": _entry(
+            "The key that protects the institution's wallet could not be used in its PKCS#11 token.",
+            "Check the `pkcs11_` settings in [custodian], the PIN, and that the token is connected. Then restart "
+            "the process.",
         ),
         "wallet.not_taken": _entry(
             "The node still signs with its institution's old key, although the wallet file has a new one.",

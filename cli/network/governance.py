@@ -360,6 +360,14 @@ def _words(change: ballot.Votable, current: settings.Settings | None = None) -> 
             return f"set the roles of {institution.hex()} to {', '.join(roles) or 'nothing'}"
         case ballot.ChangeReplication(factor):
             return f"set the replication factor to {factor}"
+        case ballot.RenewKeys(institution, renewer):
+            if institution == renewer:
+                return f"let {renewer.hex()} start new epochs for the compartments whose secrets it held"
+            return f"let {renewer.hex()} take over the patients of {institution.hex()} and start new epochs"
+        case ballot.ReplaceValidator(institution, old, new, _):
+            return f"replace the lost validator key {old.hex()} of {institution.hex()} with {new.hex()}"
+        case ballot.RestoreKeys(institution, key, _, _, _):
+            return f"replace all keys of {institution.hex()}; its new signing key is {key.hex()}"
         case ballot.ChangeQuotas(allowed):
             return (
                 f"quotas: {allowed.member_bytes} bytes a day for members, {allowed.patient_bytes} in 30 days "

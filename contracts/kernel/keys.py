@@ -34,6 +34,9 @@ VALIDATORS: Final = (
     b"v"  # -> ballot.DecidedSet, the newest decided validator set, once it differs from genesis
 )
 RECORD: Final = b"r"  # record:16 -> records.Record, the commitment to one encrypted record
+KEY_HISTORY: Final = b"("  # identity:16 -> key_history.KeyHistory, its former encryption keys
+RENEWAL: Final = b")"  # institution:16 -> ballot.Renewal, who may renew the keys that it held
+DEALER: Final = b"<"  # compartment:16 -> exposure.Dealer, who generated its secret under a vote
 ACCOUNT: Final = b"A"  # patient:16 -> representation.Account, a patient's representatives
 GLASSES_OF: Final = b"B"  # patient:16 clinician:16 -> emergency.Opened, possibly active emergencies
 CREDENTIAL: Final = b"C"  # credential:16 -> credentials.Credential, its issue and revocation (permanent)

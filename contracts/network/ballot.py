@@ -136,6 +136,40 @@ class AdmitMember(codec.Wire, frozen=True, tag=9):
     validator: fields.ValidatorKey | None
 
 
+class RenewKeys(codec.Wire, frozen=True, tag=20):
+    """A change that lets `renewer` start new epochs for the compartments whose secrets `institution` held whole.
+
+    After a theft, the institution is its own renewer. After a departure, the renewer also takes over the patients
+    whose wallets it receives. The authorisation lasts RENEWAL_LIFETIME_MS.
+    """
+
+    institution: fields.Who
+    renewer: fields.Who
+
+
+class ReplaceValidator(codec.Wire, frozen=True, tag=21):
+    """A change that replaces a validator's lost key. `proof` is the new key's signature over `replacement_digest`."""
+
+    institution: fields.Runs
+    old: fields.ValidatorKey
+    new: fields.ValidatorKey
+    proof: fields.Proof
+
+
+class RestoreKeys(codec.Wire, frozen=True, tag=22):
+    """A change that replaces all keys of an institution that can no longer sign, because a thief has revoked its key.
+
+    `proof` is the new key's signature over `restoration_digest`.
+    """
+
+    institution: fields.Who
+    key: fields.SigningKey
+    encryption_key: fields.EncryptionKey
+    author_point: fields.EncryptionKey
+    proof: fields.Proof
+
+
+KeyChange: TypeAlias = RenewKeys | ReplaceValidator | RestoreKeys
 Change: TypeAlias = (
     AddValidator
     | RemoveValidator
@@ -146,7 +180,7 @@ Change: TypeAlias = (
     | ChangeSettings
     | ChangeQuotas
 )
-Votable: TypeAlias = Change | AdmitMember | ChangeReplication
+Votable: TypeAlias = Change | AdmitMember | KeyChange | ChangeReplication
 """Any change that can be voted on. `governance.propose` proposes a `Change`; the others have their own operations."""
 
 
@@ -336,6 +370,14 @@ class LastReturn(codec.Wire, frozen=True):
     height: fields.Height
 
 
+class Renewal(codec.Wire, frozen=True):
+    """An accepted `RenewKeys`. It covers the epochs that began by `voted_ms`."""
+
+    renewer: fields.Who
+    voted_ms: fields.Time
+    expires_ms: fields.Instant
+
+
 VALIDATORS: Final = Slot(keys.VALIDATORS, (), DecidedSet, 4_096)
 PROPOSALS: Final = Slot(keys.PROPOSAL, (ID_BYTES,), Proposal, 4_096)
 OPEN_PROPOSALS: Final = Slot(keys.OPEN_PROPOSALS, (ID_BYTES,), OpenProposals, 64)
@@ -345,9 +387,11 @@ FAULTS: Final = Slot(keys.FAULTS, (KEY_BYTES,), Faults, 32)
 RETIRED: Final = Slot(keys.RETIRED, (KEY_BYTES,), Retired, 64)
 REPLACED: Final = Slot(keys.REPLACED, (KEY_BYTES,), Replaced, 96)
 REPLICATION: Final = Slot(keys.REPLICATION, (), ChangeReplication, 16)
+RENEWALS: Final = Slot(keys.RENEWAL, (ID_BYTES,), Renewal, 64)
 RETURNS: Final = Slot(keys.RETURN, (KEY_BYTES,), LastReturn, 16)
 
 PROPOSED: Final = EventKind("governance.proposed", VoteCounted)
+RENEWAL_AUTHORISED: Final = EventKind("keys.renewal_authorised", RenewKeys)
 VOTED: Final = EventKind("governance.voted", VoteCounted)
 CANDIDATE_ACCEPTED: Final = EventKind("governance.candidate", CandidateAccepted)
 VALIDATOR_CHANGED: Final = EventKind("governance.validator", ValidatorChanged)

@@ -34,7 +34,7 @@ from consilium.contracts.kernel.operation import (
     Quota,
     Rank,
 )
-from consilium.contracts.network import quotas
+from consilium.contracts.network import key_votes, quotas
 from consilium.contracts.network.ballot import (
     CANDIDATE_ACCEPTED,
     CANDIDATE_LIFETIME_MS,
@@ -82,7 +82,10 @@ from consilium.contracts.network.ballot import (
     Ready,
     ReinstateInstitution,
     RemoveValidator,
+    RenewKeys,
+    ReplaceValidator,
     ReportEvidence,
+    RestoreKeys,
     Retired,
     Returned,
     SuspendInstitution,
@@ -257,6 +260,10 @@ def _check(change: Votable, current: ValidatorSet, context: OperationContext) ->
             check_roles(institution, roles, context)
         case ChangeSettings(settled):
             settings.require_sound(settled)
+        case RenewKeys() | ReplaceValidator() | RestoreKeys():
+            key_votes.check(change, current, context)
+            if isinstance(change, ReplaceValidator):
+                require_free(change.new, current, context)
 
 
 def _check_admission(change: AdmitInstitution, context: OperationContext) -> None:
@@ -300,6 +307,8 @@ def _enact(change: Votable, current: ValidatorSet, context: OperationContext) ->
             REPLICATION_CHANGED.emit(context, [context.sender], change)
         case ChangeQuotas(allowed):
             quotas.change(allowed, context)
+        case RenewKeys() | ReplaceValidator() | RestoreKeys():
+            key_votes.enact(change, current, context)
 
 
 def _accept(key: bytes, institution: bytes, context: OperationContext) -> None:

@@ -48,6 +48,7 @@ from tests.unit.contracts import (
     golden_custody_cases,
     golden_disclosure_cases,
     golden_erasure_cases,
+    golden_key_cases,
     golden_writing_cases,
 )
 from tests.unit.contracts.records.test_records import _SHARED, beginning, sharing
@@ -127,6 +128,7 @@ def build() -> dict[str, list[dict[str, Any]]]:
         **golden_custody_cases.CASES,
         **golden_disclosure_cases.CASES,
         **golden_erasure_cases.CASES,
+        **golden_key_cases.CASES,
         **golden_writing_cases.CASES,
     }
     for name in plugins.names():
@@ -164,7 +166,7 @@ def _case(
         **more,
     }
     if operation.startswith(
-        ("custody.", "documents.adopt", "governance.", "replication.", "rules.", "writing.stop")
+        ("custody.", "documents.adopt", "governance.", "keys.", "replication.", "rules.", "writing.stop")
     ):
         inputs["validators"] = [[v.key.hex(), v.institution.hex()] for v in world.validators.validators]
         inputs["ancestors"] = {"8": w.some("block/8", 32).hex()}

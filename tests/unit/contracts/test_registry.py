@@ -80,6 +80,7 @@ def test_ranks() -> None:
         "guest.dismiss",
         "identity.revoke_key",
         "identity.suspend",
+        "keys.propose",
         "mandate.withdraw",
         "preferences.change",
         "preferences.set",
