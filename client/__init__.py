@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from consilium.client.operations.identity import carried, patients
     from consilium.client.operations.identity.carried import Carried
     from consilium.client.operations.identity.carrying import carry
+    from consilium.client.operations.identity.keys import former_keys
     from consilium.client.operations.identity.patients import Member
     from consilium.client.operations.network import credentials, documents as published_documents
     from consilium.client.operations.network.history import events_of, in_parts
@@ -116,6 +117,7 @@ __all__ = [
     "encode_json",
     "events_of",
     "first_position",
+    "former_keys",
     "free_path",
     "general_compartment",
     "group",

@@ -49,6 +49,7 @@ from consilium.client import (
     Session,
     carried,
     deliver,
+    former_keys,
     institutions_of,
     letter_digest,
     operation,
@@ -182,12 +183,37 @@ async def payer_of(session: Session, look: bytes) -> PresentedCard:
     return PresentedCard(min(opened)[1], look)
 
 
-async def view_of(session: Session, card: Card, provider: bytes) -> ProviderView:
+async def point_of(session: Session, provider: bytes, claim: bytes | None = None) -> bytes:
+    """Return a provider's public point, which changes when the provider replaces its keys.
+
+    Args:
+        provider: The provider's id.
+        claim: One of its claims, for the point at the time of that claim. None selects the current point.
+
+    Returns:
+        The 32-byte point.
+
+    Raises:
+        Refused: `claims.not_an_institution`, `identity.unknown`.
+    """
+    known = await session.identity_of(provider)  # A cached entry might have the former point.
+    if known.author_point is None:
+        raise contract.NOT_AN_INSTITUTION(provider.hex())
+    former = [] if claim is None else await former_keys(session, provider, known)
+    state = (await look(session, [claim]))[0] if claim is not None and former else None
+    earlier = (
+        one.author_point for one in former if state is not None and state.submitted_ms <= one.replaced_ms
+    )
+    return next(earlier, None) or known.author_point
+
+
+async def view_of(session: Session, card: Card, provider: bytes, claim: bytes | None = None) -> ProviderView:
     """Derive a provider's view of a member card, as the payer or patient.
 
     Args:
         card: The member card.
         provider: The provider's id.
+        claim: An existing claim that the view must unlock, even if the provider has replaced its keys since.
 
     Returns:
         The view, from which the keys of that provider's claims are derived.
@@ -195,10 +221,7 @@ async def view_of(session: Session, card: Card, provider: bytes) -> ProviderView
     Raises:
         Refused: `claims.not_an_institution`, `identity.unknown`.
     """
-    known = await identity_of(session, provider)
-    if known.author_point is None:
-        raise contract.NOT_AN_INSTITUTION(provider.hex())
-    return card.at(known.author_point)
+    return card.at(await point_of(session, provider, claim))
 
 
 # --- service confirmations --------------------------------------------------------------------------------------------

@@ -693,8 +693,9 @@ async def reveal(session: Session, which: bytes, seeder: bytes | None = None) ->
             `Session.submit`.
     """
     whose = seeder or session.identity
-    seed = unblinded.own_seed(session.wallet, which)
-    if whose != session.identity:
+    if whose == session.identity:
+        seed = await unblinded.committed_seed(session, which)
+    else:
         seed = await unblinded.sealed_seed(session, which, whose)
     await _dry_run(session, "reveal", randomisation.Reveal(which, whose, seed))
     return await _act(session, "reveal", randomisation.Reveal(which, whose, seed))

@@ -280,6 +280,20 @@ class Wallet:
         return self.with_generations(_FIRST_GENERATION) if self.generations.known else self
 
     @property
+    def each_generation(self) -> list[Wallet]:
+        """The wallet as it was in each generation of its decryption keys, starting with the current one."""
+        seeds = self.generations.seeds
+        return [
+            self,
+            *(self.with_generations(Generations(seeds[:count])) for count in reversed(range(len(seeds)))),
+        ]
+
+    @property
+    def newest_seed(self) -> bytes:
+        """The secret of the current generation. Derive secrets from it that a replacement of the keys must renew."""
+        return (self.root, *self.generations.seeds)[-1]
+
+    @property
     def signing_seed(self) -> bytes:
         """The secret seed of the current signing key."""
         return self.replacing.seed or _SIGNING.digest(self._contents.root)

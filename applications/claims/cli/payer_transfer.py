@@ -33,6 +33,7 @@ from consilium.applications.claims.model import archive
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.store import ClaimsDatabase, KnownCover
 from consilium.applications.claims.workflows import payer_transfer
+from consilium.applications.claims.workflows.billing import own_view
 from consilium.client import SECRET_MODE, Session, free_path, read_given, write_new
 from consilium.ledger.api import RECEIPT_BYTES_MAX
 
@@ -171,7 +172,10 @@ async def keep(
         cover = await office.book.cover(found.look)
     if cover is None:
         raise UNKNOWN_CARD(f"the card for claim {found.id.hex()}")
-    view = cover.view if cover.card is None else await client.view_of(session, cover.card, found.provider)
+    if cover.card is None:
+        view = own_view(session.wallet, cover, found)
+    else:
+        view = await client.view_of(session, cover.card, found.provider, found.id)
     copy, proof = await archive.keep(session, view, found.id), await archive.proof(session, found.id)
     known_now = archive.checked(copy, proof, session.genesis)
     write_new(out, copy, SECRET_MODE)

@@ -64,7 +64,7 @@ from consilium.applications.claims.store import (
 )
 from consilium.applications.claims.workflows import coverage_match
 from consilium.applications.claims.workflows.published_plans import Plans
-from consilium.client import Session
+from consilium.client import Session, Wallet
 from consilium.ledger.api import Refused
 
 EARLIEST_ZONE_LEAD: Final = timedelta(hours=14)
@@ -262,7 +262,7 @@ class Billing:
         handed: Slip | None,
         is_seen: bool,
     ) -> KnownClaim:
-        who, view = self.session.identity, cover.view
+        who, view = self.session.identity, cover.view.to(self.session.wallet, cover.text.point)
         number = await self.book.next_number(view.look, who)
         # Another process at this institution may submit claims on the same card.
         async for _ in CONFLICT.schedule():
@@ -308,8 +308,14 @@ class Billing:
         if cover is None:
             raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
         if cover.card is None or claim.provider == self.session.identity:
-            return cover.view
-        return await client.view_of(self.session, cover.card, claim.provider)
+            return own_view(self.session.wallet, cover, claim)
+        return await client.view_of(self.session, cover.card, claim.provider, claim.id)
+
+
+def own_view(wallet: Wallet, cover: KnownCover, claim: KnownClaim) -> ProviderView:
+    """Return a provider's view for one of its own claims, from the generation of its keys that made the claim."""
+    views = (cover.view.to(one, cover.text.point) for one in wallet.each_generation)
+    return next((view for view in views if view.claim(claim.number) == claim.id), cover.view)
 
 
 def _sent_before(known: KnownClaim, bill: Bill) -> KnownClaim:

@@ -15,7 +15,7 @@ from consilium.applications.claims import client
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.model.cards import Card, ProviderView
 from consilium.applications.claims.model.private_data import BillText, SignedReply
-from consilium.client import Session, in_parts, institutions_of
+from consilium.client import Session, former_keys, in_parts, institutions_of
 from consilium.contracts.api import IDENTITIES
 from consilium.ledger.api import Refused
 
@@ -42,15 +42,22 @@ async def mine(session: Session, card: Card, providers: Sequence[bytes] | None =
     """
     asked = await institutions_of(session.rpc) if providers is None else providers
     known = await session.states(IDENTITIES, asked)
-    waiting = [(card.at(one.author_point), 0) for one in known if one and one.author_point]
+    waiting: list[tuple[bytes, ProviderView, int]] = []
+    for provider, one in zip(asked, known, strict=True):
+        if one is not None:
+            points = [keys.author_point for keys in await former_keys(session, provider, one)]
+            waiting += [(provider, card.at(point), 0) for point in (*points, one.author_point) if point]
     found: list[tuple[ProviderView, bytes, Claim]] = []
     while waiting:
-        places = [(view, view.claim(start + ahead)) for view, start in waiting for ahead in range(AHEAD)]
+        places = [(view, view.claim(start + ahead)) for _, view, start in waiting for ahead in range(AHEAD)]
         states = await client.look(session, [claim for _, claim in places])
         standing = [(*place, state) for place, state in zip(places, states, strict=True) if state is not None]
         found += standing
-        going_on = {view.own for view, _, _ in standing}
-        waiting = [(view, start + AHEAD) for view, start in waiting if view.own in going_on]
+        # A provider's claim numbers continue across a replacement of its keys, so all its views go on together.
+        going_on = {state.provider for _, _, state in standing}
+        waiting = [
+            (provider, view, start + AHEAD) for provider, view, start in waiting if provider in going_on
+        ]
     found.sort(key=lambda one: one[2].submitted_ms)
     return await in_parts(found, lambda one: _read(session, *one))
 

@@ -155,7 +155,7 @@ class PayerService:
             cover = await self.book.cover(look)
             if cover is None or cover.card is None:
                 raise UNKNOWN_CARD(f"the card for claim {claim.hex()}")
-            view = await client.view_of(self.session, cover.card, state.provider)
+            view = await client.view_of(self.session, cover.card, state.provider, claim)
             text = unseal(view.claim_text_key(claim), sealed, BillText)
             await self._require_sound(claim, cover, state, text)
         known = KnownClaim(claim, look, state.provider, state.payer, 0, text, None)
@@ -185,7 +185,7 @@ class PayerService:
         said = signed(self.session.wallet, self.session.chain_id, known.id, reply)
         await client.answer(
             self.session,
-            await client.view_of(self.session, await self._card(known), known.provider),
+            await client.view_of(self.session, await self._card(known), known.provider, known.id),
             known.id,
             said,
             "upheld" if is_upheld else None,
@@ -384,13 +384,10 @@ class PayerService:
         """
         if state.use != text.bill.use or state.lines != [mark_of(proof) for proof in text.proofs]:
             raise FORGED_MARK("the ledger has different values")
-        provider = await client.identity_of(self.session, state.provider)
         if text.bill.use == "claim":
-            chain, person, point = self.session.chain_id, cover.text.person, provider.author_point
-            is_sound = point is not None and await asyncio.to_thread(
-                verify_proofs, text.proofs, point, chain, person, text.bill
-            )
-            if not is_sound:
+            chain, person = self.session.chain_id, cover.text.person
+            point = await client.point_of(self.session, state.provider, claim)
+            if not await asyncio.to_thread(verify_proofs, text.proofs, point, chain, person, text.bill):
                 raise FORGED_MARK("the proofs were not made by this provider")
         earlier = await self._require_earlier(claim, state, text)
         if text.evidence is not None or state.evidence is not None:

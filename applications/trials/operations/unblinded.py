@@ -37,7 +37,14 @@ class VerifiedRandomisation:
 
 def own_seed(wallet: Wallet, trial: bytes) -> bytes:
     """Derive an institution's 32-byte seed for a trial from its wallet, so that it need not be stored."""
-    return _SEED.digest(wallet.root, trial)
+    return _SEED.digest(wallet.newest_seed, trial)
+
+
+async def committed_seed(session: Session, trial: bytes) -> bytes:
+    """Return the seed to which the institution has committed, even if it has replaced its keys since."""
+    known = await session.state(SEEDS, trial, session.identity)
+    seeds = [own_seed(wallet, trial) for wallet in session.wallet.each_generation]
+    return next((one for one in seeds if known and sha256(one).digest() == known.commitment), seeds[0])
 
 
 async def sealed_seed(

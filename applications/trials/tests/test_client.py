@@ -27,6 +27,7 @@ from consilium.applications.trials.store import Person, SiteLog
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import is_quarter_day
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, staff
+from tests.replaced_keys import replace_keys
 
 OUTCOMES = ["pain score at week 12"]
 
@@ -106,6 +107,11 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
         height = care.node.executor.store.tip.height
         assert await code_of(client.report(care.north, made, b"It helps.", OUTCOMES)) == "trials.not_ready"
         assert care.node.executor.store.tip.height == height  # nothing is published
+        for session in (
+            care.north,
+            care.west,
+        ):  # The seeds were committed and encrypted under the earlier keys.
+            await replace_keys(care, session)
         await client.reveal(care.north, made)
         assert await code_of(unblinded.check(care.west, made)) == "trials.not_ready"
         await client.reveal(care.west, made, care.south.identity)  # the keeper, for who does not

@@ -17,6 +17,7 @@ from consilium.client.linking import denials
 from consilium.client.linking.accounts import links_of
 from consilium.client.linking.denials import AccessRegion
 from consilium.client.linking.document import LinkedAccount
+from consilium.client.operations.identity.keys import former_keys
 from consilium.client.operations.network.history import events_of, in_parts
 from consilium.client.operations.records import records as recording
 from consilium.client.session import Session, slices
@@ -130,7 +131,7 @@ async def _put_right(
         meaning = None if standing is None else _meaning(standing.provisions, now_ms)
         if meaning and lacking.pop(meaning, None) is None:
             revoked.append(identifier)
-    key = (await session.identity_of(other)).encryption_key
+    key = await _first_key(session, other)
     granted = {
         _copy_id(session, key, session.identity, len(copies) + number): one
         for number, one in enumerate(lacking.values())
@@ -166,13 +167,20 @@ def _conditional(there: Iterable[Consent]) -> int:
     )
 
 
+async def _first_key(session: Session, account: bytes) -> bytes:
+    """Return the first encryption key of an account's wallet, so that the copies' ids survive a key replacement."""
+    known = await session.identity_of(account)
+    former = await former_keys(session, account, known)
+    return former[0].encryption_key if former else known.encryption_key
+
+
 def _copy_id(session: Session, key: bytes, account: bytes, number: int) -> bytes:
     return shared_id(session.wallet, key, "copied denial", account, number.to_bytes(_NUMBER_BYTES, "big"))
 
 
 async def _copies(session: Session, other: bytes, account: bytes) -> list[bytes]:
     """Return the ids of the consents in `account` that are copies from the other account."""
-    key = (await session.identity_of(other)).encryption_key
+    key = await _first_key(session, other)
     found: list[bytes] = []
     while len(found) < COPIES_MAX:
         identifier = _copy_id(session, key, account, len(found))

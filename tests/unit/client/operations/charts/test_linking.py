@@ -13,6 +13,7 @@ from consilium.client.linking.document import Link
 from consilium.client.operations.charts import access, charts, linking, moving, unlinking
 from consilium.client.operations.charts.linking import Held
 from consilium.client.operations.consent import consent, linked_denials, representation, treatment
+from consilium.client.operations.identity import keys
 from consilium.client.operations.network import history
 from consilium.client.operations.records import erasure, records
 from consilium.client.operations.records.records import Payload
@@ -22,6 +23,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV, PSYCHIATRY
 from consilium.contracts.records import records as entries
 from consilium.ledger.errors import Refused
+from consilium.node.membership.keys.renewal_store import NewKeys
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 
@@ -351,6 +353,24 @@ async def test_later_denials_reach_both_and_leave_with_their_origin(two: Two) ->
     await two.keep_up()
     assert await two.basis(two.eve, two.care.west) == "consent"
     assert await two.basis(two.ada, two.care.west) == "no-basis"
+
+
+async def test_a_copied_denial_is_still_found_after_both_patients_keys_are_replaced(two: Two) -> None:
+    await two.permit(two.eve, two.care.west)
+    await two.link()
+    denial = await two.deny(two.ada, two.care.west)
+    await two.keep_up()
+    renewed = []
+    for number, old in enumerate((two.ada, two.eve)):
+        renewed.append(NewKeys(bytes([number]) * 32, bytes([number + 2]) * 32, []).added_to(old))
+        manager = (await two.care.north.identity_of(old.identity)).sponsor
+        (session,) = (one for one in (two.care.north, two.care.south) if one.identity == manager)
+        await keys.replace_patient(session, old, renewed[-1], [])
+    two = Two(two.care, *renewed)
+    await consent.revoke(two.of(two.ada), denial)
+    await two.care.tick()
+    await two.keep_up()
+    assert await two.basis(two.eve, two.care.west) == "consent"
 
 
 async def test_without_the_others_classes_a_sensitive_denial_counts_for_all_sensitive_ones(two: Two) -> None:
