@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import BinaryIO, Final, TypeVar
 
 import msgspec
 
@@ -30,6 +32,7 @@ _GIVEN: Final = {
 """Maps the error codes for a node's own files to the codes for files given to a command."""
 
 _T = TypeVar("_T")
+PART_SUFFIX: Final = ".part"
 
 
 def require_free(*paths: Path) -> None:
@@ -67,6 +70,25 @@ def write_new(path: Path, raw: bytes, mode: int = 0o644) -> None:
     """Write a new file. Raises Refused `cli.unwritable`."""
     require_free(path)
     write_over(path, raw, mode)
+
+
+@contextmanager
+def whole_file(path: Path) -> Iterator[BinaryIO]:
+    """Write a new file under a temporary name, and rename it once it is complete and synced."""
+    if path.exists():
+        raise Refused("cli.unwritable", f"{path} exists")
+    part = path.with_name(path.name + PART_SUFFIX)
+    try:
+        with part.open("wb") as file:
+            os.chmod(part, SECRET_MODE)
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+        part.rename(path)
+    except OSError as error:
+        raise Refused("cli.unwritable", f"{path}: {error}") from None
+    finally:
+        part.unlink(missing_ok=True)
 
 
 def write_json(path: Path, value: object) -> None:

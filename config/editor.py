@@ -27,7 +27,7 @@ _HEADER: Final = re.compile(r"\s*\[{1,2}\s*([^\[\]]+?)\s*\]")
 
 
 def change_config(
-    path: Path, changes: Mapping[str, str], environment: Mapping[str, str] = os.environ
+    path: Path, changes: Mapping[str, str | list[str]], environment: Mapping[str, str] = os.environ
 ) -> None:
     """Set keys such as `rpc.port`. An empty value restores the default.
 
@@ -58,7 +58,7 @@ def change_config(
         write_atomically(path, raw, mode)
 
 
-def _changed(path: Path, text: str, key: str, value: str) -> str:
+def _changed(path: Path, text: str, key: str, value: str | list[str]) -> str:
     section, _, name = key.partition(".")
     if section not in SECTIONS or not re.fullmatch(r"\w+", name):
         known = ", ".join(SECTIONS)
@@ -73,7 +73,8 @@ def _changed(path: Path, text: str, key: str, value: str) -> str:
                 "config.unknown_key", f"[{section}] {name}: expected one of {', '.join(sorted(fields))}"
             )
         try:
-            wanted = value_of(fields[name], value)
+            field = fields[name]
+            wanted = value_of(field, value) if isinstance(value, str) else msgspec.convert(value, field.type)
         except msgspec.ValidationError as error:
             raise Refused("config.invalid_value", f"[{section}] {name}: {error}") from None
     lines = _exchanged(text.split("\n"), section, name, f"{name} = {toml_of(wanted)}" if value else None)

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable
 from typing import Any, Final
 
+import msgspec
 import structlog
 
 from consilium.client.wallet import HeldWallet, Wallet, load
-from consilium.config.layout import wallet_path
-from consilium.config.loader import Config
+from consilium.config.layout import CONFIG_FILE, wallet_path
+from consilium.config.loader import Config, load_config
+from consilium.config.wallet_passphrase import wallet_passphrase
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import FileVersion, change_marker, read_secret
-from consilium.runtime.hardening import INSTITUTION_VARIABLE
+from consilium.runtime.files import FileVersion, change_marker
 
 LOOK_EVERY_S: Final = 2.0
 
@@ -38,7 +38,7 @@ class InstitutionWallet(HeldWallet):
         self._left: list[FileVersion] | None = None
         """The file versions that failed to open.
 
-        They are not retried, because each attempt takes a second of CPU time.
+        They are not retried, because each attempt takes a second of CPU time, and wrong PINs can lock a token.
         """
         self.problem = ""
         """Why the current file could not be loaded, or empty if it is in use."""
@@ -54,8 +54,12 @@ class InstitutionWallet(HeldWallet):
         return cls(config, (opens or open_wallet)(config), taken)
 
     def status(self) -> dict[str, Any]:
-        """Return the current signing key and any load problem, for `NodeApi.status`."""
-        return {"key": self.signing.public.hex(), "problem": self.problem}
+        """Return the current public keys and any load problem, for `NodeApi.status`."""
+        return {
+            "key": self.signing.public.hex(),
+            "encryption_key": self.encryption_public.hex(),
+            "problem": self.problem,
+        }
 
     async def run(self) -> None:
         """Poll the files until cancelled.
@@ -72,7 +76,10 @@ class InstitutionWallet(HeldWallet):
         marks = _marks(self._config)
         if marks == self._taken:
             self.problem = ""
-        if marks in (self._taken, self._left):
+            return
+        if (config := _with_current_source(self._config)).custodian != self._config.custodian:
+            self._config, self._left, marks = config, None, _marks(config)
+        if marks == self._left:
             return
         before = self.signing.public
         try:
@@ -82,7 +89,10 @@ class InstitutionWallet(HeldWallet):
             if problem != self.problem:
                 _log.warning("node.wallet_not_taken", problem=problem)
             self.problem = problem
-            if refusal.code.startswith("wallet.") and refusal.code != "wallet.missing":
+            if refusal.code.startswith("wallet.") and refusal.code not in (
+                "wallet.missing",
+                "wallet.command_failed",
+            ):
                 self._left = marks
             return
         self._taken, self._left, self.problem = marks, None, ""
@@ -90,19 +100,13 @@ class InstitutionWallet(HeldWallet):
             _log.info("node.wallet_taken", key=self.signing.public.hex())
 
 
-def open_wallet(config: Config) -> Wallet:
-    """Open the wallet of a node's institution without prompting. Raises `Refused` (`config.*`, `wallet.*`)."""
-    section = config.custodian
-    if section.passphrase_file:
-        passphrase = read_secret(config.folder / section.passphrase_file)
-    else:
-        passphrase = os.environ.get(INSTITUTION_VARIABLE, "")
-        if not passphrase:
-            raise Refused(
-                "config.missing",
-                f"[custodian] names a wallet, but neither a passphrase file nor {INSTITUTION_VARIABLE} is set",
-            )
-    return load(wallet_path(config), passphrase)
+def open_wallet(config: Config, ask: Callable[[], str] | None = None) -> Wallet:
+    """Open the wallet of a node's institution. `ask` prompts for a passphrase that nothing else provides.
+
+    Raises:
+        Refused: `config.*` or `wallet.*`.
+    """
+    return load(wallet_path(config), wallet_passphrase(config, ask))
 
 
 def _marks(config: Config) -> list[FileVersion]:
@@ -112,3 +116,12 @@ def _marks(config: Config) -> list[FileVersion]:
         with contextlib.suppress(OSError):
             found.append(change_marker(path))
     return found
+
+
+def _with_current_source(config: Config) -> Config:
+    """Return the configuration with its file's current source of the passphrase, which `keys protect` changes."""
+    with contextlib.suppress(Refused, OSError):
+        section = load_config(config.folder / CONFIG_FILE).custodian
+        if section.wallet_file == config.custodian.wallet_file:
+            return msgspec.structs.replace(config, custodian=section)
+    return config

@@ -234,6 +234,16 @@ def _check_whole(file: TomlFile, config: Config) -> None:
             f"{file.place('consensus.view_timeout_max_ms')}: [consensus] view_timeout_max_ms: expected at least "
             f"view_timeout_ms, {config.consensus.view_timeout_ms}",
         )
+    wallet = config.custodian
+    sources = [
+        one for one in (wallet.passphrase_file, wallet.passphrase_command, wallet.pkcs11_module) if one
+    ]
+    if len(sources) > 1 or bool(wallet.pkcs11_module) != bool(wallet.pkcs11_token):
+        raise Refused(
+            "config.invalid_value",
+            f"{file.place('custodian')}: [custodian]: expected at most one of passphrase_file, passphrase_command, "
+            "and pkcs11_module with pkcs11_token",
+        )
     if bool(config.rpc.tls_certificate) != bool(config.rpc.tls_key):
         raise Refused(
             "config.invalid_value",

@@ -406,6 +406,35 @@ class CustodianSection(Section, frozen=True):
             description="The file with its passphrase; mode 0600. Empty: CONSILIUM_WALLET_PASSPHRASE.",
         ),
     ] = ""
+    passphrase_command: Annotated[
+        list[Annotated[str, Meta(max_length=4_096)]],
+        Meta(
+            max_length=64,
+            description="Instead of that file, a program that prints the passphrase, and its arguments. It runs in "
+            "this folder without a shell.",
+        ),
+    ] = []
+    passphrase_command_timeout_s: Annotated[
+        int, Meta(ge=1, le=600, description="How long that program may take.")
+    ] = 30
+    pkcs11_module: Annotated[
+        str,
+        Meta(
+            max_length=1_024,
+            description="Instead of that file, the library of a PKCS#11 token that holds the key.",
+        ),
+    ] = ""
+    pkcs11_token: Annotated[str, Meta(max_length=32, description="The token's label.")] = ""
+    pkcs11_key: Annotated[
+        str, Meta(min_length=1, max_length=128, description="The label of the token's HMAC key.")
+    ] = "consilium-wallet"
+    pkcs11_pin_file: Annotated[
+        str,
+        Meta(
+            max_length=1_024,
+            description="The file with its user PIN; mode 0600. Empty: CONSILIUM_PKCS11_PIN.",
+        ),
+    ] = ""
     release_staleness_max_ms: Annotated[
         int,
         Meta(

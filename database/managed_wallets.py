@@ -16,7 +16,7 @@ from consilium.client.wallet import Wallet
 from consilium.database.connection import Database
 from consilium.database.keys import PatientRef
 from consilium.database.schema import StoreSchema, patient_column
-from consilium.database.transaction import DatabaseTransaction
+from consilium.database.transaction import STREAM_PAGE_ROWS, DatabaseTransaction
 from consilium.database.wallet_folder import KEY_DIGITS, wallet_name
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
@@ -119,6 +119,19 @@ class ManagedWallets:
     def accounts(self) -> Iterator[bytes]:
         """Yield the id of every managed account, in no particular order."""
         return (one.identity for one in self.all())
+
+    def accounts_in_pages(self) -> Iterator[bytes]:
+        """Yield the id of every managed account without holding a snapshot, so that the caller may write meanwhile."""
+        query, after = WALLETS.select().order_by(WALLETS.c.patient).limit(STREAM_PAGE_ROWS), b""
+        while True:
+            with self.database.read() as transaction:
+                page = transaction.execute(query.where(WALLETS.c.patient > after)).all()
+                transaction.load_keys([row.patient for row in page])
+                accounts = [transaction.unpack(row.wallet, StoredWallet).identity for row in page]
+            if not page:
+                return
+            yield from accounts
+            after = page[-1].patient
 
     def all(self) -> Iterator[StoredWallet]:
         """Yield every wallet, in no particular order."""

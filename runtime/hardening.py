@@ -23,7 +23,9 @@ INSTITUTION_VARIABLE: Final = "CONSILIUM_WALLET_PASSPHRASE"
 """The environment variable with the passphrase of an institution's wallet."""
 NEW_VARIABLE: Final = "CONSILIUM_NEW_PASSPHRASE"
 """The environment variable with a wallet's new passphrase."""
-SECRETS: Final = ("CONSILIUM_PASSPHRASE", INSTITUTION_VARIABLE, NEW_VARIABLE)
+PIN_VARIABLE: Final = "CONSILIUM_PKCS11_PIN"
+"""The environment variable with the user PIN of a PKCS#11 token."""
+SECRETS: Final = ("CONSILIUM_PASSPHRASE", INSTITUTION_VARIABLE, NEW_VARIABLE, PIN_VARIABLE)
 """The secret variables that child processes must not inherit. They read their secrets from files."""
 
 STANDARD_ERROR: Final = 2

@@ -17,6 +17,7 @@ import typer
 
 from consilium.appkit.cli import naming
 from consilium.appkit.cli.managed_wallets import (
+    external_passphrase,
     find_managed_wallet,
     managing_institution,
     open_managed_wallets,
@@ -284,7 +285,7 @@ def open_wallet_to_change(
         raise Refused("wallet.missing", f"{path}: there is no such file")
     beside = found.parent / PASSPHRASE_FILE
     is_kept = WALLET_NAME.fullmatch(found.name) is not None and beside.exists()
-    text = passphrase(beside if is_kept else passphrase_file, str(found))
+    text = external_passphrase(found) or passphrase(beside if is_kept else passphrase_file, str(found))
     return wallets.load(found, text), lambda before, after: wallets.save_change(before, after, found, text)
 
 

@@ -9,8 +9,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from consilium.client import wallet as wallets
-from consilium.config.layout import wallet_path
-from consilium.config.loader import Config
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.layout import CONFIG_FILE, wallet_path
+from consilium.config.loader import Config, load_config
+from consilium.config.wallet_passphrase import is_external, wallet_passphrase
 from consilium.database.wallet_folder import ACCOUNT_PREFIX, WALLET_NAME, folder_passphrase, institution_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_secret
@@ -38,9 +40,27 @@ def open_managed_wallets(config: Config, passphrase: Callable[..., str]) -> Mana
     from consilium.database import open_database
     from consilium.database.managed_wallets import ManagedWallets
 
-    file, named = wallet_path(config), config.custodian.passphrase_file
-    secret = passphrase(config.folder / named if named else None, str(file), variable=INSTITUTION_VARIABLE)
-    return ManagedWallets(open_database(config, wallets.load(file, secret)))
+    wallet = open_wallet(
+        config, lambda: passphrase(None, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
+    )
+    return ManagedWallets(open_database(config, wallet))
+
+
+def external_passphrase(path: Path) -> str | None:
+    """Return the passphrase of a node's institution wallet if a token or a command provides it, otherwise None.
+
+    Raises:
+        Refused: `wallet.*` or `config.*`.
+    """
+    try:
+        config = load_config(path.parent / CONFIG_FILE)
+    except Refused:
+        return None
+    return (
+        wallet_passphrase(config)
+        if is_external(config) and wallet_path(config).resolve() == path.resolve()
+        else None
+    )
 
 
 def find_managed_wallet(store: ManagedWallets, path: Path) -> StoredWallet:

@@ -18,6 +18,7 @@ from consilium.appkit.cli.inputs import passphrase
 from consilium.client import wallet as wallets
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
+from consilium.config import wallet_passphrase as sources
 from consilium.config.addresses import own_tls, rpc_url
 from consilium.config.layout import node_config as node_config, wallet_path
 from consilium.config.loader import Config
@@ -119,20 +120,27 @@ class Target:
         return wallet_of(self.config)
 
 
+def config_of(node: object) -> Config:
+    """Return the configuration of a node that was named by its folder. Raises `Refused` (`cli.bad_value`)."""
+    if not isinstance(node, Target) or node.config is None:
+        raise Refused("cli.bad_value", "give the node's folder instead of its address")
+    return node.config
+
+
 def wallet_of(config: Config) -> Wallet:
     """Open the wallet of a node's institution. Raises `Refused` (`wallet.*`, `cli.no_passphrase`, `config.*`)."""
     return wallets.load(wallet_path(config), wallet_passphrase(config))
 
 
 def wallet_passphrase(config: Config) -> str:
-    """Read the institution wallet's passphrase from its configured file, the environment or a terminal prompt.
+    """Read the institution wallet's passphrase from its configured source, the environment or a terminal prompt.
 
     Raises:
-        Refused: `cli.no_passphrase` or `config.*`.
+        Refused: `cli.no_passphrase`, `wallet.*` or `config.*`.
     """
-    named = config.custodian.passphrase_file
-    file = config.folder / named if named else None
-    return passphrase(file, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
+    return sources.wallet_passphrase(
+        config, lambda: passphrase(None, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
+    )
 
 
 def target(text: str) -> Target:

@@ -77,7 +77,7 @@ def owners(node: Examined) -> Iterator[Finding]:
 def secrets(node: Examined) -> Iterator[Finding]:
     """Keys, tokens and passphrases exist, and only their owner can read them."""
     config = node.config
-    named = [config.custodian.passphrase_file, config.login.client_secret]
+    named = [config.custodian.passphrase_file, config.custodian.pkcs11_pin_file, config.login.client_secret]
     if config.s3.bucket:
         named.append(config.s3.secret_file)
     if config.rooms.relay_urls:

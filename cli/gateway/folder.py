@@ -33,7 +33,7 @@ WALLETS_FOLDER: Final = "patients"
 NODE_CA_FILE: Final = "node-ca.pem"
 FILE_KEYS: Final = {
     "database": ("password_file",),
-    "custodian": ("passphrase_file",),
+    "custodian": ("passphrase_file", "pkcs11_pin_file"),
     "patients": (),
     "intake": ("classification_file",),
     "gateway": ("tls_certificate", "tls_key", "mllp_clients"),

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
@@ -16,6 +16,7 @@ from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, signed
+from consilium.cli.context.nodes import config_of
 from consilium.cli.gateway.database import database_of, require_in_backup
 from consilium.cli.identity.staff import note_name
 from consilium.client.session import Session
@@ -26,7 +27,9 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 if TYPE_CHECKING:
-    from consilium.gateway.smart.store import Store
+    from consilium.gateway.smart.store import Person, Store
+
+RENEWED_AT_ONCE: Final = 16
 
 app = group()
 
@@ -74,6 +77,43 @@ async def add(
     await asyncio.to_thread(put)
     return Answer(
         {"subject": subject, "practitioner": practitioner.hex()}, f"{subject} is {practitioner.hex()}"
+    )
+
+
+@app.command("renew", epilog=example("consilium gateway staff renew --node demo/node-1"))
+@signed(by=institution)
+async def renew(session: Session, chosen: Node) -> Answer:
+    """After a theft, end all staff sessions and replace the keys of the practitioners whom the gateway enrolled.
+
+    Run `consilium keys replace` first, and restart the gateways afterwards. It is safe to repeat.
+    """
+    from consilium.gateway.smart.staff_keys import renew_keys
+
+    def everybody() -> list[Person]:
+        with _logins(config_of(chosen).folder, session.wallet) as store:
+            return store.people()
+
+    people, failures = await asyncio.to_thread(everybody), []
+    for start in range(0, len(people), RENEWED_AT_ONCE):
+        batch = {
+            one.practitioner: one
+            for one in sorted(people[start : start + RENEWED_AT_ONCE], key=lambda one: bool(one.sealed))
+        }
+        results = await asyncio.gather(
+            *(renew_keys(session, one) for one in batch.values()), return_exceptions=True
+        )
+        for person, result in zip(batch.values(), results, strict=True):
+            if isinstance(result, Refused) and result.code != "keys.not_replaced":
+                failures.append(f"{person.subject}: {result}")
+            elif result is not None:
+                raise result
+    if failures:
+        raise Refused(
+            "keys.unfinished",
+            f"{len(failures)} of {len(people)} people; {'; '.join(failures[:RENEWED_AT_ONCE])}",
+        )
+    return Answer(
+        {"people": len(people)}, f"the stored keys of {len(people)} people are revoked: restart the gateways"
     )
 
 

@@ -34,6 +34,7 @@ from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, Signer, anybody, committed, institution, signed, unsigned
 from consilium.cli.context.custodians import custodian_targets, custodians
 from consilium.cli.context.nodes import Target, node_config, target, wallet_passphrase
+from consilium.cli.identity import protect, renewal
 from consilium.cli.identity.staff import note_name
 from consilium.client import wallet as wallets
 from consilium.client.operations.identity import identity
@@ -44,10 +45,11 @@ from consilium.client.wallet.did import did_of_encryption_key
 from consilium.client.wallet.pseudonyms import Pseudonym, discover, institutions_of, pseudonym
 from consilium.client.wallet.recovery_words import Restored, restore as recover, words_of
 from consilium.config.layout import wallet_path
+from consilium.config.wallet_passphrase import is_external
 from consilium.contracts.kernel.classes import NAMES
 from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
-from consilium.node.membership.keys.rotation import replace_signing_key
+from consilium.node.membership.keys.rotation import Replacement, replace_keys
 from consilium.runtime.files import SECRET_MODE, write_atomically
 from consilium.runtime.hardening import NEW_VARIABLE
 
@@ -406,11 +408,16 @@ def renew(
 
 @app.command("replace", epilog=example("consilium keys replace --node demo/node-0"))
 @reported
-def replace(node: options.Node) -> Answer:
-    """Rotate the institution's signing key while its node runs, for example after a theft or once a year.
+def replace(
+    node: options.Node,
+    revoke_others: Annotated[
+        bool, option("--revoke-others", "Also revoke all other signing keys, which a thief may have added.")
+    ] = False,
+) -> Answer:
+    """Replace the institution's signing, encryption and database keys while its node runs, for example after a theft.
 
-    The node loads the new key automatically, and the old key is revoked. If the command is interrupted, run it
-    again.
+    The node loads the new keys automatically, and the old signing key is revoked. Existing data stays readable. Make a
+    backup afterwards, because only the new wallet opens new data. If the command is interrupted, run it again.
     """
     chosen = target(node)
     if chosen.config is None:
@@ -421,17 +428,35 @@ def replace(node: options.Node) -> Answer:
     path, secret = wallet_path(chosen.config), wallet_passphrase(chosen.config)
     wallet = wallets.HeldWallet(wallets.load(path, secret))
 
-    async def run() -> tuple[bytes, bytes]:
+    async def run() -> Replacement:
         async with chosen.connect() as (rpc, genesis):
             session = Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True)
-            return await replace_signing_key(
-                session, wallet, lambda before, after: wallets.save_change(before, after, path, secret)
+            return await replace_keys(
+                session,
+                wallet,
+                lambda before, after: wallets.save_change(before, after, path, secret),
+                revoke_others=revoke_others,
             )
 
-    old, new = asyncio.run(run())
-    value = {"identity": wallet.identity.hex(), "revoked": old.hex(), "key": new.hex()}
-    words = f"{new.hex()} now signs for the institution, and {old.hex()} is revoked: back up {path}"
-    return Answer(value, words)
+    old, new, others, has_new_encryption_keys = asyncio.run(run())
+    value = {
+        "identity": wallet.identity.hex(),
+        "revoked": old.hex(),
+        "key": new.hex(),
+        "encryption_key": wallet.encryption_public.hex() if has_new_encryption_keys else None,
+        "others_revoked" if revoke_others else "other_keys": [one.hex() for one in others],
+    }
+    lines = [f"{new.hex()} now signs for the institution, and {old.hex()} is revoked: back up {path}"]
+    lines += [
+        f"{one.hex()} is revoked too" if revoke_others else f"{one.hex()} can also sign" for one in others
+    ]
+    if has_new_encryption_keys:
+        lines.append(f"new data is encrypted to {wallet.encryption_public.hex()}")
+    else:
+        lines.append(
+            "the encryption keys are NOT replaced: upgrade the protocol to version 5 and run this again"
+        )
+    return Answer(value, "\n".join(lines))
 
 
 @app.command("passphrase", epilog=example("consilium keys passphrase demo/node-0"))
@@ -456,6 +481,11 @@ def change_passphrase(
     the command is interrupted, run it again.
     """
     config = node_config(place) if place.is_dir() else None
+    if config is not None and is_external(config):
+        raise Refused(
+            "cli.bad_value",
+            f"{place}: a token or command provides the passphrase; use `consilium keys protect`",
+        )
     path = place if config is None else wallet_path(config)
     old = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
     new = passphrase(new_passphrase_file, f"{path} (new passphrase)", confirm=True, variable=NEW_VARIABLE)
@@ -475,6 +505,10 @@ def change_passphrase(
         write_atomically(config.folder / file, f"{new}\n".encode(), SECRET_MODE)
     value = {"file": str(path), "passphrase_file": str(config.folder / file) if config and file else None}
     return Answer(value, f"the passphrase of {path} is changed")
+
+
+protect.add_to(app)
+renewal.add_to(app)
 
 
 def _public(wallet: Wallet) -> dict[str, Any]:

@@ -1,42 +1,78 @@
-"""`consilium node new-key`: rotate a validator's node key."""
+"""`consilium node new-key` and `new-token`: replace a node's key and its RPC token."""
 
 from __future__ import annotations
 
 import asyncio
+import secrets
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from consilium.appkit.cli.inputs import wall_ms
+from consilium.appkit.cli.inputs import digits, wall_ms
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target, wallet_of
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.layout import CARD_FILE
-from consilium.ledger.crypto import SigningKey
+from consilium.config.loader import Config
+from consilium.ledger.crypto import KEY_BYTES, SigningKey
 from consilium.ledger.transaction import identity_of
-from consilium.node.membership.genesis.ceremony import card_to_json, make_card, read_card
+from consilium.node.membership.genesis.ceremony import card_to_json, make_card, read_card, read_genesis
 from consilium.node.membership.keys.node_key import coming_key
 from consilium.node.membership.keys.rotation import replace_node_key
-from consilium.runtime.files import load_node_key, write_atomically
+from consilium.runtime.files import SECRET_MODE, TOKEN_BYTES, load_node_key, write_atomically
 
 
 def add_to(app: typer.Typer) -> None:
-    """Add the command to `consilium node`."""
-    app.command("new-key", epilog=example("consilium node new-key demo/node-0"))(new_key)
+    """Add the commands to `consilium node`."""
+    examples = example(
+        "consilium node new-key demo/node-0", "consilium node new-key demo/node-0 --lost --via demo/node-1"
+    )
+    app.command("new-key", epilog=examples)(new_key)
+    app.command("new-token", epilog=example("consilium node new-token demo/node-0"))(new_token)
 
 
 @reported
-def new_key(folder: Annotated[Path, argument("DIR", "The node's folder.")]) -> Answer:
+def new_token(folder: Annotated[Path, argument("DIR", "The node's folder.")]) -> Answer:
+    """Replace a node's RPC token. Then restart the node, which also disconnects everyone who has the old token."""
+    path = node_config(folder).token_path
+    write_atomically(path, f"{secrets.token_hex(TOKEN_BYTES)}\n".encode(), SECRET_MODE)
+    return Answer(
+        {"file": str(path)}, f"{path} has a new token: restart the node and the programs that use it"
+    )
+
+
+@reported
+def new_key(
+    folder: Annotated[Path, argument("DIR", "The node's folder.")],
+    is_lost: Annotated[bool, option("--lost", "Replace the key by vote, without the old one.")] = False,
+    via: Annotated[
+        str | None, option("--via NODE", "With --lost, the RPC address of another member's node.")
+    ] = None,
+    lost_key: Annotated[
+        bytes | None,
+        option(
+            "--old-key KEY",
+            "With --lost, the key, if the institution has several validators.",
+            parser=digits(KEY_BYTES, "a key"),
+        ),
+    ] = None,
+) -> Answer:
     """Rotate a running validator's node key, for example after a theft or once a year.
 
     The key signs its votes and authenticates it to peers. The node switches automatically within seconds while the
     network keeps running. If the command is interrupted, run it again.
+
+    With --lost, the command proposes a vote. Stop the node, run the command again after the vote, and start the node.
     """
     config = node_config(folder)
+    if is_lost != (via is not None) or (lost_key is not None and not is_lost):
+        raise typer.BadParameter("--lost and --via must be given together, and --old-key needs them")
+    if via is not None:
+        return _replace_lost_key(config, via, lost_key)
     chosen, wallet = target(str(folder)), wallet_of(config)
     old, new = load_node_key(config.key_path), coming_key(config)
 
@@ -49,6 +85,32 @@ def new_key(folder: Annotated[Path, argument("DIR", "The node's folder.")]) -> A
     value = {"folder": str(folder), "retired": old.public.hex(), "key": new.public.hex()}
     words = f"{folder} votes with {new.public.hex()}: back up {config.key_path}"
     return Answer(value, words)
+
+
+def _replace_lost_key(config: Config, via: str, lost_key: bytes | None) -> Answer:
+    from consilium.node.membership.keys.lost_key import replace_lost_key
+
+    chosen, wallet = target(via), wallet_of(config)
+
+    async def run() -> tuple[SigningKey, bytes | None]:
+        async with chosen.client() as rpc:
+            session = Session(
+                rpc, read_genesis(config.genesis_path), wallet, clock_ms=wall_ms, certified=True
+            )
+            return await replace_lost_key(session, config, lost_key)
+
+    new, proposal = asyncio.run(run())
+    value = {
+        "folder": str(config.folder),
+        "key": new.public.hex(),
+        "proposal": proposal.hex() if proposal else None,
+    }
+    if proposal is not None:
+        return Answer(
+            value, f"the members must run `consilium governance vote {proposal.hex()}`; then run this again"
+        )
+    _renew_card(config.folder / CARD_FILE, new, wallet)
+    return Answer(value, f"{config.folder} has the key {new.public.hex()}: start the node, and make a backup")
 
 
 def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:

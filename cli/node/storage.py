@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,12 +16,11 @@ from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
 from consilium.cli.node.backup import missing_lines
 from consilium.client.rpc.streaming import download
+from consilium.client.user_files import whole_file
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
-from consilium.runtime import files
 from consilium.runtime.clock import wall_ms
 
-PART_SUFFIX: Final = ".part"
 MIB: Final = 1024 * 1024
 
 FolderArgument = Annotated[Path, argument("DIR", "The node's folder.")]
@@ -47,7 +45,7 @@ def backup(
     wallet. `consilium backup` backs up the whole institution.
     """
     config = node_config(folder)
-    with _whole_file(to) as file, report.progress("MiB copied") as progress:
+    with whole_file(to) as file, report.progress("MiB copied") as progress:
         size = _copy(config, folder, file, lambda done: progress(done // MIB, 0))
     return Answer({"file": str(to), "bytes": size}, f"{to}: {size} bytes")
 
@@ -181,25 +179,6 @@ def _checked(config: Config, report: Report) -> dict[str, Any]:
 
     with report.progress("checked") as progress:
         return check_stores(config, lambda _, done: progress(done, 0))
-
-
-@contextmanager
-def _whole_file(path: Path) -> Iterator[BinaryIO]:
-    """Write a new file under a temporary name, and rename it once it is complete and synced."""
-    if path.exists():
-        raise Refused("cli.unwritable", f"{path} exists")
-    part = path.with_name(path.name + PART_SUFFIX)
-    try:
-        with part.open("wb") as file:
-            os.chmod(part, files.SECRET_MODE)
-            yield file
-            file.flush()
-            os.fsync(file.fileno())
-        part.rename(path)
-    except OSError as error:
-        raise Refused("cli.unwritable", f"{path}: {error}") from None
-    finally:
-        part.unlink(missing_ok=True)
 
 
 @contextmanager

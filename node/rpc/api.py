@@ -169,6 +169,12 @@ class NodeApi(Protocol):
         """The value under a state key at the newest certified height, and that height."""
         ...
 
+    async def exposed_patients(
+        self, institution: bytes, until_ms: int, after: bytes
+    ) -> tuple[list[bytes], bytes | None]:
+        """Search one page of the state for exposed patients. Also return where the next page begins, or None."""
+        ...
+
     async def state_receipt(self, key: bytes, height: int | None, since: int | None = None) -> bytes:
         """Return an encoded receipt for a key's value or absence at `height` (by default the newest certified).
 

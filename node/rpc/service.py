@@ -35,6 +35,7 @@ from consilium.node.services.proxy.api import CallForwarder
 from consilium.node.services.relay.api import RelayApi
 from consilium.node.services.signaling.api import SignalingApi
 from consilium.node.services.staff_directory.service import StaffDirectory
+from consilium.node.stores.exposed_patients import exposed_page
 from consilium.node.stores.receipts import ReceiptBuilder
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore, Place
@@ -140,6 +141,12 @@ class Service:
         if self._own_records is None:
             raise Refused("readings.not_yours")
         return self._own_records
+
+    async def exposed_patients(
+        self, institution: bytes, until_ms: int, after: bytes
+    ) -> tuple[list[bytes], bytes | None]:
+        """See `NodeApi.exposed_patients`."""
+        return await asyncio.to_thread(exposed_page, self._store, institution, until_ms, after)
 
     async def staff_names(self, asked: StaffNamesRequest) -> SignedNames:
         """See `NodeApi.staff_names`."""

@@ -119,7 +119,7 @@ DOCUMENTS: Final[Mapping[str, int]] = {
         )
     },
     disclosures.PROOF_FORMAT: disclosures.PROOF_VERSION,
-    "consilium-wallet": int(file.MAGIC.removeprefix(file.MAGIC_WORD)),
+    "consilium-wallet": int(file.MAGIC_5.removeprefix(file.MAGIC_WORD)),
 }
 """The newest version of each file format that names itself in text."""
 

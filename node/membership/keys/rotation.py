@@ -1,7 +1,8 @@
-"""Rotate an institution's signing key or node key while the node runs.
+"""Rotate an institution's signing key, encryption keys or node key while the node runs.
 
 An interrupted rotation resumes from the wallet file. The new key is saved before the ledger learns it, and the old
-key is revoked only after every user of the wallet has switched.
+key is revoked only after every user of the wallet has switched. New encryption keys are published only after every
+user of the wallet can decrypt with them.
 """
 
 from __future__ import annotations
@@ -9,13 +10,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from nacl.utils import random
 
-from consilium.client.operations.identity import identity
+from consilium.client.operations.identity import identity, keys
+from consilium.client.operations.network.rules import shared_version
 from consilium.client.session import Session
 from consilium.client.wallet import HeldWallet, Signing, Wallet
+from consilium.client.wallet.generations import GENERATIONS_MAX, Generations
 from consilium.client.wallet.recovery_words import key_entry
 from consilium.config.institution_wallet import LOOK_EVERY_S
 from consilium.contracts.network.ballot import REPLACED
@@ -24,6 +27,8 @@ from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
+SHARED_VERSION_MIN: Final = 5
+"""The first protocol version in which encryption keys can be replaced."""
 TAKEN_WITHIN_S: Final = 30.0
 ASK_EVERY_S: Final = 0.5
 OTHERS_S: Final = 2 * LOOK_EVERY_S
@@ -31,6 +36,73 @@ OTHERS_S: Final = 2 * LOOK_EVERY_S
 
 Save = Callable[[Wallet, Wallet], Wallet]
 """Saves the differences between two wallet versions, and returns the file's resulting contents."""
+
+
+class Replacement(NamedTuple):
+    """The result of `replace_keys`. `others` are the identity's further signing keys, which it may have revoked."""
+
+    revoked: bytes
+    key: bytes
+    others: list[bytes]
+    has_new_encryption_keys: bool
+
+
+async def require_supported(session: Session) -> None:
+    """Check that the network's protocol version can replace encryption keys. Raises Refused `keys.needs_upgrade`."""
+    if (version := await shared_version(session)) < SHARED_VERSION_MIN:
+        raise Refused("keys.needs_upgrade", f"it has version {version}, and this needs {SHARED_VERSION_MIN}")
+
+
+def with_next_keys(wallet: Wallet) -> Wallet:
+    """Return a copy with a next signing key and next encryption keys, which it does not use yet. This is idempotent."""
+    known = wallet.replacing
+    return _with_pending(wallet).with_signing(Signing(known.seed, known.coming or random(SEED_BYTES), None))
+
+
+def on_next_keys(wallet: Wallet) -> Wallet:
+    """Return a copy of the result of `with_next_keys` that uses those keys."""
+    return _activated(wallet).with_signing(Signing(wallet.replacing.coming, None, None))
+
+
+def _with_pending(wallet: Wallet) -> Wallet:
+    known = wallet.generations
+    if known.pending is None and len(known.seeds) >= GENERATIONS_MAX:
+        raise Refused("wallet.full", f"a wallet's keys can be replaced at most {GENERATIONS_MAX} times")
+    return wallet.with_generations(Generations(known.seeds, known.pending or random(SEED_BYTES)))
+
+
+def _activated(wallet: Wallet) -> Wallet:
+    return wallet.with_generations(Generations(wallet.generations.known))
+
+
+async def replace_keys(
+    session: Session, wallet: HeldWallet, save: Save, *, revoke_others: bool = False
+) -> Replacement:
+    """Rotate an institution's signing key and, if the protocol version allows it, its encryption keys.
+
+    Raises Refused as `replace_signing_key`, and `keys.*`.
+    """
+
+    async def store(changed: Wallet) -> None:
+        wallet.take(await asyncio.to_thread(save, wallet.as_it_is(), changed))
+
+    is_supported = await shared_version(session) >= SHARED_VERSION_MIN
+    if is_supported:
+        await store(_with_pending(wallet))
+    old, new = await replace_signing_key(session, wallet, save)
+    others = [key for key in (await session.identity_of(session.identity)).keys if key != new]
+    for key in others if revoke_others else []:
+        await identity.revoke_key(session, key)
+    if is_supported:
+        renewed = _activated(wallet)
+        if (await session.identity_of(session.identity)).encryption_key != renewed.encryption_public:
+            await keys.replace_encryption_keys(session, renewed)
+        await store(renewed)
+        if not await _until(lambda: _is_taken(session, "encryption_key", renewed.encryption_public)):
+            raise Refused(
+                "wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; it still uses the old encryption key"
+            )
+    return Replacement(old, new, others, is_supported)
 
 
 async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) -> tuple[bytes, bytes]:
@@ -53,7 +125,7 @@ async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) 
         known = Signing(known.coming, None, wallet.signing.public)
         await step(known)
     old = known.former or b""
-    if not await _until(lambda: _is_taken(session, wallet.signing)):
+    if not await _until(lambda: _is_taken(session, "key", wallet.signing.public)):
         raise Refused("wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; the old key is still valid")
     await asyncio.sleep(OTHERS_S)
     entry = await key_entry(session.rpc, old)
@@ -63,10 +135,10 @@ async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) 
     return old, wallet.signing.public
 
 
-async def _is_taken(session: Session, key: SigningKey) -> bool:
-    """Return whether the node signs with this key or has no wallet."""
+async def _is_taken(session: Session, name: str, key: bytes) -> bool:
+    """Return whether the node uses this public key or has no wallet."""
     said: dict[str, str] = (await session.rpc.status()).get("wallet") or {}
-    return said.get("key", key.public.hex()) == key.public.hex()
+    return said.get(name, key.hex()) == key.hex()
 
 
 async def replace_node_key(session: Session, old: SigningKey, new: SigningKey) -> None:

@@ -147,7 +147,7 @@ def test_what_is_cut_off_says_so_wherever_it_is_cut(raw: bytes) -> None:
         b"\x99\x02" + TRANSACTION[2:] + b"\xc0",
         GENESIS.replace(b"genesis/1", b"genesis/9"),
         BACKUP[:7] + b"\x02" + BACKUP[8:],
-        WALLET.replace(b"wallet 3", b"wallet 4"),
+        WALLET.replace(b"wallet 3", b"wallet 6"),
     ],
 )
 def test_what_a_newer_program_wrote_says_so(raw: bytes) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -11,6 +12,7 @@ from consilium.client import wallet as wallets
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import HeldWallet, Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.client.wallet.recovery_words import key_entry
 from consilium.config import institution_wallet
 from consilium.config.institution_wallet import InstitutionWallet
@@ -59,6 +61,38 @@ async def replace(folder: NodeFolder, rpc: RpcClient, killed_at: int = 0, writte
     return new
 
 
+async def test_the_encryption_keys_are_replaced_although_the_command_is_killed_at_each_step(
+    folder: NodeFolder,
+) -> None:
+    path, secret = folder.path / "institution.wallet", read_secret(folder.path / cluster.PASSPHRASE_FILE)
+
+    async def run(rpc: RpcClient, is_killed: Callable[[Wallet], bool]) -> Wallet:
+        def save(before: Wallet, after: Wallet) -> Wallet:
+            if is_killed(after):
+                raise Killed
+            return wallets.save_change(before, after, path, secret, LOCAL_COST)
+
+        held = HeldWallet(wallets.load(path, secret))
+        await rotation.replace_keys(Session(rpc, await rpc.genesis(), held, certified=True), held, save)
+        return held
+
+    async with started(folder) as (_, rpc):
+        old = wallets.load(path, secret)
+        # The second run dies after the ledger has the new keys, and before the wallet uses them.
+        for is_killed in (lambda after: after.replacing.coming, lambda after: after.generations.seeds):
+            with pytest.raises(Killed):
+                await run(rpc, is_killed)
+        new = await run(rpc, lambda after: False)
+        known = identity.IDENTITIES.decode((await rpc.state(identity.IDENTITIES.key(old.identity)))[0])
+        assert (len(new.generations.seeds), new.generations.pending) == (1, None)
+        assert (known.encryption_key, known.author_point) == (new.encryption_public, new.point)
+        assert (
+            (await rpc.status())["wallet"]["encryption_key"]
+            == new.encryption_public.hex()
+            != old.encryption_public.hex()
+        )
+
+
 @pytest.mark.parametrize("written", [False, True])
 async def test_a_key_is_replaced_however_often_the_command_is_killed(
     folder: NodeFolder, written: bool
@@ -70,7 +104,8 @@ async def test_a_key_is_replaced_however_often_the_command_is_killed(
                 await replace(folder, rpc, writing, written)
         new = await replace(folder, rpc)
         said = await rpc.status()
-        assert said["wallet"] == {"key": new.hex(), "problem": ""}
+        unchanged = running.institution.encryption_public.hex()
+        assert said["wallet"] == {"key": new.hex(), "encryption_key": unchanged, "problem": ""}
         raw, _ = await rpc.state(identity.IDENTITIES.key(running.institution.identity))
         assert raw is not None
         assert identity.IDENTITIES.decode(raw).keys == [new]

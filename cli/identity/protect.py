@@ -1,0 +1,103 @@
+"""`consilium keys protect`: choose where the passphrase of an institution's wallet comes from."""
+
+from __future__ import annotations
+
+import secrets
+from pathlib import Path
+from typing import Annotated, Final
+
+import msgspec
+import typer
+
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
+from consilium.cli.context.nodes import node_config, wallet_passphrase
+from consilium.client import wallet as wallets
+from consilium.config import wallet_passphrase as sources
+from consilium.config.editor import change_config
+from consilium.config.layout import CONFIG_FILE, PASSPHRASE_FILE, wallet_path
+from consilium.config.loader import Config
+from consilium.config.pkcs11_token import token_passphrase
+from consilium.config.sections import CustodianSection
+from consilium.runtime import files
+from consilium.runtime.hardening import PIN_VARIABLE
+
+PASSPHRASE_BYTES: Final = 32
+_SOURCE_KEYS: Final = (
+    "passphrase_file",
+    "passphrase_command",
+    "pkcs11_module",
+    "pkcs11_token",
+    "pkcs11_key",
+    "pkcs11_pin_file",
+)
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command to `consilium keys`."""
+    examples = example(
+        "consilium keys protect demo/node-0 --pkcs11-module /usr/lib/softhsm/libsofthsm2.so --pkcs11-token st-anna",
+        "consilium keys protect demo/node-0 -- pass show consilium/wallet",
+    )
+    app.command("protect", epilog=examples)(protect)
+
+
+@reported
+def protect(
+    folder: Annotated[Path, argument("DIR", "The folder of a node or gateway.")],
+    command: Annotated[
+        list[str] | None, argument("[COMMAND]...", "After `--`, a program that prints the new passphrase.")
+    ] = None,
+    module: Annotated[str, option("--pkcs11-module FILE", "The PKCS#11 library of a token.")] = "",
+    token: Annotated[str, option("--pkcs11-token LABEL", "The token's label.")] = "",
+    key: Annotated[
+        str, option("--pkcs11-key LABEL", "The label of its key, which is generated if it does not exist.")
+    ] = CustodianSection().pkcs11_key,
+    pin_file: Annotated[
+        Path | None,
+        option(
+            "--pkcs11-pin-file FILE", f"A file (mode 0600) with the user PIN. Without it, {PIN_VARIABLE}."
+        ),
+    ] = None,
+    in_folder: Annotated[
+        bool, option("--in-folder", "Return to a random passphrase in a file of the folder.")
+    ] = False,
+) -> Answer:
+    """Protect the institution's wallet with a key in a PKCS#11 token, or with a passphrase that a program prints.
+
+    The command encrypts the wallet again, changes the configuration, and deletes the folder's passphrase file. A
+    running node is not interrupted. If the command is interrupted, run it again.
+    """
+    if [bool(command), bool(module), in_folder].count(True) != 1 or bool(module) != bool(token):
+        raise typer.BadParameter("give --pkcs11-module with --pkcs11-token, or a command, or --in-folder")
+    config = node_config(folder)
+    wanted = CustodianSection(
+        wallet_file=config.custodian.wallet_file,
+        passphrase_file=PASSPHRASE_FILE if in_folder else "",
+        passphrase_command=command or [],
+        passphrase_command_timeout_s=config.custodian.passphrase_command_timeout_s,
+        pkcs11_module=module,
+        pkcs11_token=token,
+        pkcs11_key=key,
+        pkcs11_pin_file=str(pin_file.resolve()) if module and pin_file else "",
+    )
+    old = wallet_passphrase(config)
+    wallets.change_passphrase(wallet_path(config), old, _new_passphrase(config, wanted))
+    change_config(folder / CONFIG_FILE, {f"custodian.{name}": getattr(wanted, name) for name in _SOURCE_KEYS})
+    if not in_folder:
+        (config.folder / PASSPHRASE_FILE).unlink(missing_ok=True)
+    source = "token" if module else "command" if command else "file"
+    value = {"file": str(wallet_path(config)), "source": source}
+    return Answer(
+        value, f"the passphrase of {wallet_path(config)} now comes from the {source}: make a new backup"
+    )
+
+
+def _new_passphrase(config: Config, wanted: CustodianSection) -> str:
+    changed = msgspec.structs.replace(config, custodian=wanted)
+    if wanted.pkcs11_module:
+        return token_passphrase(changed, create=True)
+    if wanted.passphrase_file and not (config.folder / wanted.passphrase_file).exists():
+        files.create_secret(config.folder / wanted.passphrase_file, secrets.token_hex(PASSPHRASE_BYTES))
+    return sources.wallet_passphrase(changed)

@@ -1,0 +1,86 @@
+"""Replace a validator's lost key by vote. Its node cannot run, so the institution signs through another member's."""
+
+from __future__ import annotations
+
+import asyncio
+
+from consilium.client.operations.identity import keys
+from consilium.client.operations.network import governance
+from consilium.client.session import Session
+from consilium.config.loader import Config
+from consilium.contracts.network import ballot
+from consilium.contracts.network.key_switch import replacement_digest
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.errors import Refused
+from consilium.node.membership.keys import node_key
+from consilium.node.membership.keys.rotation import require_supported
+from consilium.node.stores.disk import CHAIN_FOLDER, PROMISE_FOLDER
+from consilium.runtime.files import load_node_key, sync_folder
+from consilium.runtime.locks import folder_lock
+
+
+async def replace_lost_key(
+    session: Session, config: Config, lost: bytes | None
+) -> tuple[SigningKey, bytes | None]:
+    """Propose a new key for the institution's validator, or install it if the members have accepted it.
+
+    Args:
+        session: The institution's session on another member's node.
+        config: The configuration of the stopped node.
+        lost: The validator's key. It may be None if the institution has one validator.
+
+    Returns:
+        The new key, and the open proposal, or None once the key is installed.
+
+    Raises:
+        Refused: `governance.*`, `keys.needs_upgrade`, or `store.locked` if the node is running.
+    """
+    await require_supported(session)
+    validators = (await session.rpc.status())["validators"]
+    own = [bytes.fromhex(one["key"]) for one in validators if one["institution"] == session.identity.hex()]
+    present = None if node_key.coming_path(config).exists() else _readable_key(config)
+    if present is not None and present.public in own and lost is None:
+        return present, None
+    new = await asyncio.to_thread(node_key.coming_key, config)
+    proposed, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
+    for line in proposed:
+        change = line.value.change
+        if isinstance(change, ballot.ReplaceValidator) and change.new == new.public:
+            if line.standing(time_ms) == "open":
+                return new, line.proposal
+            if line.value.outcome == "accepted" and (
+                retired := await session.state(ballot.RETIRED, change.old)
+            ):
+                await asyncio.to_thread(_install, config, retired.height)
+                return new, None
+    if lost is None and len(own) != 1:
+        raise Refused(
+            "governance.not_validator", f"the institution has {len(own)} validators; name one with --old-key"
+        )
+    old = lost or own[0]
+    digest = replacement_digest(
+        chain_id=session.chain_id, institution=session.identity, old=old, new=new.public
+    )
+    change = ballot.ReplaceValidator(session.identity, old, new.public, new.sign(digest))
+    return new, (await keys.propose(session, change))[0]
+
+
+def _readable_key(config: Config) -> SigningKey | None:
+    try:
+        return load_node_key(config.key_path)
+    except Refused:
+        return None
+
+
+def _install(config: Config, height: int) -> None:
+    """Switch the stopped node to its pending key, which votes from `height`."""
+    if (
+        not (config.data_dir / PROMISE_FOLDER).exists()
+        and not (config.data_dir / node_key.LEFT_FOLDER).exists()
+    ):
+        node_key.coming_path(config).replace(config.key_path)  # The data is lost too, and a restore follows.
+        sync_folder(config.key_path.parent)
+        return
+    with folder_lock(config.data_dir / CHAIN_FOLDER):
+        node_key.finish(config)
+        node_key.begin(config, height)

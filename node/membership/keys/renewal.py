@@ -1,0 +1,326 @@
+"""Renew the keys of all patients who are exposed to an institution, after a theft or its departure.
+
+A managed patient gets new wallet keys and new epochs in one transaction. Any other patient gets new epochs for the
+compartments whose whole secret the institution held, once a vote allows it. Progress is read from the ledger and from
+`renewal_store`, so an interrupted run resumes when it is repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+from typing import Final, TypeVar
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.linking.accounts import as_patient
+from consilium.client.operations.charts import guests
+from consilium.client.operations.identity import keys
+from consilium.client.operations.network import governance
+from consilium.client.rpc.exposure import exposed_patients
+from consilium.client.session import RefusedByLedger, Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.network import ballot
+from consilium.contracts.people import identity, key_history, representation
+from consilium.contracts.records import exposure, records, tombstones
+from consilium.database.managed_wallets import ManagedWallets, Passphrase, StoredWallet
+from consilium.database.wallet_folder import KEY_DIGITS
+from consilium.ledger.crypto import SEED_BYTES, SigningKey
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.node.membership.keys.new_epochs import EpochDealer
+from consilium.node.membership.keys.renewal_store import NewKeys, PendingRenewal, RenewalStore
+
+PATIENTS_AT_ONCE: Final = 16
+"""The number of concurrent renewals. Each makes one relayed call to each custodian at a time."""
+PATIENTS_LISTED_MAX: Final = 100
+LOCK_TIMEOUT_S: Final = 1.0
+_TEMPORARY: Final = ("quota.", "transaction.", "keys.not_authorised")
+"""After these rejections, a transaction from an interrupted run could still succeed, so its keys must be kept."""
+
+_T = TypeVar("_T")
+
+
+@dataclass(slots=True)
+class Outcome:
+    """The number of patients for each result, and the first failures with their reasons."""
+
+    counts: Counter[str] = field(default_factory=Counter)
+    failures: dict[bytes, str] = field(default_factory=dict)
+    managed_elsewhere: list[bytes] = field(default_factory=list)
+    """The first accounts that the exposed institution no longer manages, although it has their wallets."""
+    proposal: bytes | None = None
+    """The proposal that the members must accept before the renewal can finish."""
+
+
+async def renewal_vote(session: Session, institution: bytes, renewer: bytes) -> ballot.Renewal | bytes:
+    """Return the renewer's current authorisation, or the id of an open proposal for it, which this makes if necessary.
+
+    A vote from before the institution's last key replacement concerned an earlier theft, and does not count.
+    """
+
+    async def authorised() -> ballot.Renewal | None:
+        known = await session.state(ballot.RENEWALS, institution)
+        if known is None or known.renewer != renewer or await session.tip_ms() >= known.expires_ms:
+            return None
+        return known if known.voted_ms >= (await _replaced_ms(session, institution) or 0) else None
+
+    if (known := await authorised()) is not None:
+        return known
+    change = ballot.RenewKeys(institution, renewer)
+    proposal = await open_proposal(session, change) or (await keys.propose(session, change))[0]
+    return await authorised() or proposal
+
+
+async def open_proposal(session: Session, change: ballot.KeyChange) -> bytes | None:
+    """Return the id of an open proposal for a change, or None."""
+    lines, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
+    found = (one for one in lines if one.value.change == change and one.standing(time_ms) == "open")
+    return next((one.proposal for one in found), None)
+
+
+async def renew_patients(
+    session: Session,
+    wallets: ManagedWallets,
+    passphrase: Passphrase,
+    *,
+    exposed: bytes,
+    handover: Iterable[Wallet] = (),
+    progress: Callable[[Outcome], None] = lambda outcome: None,
+) -> Outcome:
+    """Renew every patient who is exposed to an institution, as far as the members' vote allows.
+
+    Args:
+        session: The renewer's session, with its own node's token.
+        wallets: The renewer's managed wallets.
+        passphrase: Returns the operator's passphrase, for wallets that have one.
+        exposed: The renewer itself after a theft, or the departing institution.
+        handover: The managed wallets of the departing institution.
+        progress: Called with the outcome so far.
+
+    Raises:
+        Refused: `keys.not_replaced`, `keys.bad_handover`, `database.*`, `rpc.*` or `governance.*`.
+    """
+    async with wallets.database.exclusive("key renewal", LOCK_TIMEOUT_S):
+        store = await asyncio.to_thread(RenewalStore, wallets.database)
+        run = _Run(
+            session, wallets, passphrase, store, await EpochDealer.of(session, exposed), exposed, progress
+        )
+        await run.each(_in_pages(store.all()), lambda one: one.patient, run.resume)
+        if exposed == session.identity:
+            if (since_ms := await _replaced_ms(session, exposed)) is None:
+                raise Refused("keys.not_replaced", exposed.hex())
+            await run.each(_in_pages(wallets.accounts_in_pages()), bytes, partial(run.managed, since_ms))
+        vote = await renewal_vote(session, exposed, session.identity)
+        if isinstance(vote, bytes):
+            run.outcome.proposal = vote
+            return run.outcome
+        await run.each(_in_pages(handover), lambda one: one.identity, run.received)
+        await run.each(
+            exposed_patients(session.rpc, exposed, vote.voted_ms), bytes, partial(run.absent, vote)
+        )
+        return run.outcome
+
+
+@dataclass(slots=True)
+class _Run:
+    """One run of `renew_patients`. The methods for one patient return the name under which it is counted, or None."""
+
+    session: Session
+    wallets: ManagedWallets
+    passphrase: Passphrase
+    store: RenewalStore
+    dealer: EpochDealer
+    exposed: bytes
+    progress: Callable[[Outcome], None]
+    outcome: Outcome = field(default_factory=Outcome)
+
+    async def each(
+        self,
+        pages: AsyncIterator[Sequence[_T]],
+        patient_of: Callable[[_T], bytes],
+        renew: Callable[[_T], Awaitable[str | None]],
+    ) -> None:
+        """Renew patients concurrently. One patient's failure is recorded and does not stop the others."""
+
+        async def attempt(item: _T) -> None:
+            try:
+                if (result := await renew(item)) is not None:
+                    self.outcome.counts[result] += 1
+                if (
+                    result == "managed_elsewhere"
+                    and len(self.outcome.managed_elsewhere) < PATIENTS_LISTED_MAX
+                ):
+                    self.outcome.managed_elsewhere.append(patient_of(item))
+            except Refused as refusal:
+                self.outcome.counts["failed"] += patient_of(item) not in self.outcome.failures
+                if len(self.outcome.failures) < PATIENTS_LISTED_MAX:
+                    self.outcome.failures.setdefault(patient_of(item), str(refusal))
+
+        async for page in pages:
+            for start in range(0, len(page), PATIENTS_AT_ONCE):
+                await asyncio.gather(*map(attempt, page[start : start + PATIENTS_AT_ONCE]))
+                self.progress(self.outcome)
+                await self.session.rpc.status()  # If the node has stopped, this ends the run.
+
+    async def managed(self, since_ms: int, patient: bytes) -> str | None:
+        """Renew a patient whose wallet the institution held when it replaced its own keys at `since_ms`."""
+        if await self.session.state(identity.IDENTITIES, patient) is None:
+            return "not_enrolled"
+        if await self._manager_of(patient) != self.session.identity:
+            return "managed_elsewhere"
+        if (await _replaced_ms(self.session, patient) or 0) > since_ms:
+            return None
+        await asyncio.to_thread(
+            self._open, patient
+        )  # A wallet that does not open must leave no pending renewal.
+        return await self._renew(patient, exposure.accepts_records, is_managed=True)
+
+    async def received(self, wallet: Wallet) -> str | None:
+        """Take over a patient whose wallet the departing institution has handed over."""
+        if await self.session.state(identity.IDENTITIES, wallet.identity) is None:
+            return None  # The account was never enrolled, so it has no records.
+        manager = await self._manager_of(wallet.identity)
+        if manager != self.exposed:
+            return None if manager == self.session.identity else "managed_elsewhere"
+        return await self._renew(
+            wallet.identity, exposure.accepts_records, is_managed=True, received=wallet.encoded()
+        )
+
+    async def absent(self, vote: ballot.Renewal, patient: bytes) -> str | None:
+        """Start new epochs for the exposed compartments of a patient who does not take part."""
+        is_own = self.exposed == self.session.identity == await self._manager_of(patient)
+        if is_own and await asyncio.to_thread(self.wallets.of_account, patient) is not None:
+            renewed_ms, since_ms = [
+                await _replaced_ms(self.session, one) or 0 for one in (patient, self.exposed)
+            ]
+            if renewed_ms > since_ms:
+                return None
+        return await self._renew(
+            patient, lambda state, one, _: exposure.is_exposed(state, one, self.exposed, vote.voted_ms)
+        )
+
+    async def resume(self, renewal: PendingRenewal) -> str | None:
+        """Finish an interrupted renewal. If the ledger has made it obsolete, the later steps prepare another."""
+        try:
+            return await self._finish(renewal)
+        except RefusedByLedger as refusal:
+            if refusal.code.startswith(_TEMPORARY):
+                raise
+            return None
+
+    async def _renew(
+        self,
+        patient: bytes,
+        is_due: Callable[[StateReader, bytes, records.Compartment], bool],
+        *,
+        is_managed: bool = False,
+        received: bytes | None = None,
+    ) -> str | None:
+        def due(state: StateReader) -> dict[bytes, bool] | None:
+            if tombstones.patient_erased(state, patient):
+                return None
+            opened = records.PATIENTS.get(state, patient)
+            found = {
+                one: records.COMPARTMENTS.get(state, one) for one in (opened.compartments if opened else [])
+            }
+            return {one: known.general for one, known in found.items() if known and is_due(state, one, known)}
+
+        compartments = await CertifiedState(self.session.rpc).judge(due)
+        if compartments is None or not (compartments or is_managed):
+            return None
+        new = [await self.dealer.generate(one, general=general) for one, general in compartments.items()]
+        seeds = secrets.token_bytes(SEED_BYTES), secrets.token_bytes(SEED_BYTES)
+        new_keys = NewKeys(*seeds, [one.secret for one in new], received) if is_managed else None
+        epochs, shares = [one.public for one in new], [one.shares for one in new]
+        renewal = PendingRenewal(patient, self.exposed, epochs, shares, new_keys)
+        if not await asyncio.to_thread(self.store.add, renewal):
+            raise Refused("keys.unfinished", "an earlier renewal of this patient is still pending")
+        return await self._finish(renewal)
+
+    async def _finish(self, renewal: PendingRenewal) -> str:
+        if not await self._is_committed(renewal):
+            try:
+                await self._submit(renewal)
+            except RefusedByLedger as refusal:
+                if not await self._is_committed(
+                    renewal
+                ):  # An interrupted run's transaction may have come first.
+                    if not refusal.code.startswith(_TEMPORARY):
+                        await asyncio.to_thread(self.store.remove, renewal.patient)
+                    raise
+        if renewal.keys is not None:
+            await asyncio.to_thread(self._install, renewal.patient, renewal.keys)
+        await self.dealer.deliver(renewal)
+        if renewal.keys is not None:
+            await self._end_share_links(renewal.patient)
+        await asyncio.to_thread(self.store.remove, renewal.patient)
+        if renewal.keys is None:
+            return "new_epochs"
+        return "new_keys" if renewal.keys.received is None else "taken_over"
+
+    async def _end_share_links(self, patient: bytes) -> None:
+        """End a managed patient's share links, because the old wallet can recover them, and they open new records."""
+        own = as_patient(self.session, await asyncio.to_thread(self._open, patient))
+        for link in await guests.links(own):
+            if link.standing == "active":
+                await guests.dismiss(own, link.guest)
+
+    async def _is_committed(self, renewal: PendingRenewal) -> bool:
+        if renewal.keys is not None:
+            return (
+                await self.session.state(identity.KEYS, SigningKey(renewal.keys.signing_seed).public)
+                is not None
+            )
+        first = renewal.epochs[0]
+        known = await self.session.state(
+            records.EPOCHS, first.epoch.compartment, records.epoch_bytes(first.number)
+        )
+        return known is not None and known.point == first.epoch.commitments[0]
+
+    async def _submit(self, renewal: PendingRenewal) -> None:
+        if renewal.keys is None:
+            await keys.begin_epochs(self.session, renewal.institution, renewal.patient, renewal.epochs)
+            return
+        received = renewal.keys.received
+        old = (
+            await asyncio.to_thread(self._open, renewal.patient)
+            if received is None
+            else Wallet.decoded(received)
+        )
+        await keys.replace_patient(self.session, old, renewal.keys.added_to(old), renewal.epochs)
+
+    def _open(self, patient: bytes) -> Wallet:
+        if (stored := self.wallets.of_account(patient)) is None:
+            raise Refused("wallet.missing", f"this institution has no wallet for account {patient.hex()}")
+        return self.wallets.open(stored, self.passphrase)
+
+    def _install(self, patient: bytes, new: NewKeys) -> None:
+        """Store a managed wallet's new keys. This is idempotent."""
+        if new.received is None:
+            before = self._open(patient)
+            self.wallets.save_change(patient, before, new.added_to(before), self.passphrase)
+            return
+        # The predecessor's record numbers may denote other people here, so a received wallet matches no identifier.
+        known = self.wallets.of_account(patient)
+        digits = secrets.token_hex(KEY_DIGITS) if known is None else known.digits
+        self.wallets.put(StoredWallet.of(new.added_to(Wallet.decoded(new.received)), digits))
+
+    async def _manager_of(self, patient: bytes) -> bytes | None:
+        state = CertifiedState(self.session.rpc)
+        return (await state.judge(lambda known: representation.account_of(known, patient))).manager
+
+
+async def _replaced_ms(session: Session, who: bytes) -> int | None:
+    return await CertifiedState(session.rpc).judge(lambda state: key_history.replaced_ms(state, who))
+
+
+async def _in_pages(items: Iterable[_T]) -> AsyncIterator[Sequence[_T]]:
+    """Read a blocking iterable in a thread, PATIENTS_AT_ONCE items at a time."""
+    remaining = iter(items)
+    while page := await asyncio.to_thread(lambda: list(islice(remaining, PATIENTS_AT_ONCE))):
+        yield page
