@@ -79,6 +79,7 @@ def certified_value(proved: Certified) -> dict[str, Any]:
                 "attested": len(key.attested),
                 "suffice": key.suffice,
                 "destroyed": key.destroyed,
+                "former_custodians": [one.hex() for one in key.former],
             }
             for key in proved.keys
         ],
@@ -126,6 +127,10 @@ def describe_certificate(value: dict[str, Any]) -> str:
             f"Key of compartment {key['compartment']}, epoch {key['epoch']}: {key['attested']} of "
             f"{key['custodians']} custodians attested, {key['suffice']} suffice."
             for key in value["keys"]
+        ),
+        *(
+            f"Former custodian: {one}."
+            for one in sorted({one for key in value["keys"] for one in key["former_custodians"]})
         ),
         f"According to the node, {len(value['recipients'])} readers had access before the erasure:",
         *(f"  {one['reader']}, last on {when(one['last_ms'])}" for one in value["recipients"]),

@@ -11,7 +11,7 @@ export const MAGIC = "consilium erasure certificate ";
 const VERSION = "1";
 const BYTES_MAX = 64 * 1024 * 1024;
 const RECEIPT_BYTES_MAX = 16 * 1024 * 1024;
-const [HOLDERS_MAX, EPOCHS_MAX, RECIPIENTS_MAX] = [256, 512, 10_000];
+const [HOLDERS_MAX, EPOCHS_MAX, RECIPIENTS_MAX] = [256, 1024, 10_000];
 const CODE = "erasure.bad_certificate";
 
 const receipt = (r) => r.bin(RECEIPT_BYTES_MAX);
@@ -59,8 +59,11 @@ export async function verifyCertificate(bytes, genesis) {
     attested.set(proved.sender, proved.timeMs);
     if (proved.timeMs > newest.timeMs) newest = proved;
   }
-  const keys = [];
-  for (const one of made.epochs) keys.push(keyOf(await verifyReceipt(one, genesis), attested));
+  const entries = [];
+  for (const one of made.epochs) entries.push(await verifyReceipt(one, genesis));
+  const histories = entries.filter((one) => one.value && one.key?.startsWith(stateKey("sharing", "00".repeat(16), 0).slice(0, 2)));
+  const former = new Map(histories.map((one) => [one.key.slice(2), stateValue("sharing", fromHex(one.value)).former]));
+  const keys = entries.filter((one) => !histories.includes(one)).map((one) => keyOf(one, attested, former.get(one.key?.slice(2))));
   const { patient, records, compartment, basis } = asked.body;
   return { erasure: made.erasure, patient, records, compartment, basis, orderedBy: order.sender, orderedMs: order.timeMs,
     outcome: verdict.outcome, kept: verdict.kept, holders: verdict.holders, attested, keys, timeMs: newest.timeMs, sealedBy: newest.sealedBy,
@@ -74,11 +77,12 @@ function operationOf(proved, name) {
 }
 
 // Of whose n custodians k open something together: so n - k + 1 that destroyed their shares are enough.
-function keyOf(proved, attested) {
+function keyOf(proved, attested, former = []) {
   const prefix = stateKey("epoch", "00".repeat(16), 0);
   const isKey = proved.key?.length === prefix.length && proved.key.startsWith(prefix.slice(0, 2)) && proved.value !== null;
   require(isKey, CODE, "a receipt is of no compartment's key");
   const { custodians, commitments } = stateValue("epoch", fromHex(proved.value));
   const gone = custodians.filter((one) => attested.has(one)).length;
-  return { custodians: custodians.length, attested: gone, isDestroyed: gone >= custodians.length - commitments.length + 1 };
+  const isDestroyed = gone >= custodians.length - commitments.length + 1 && former.every((one) => attested.has(one));
+  return { custodians: custodians.length, attested: gone, isDestroyed, ...(former.length ? { former } : {}) };
 }

@@ -56,9 +56,13 @@ export async function erasureCertificate(session, id) {
   require(orders.length, "erasure.unknown", id);
   const places = await placesOf(session, known);
   const epochs = known.carried_out_ms === null ? [] : places.flatMap(([compartment, last]) =>
-    last === null ? [] : Array.from({ length: last + 1 }, (_, epoch) => stateKey("epoch", compartment, epoch)));
+    last === null ? [] : Array.from({ length: last + 1 }, (_, epoch) => [compartment, epoch]));
   const shared = [];
-  for (const key of epochs) shared.push(await receipt({ kind: "state", key }));
+  for (const place of epochs) {
+    shared.push(await receipt({ kind: "state", key: stateKey("epoch", ...place) }));
+    const hasFormer = (await session.state("sharing", ...place))?.former.length;
+    if (hasFormer) shared.push(await receipt({ kind: "state", key: stateKey("sharing", ...place) }));
+  }
   const recipients = await recipientsOf(session, known, new Set(places.map(([compartment]) => compartment)));
   const body = packed([1n, fromHex(id), orders[0], carried[0] ?? null, attestations, shared, recipients, new Uint8Array(32)]);
   // The checksum is the last field: two bytes that announce it, then 32.

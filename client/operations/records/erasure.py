@@ -19,6 +19,7 @@ from consilium.contracts.erasure import erasure_types, retention
 from consilium.contracts.people import identity
 from consilium.contracts.records import (
     records,
+    sharings,
     tombstones,
 )
 from consilium.contracts.registry import operation
@@ -285,15 +286,17 @@ async def _places(session: Session, known: erasure_types.Erasure) -> dict[bytes,
 
 
 async def _epochs(session: Session, known: erasure_types.Erasure) -> list[bytes]:
-    """Return the state keys of the epochs whose key shares the erasure destroys."""
+    """Return the state keys of the epochs whose key shares the erasure destroys, and of their former custodians."""
     if known.carried_out_ms is None:
         return []
-    return [
-        records.EPOCHS.key(compartment, records.epoch_bytes(epoch))
-        for compartment, last in (await _places(session, known)).items()
-        if last is not None
-        for epoch in range(last + 1)
-    ]
+    found = []
+    for compartment, last in (await _places(session, known)).items():
+        for number in map(records.epoch_bytes, range(0 if last is None else last + 1)):
+            found.append(records.EPOCHS.key(compartment, number))
+            history = await session.state(sharings.SHARINGS, compartment, number)
+            if history is not None and history.former:
+                found.append(sharings.SHARINGS.key(compartment, number))
+    return found
 
 
 async def _recipients(session: Session, known: erasure_types.Erasure) -> list[Recipient]:

@@ -27,7 +27,7 @@ from consilium.contracts.erasure.erasure_types import (
 )
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.records import records
+from consilium.contracts.records import records, sharings
 from consilium.ledger import codec
 from consilium.ledger.crypto import DIGEST_BYTES, Tag
 from consilium.ledger.errors import Refused
@@ -39,7 +39,8 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 
 CERTIFICATE_VERSION: Final = 1
 CERTIFICATE_BYTES_MAX: Final = 64 * 1024 * 1024
-EPOCHS_MAX: Final = 512
+EPOCHS_MAX: Final = 1_024
+"""The limit of receipts for 512 epochs, each of which may have one for its former custodians."""
 RECIPIENTS_MAX: Final = 10_000
 MAGIC_WORDS: Final = b"consilium erasure certificate "
 MAGIC: Final = MAGIC_WORDS + b"1\n"
@@ -82,7 +83,8 @@ class Certificate(codec.Wire, frozen=True):
 class KeyShares:
     """The custodians (n) and threshold (k) of one epoch's key, and which custodians attested destroying their share.
 
-    Once fewer than k shares remain, no copy of data encrypted to this key can be decrypted.
+    Once fewer than k shares remain, no copy of data encrypted to this key can be decrypted. The `former` custodians
+    held shares of an earlier sharing of the same key, so they must attest too.
     """
 
     compartment: bytes
@@ -90,6 +92,8 @@ class KeyShares:
     custodians: tuple[bytes, ...]
     threshold: int
     attested: tuple[bytes, ...]
+    former: tuple[bytes, ...] = ()
+    former_attested: tuple[bytes, ...] = ()
 
     @property
     def suffice(self) -> int:
@@ -99,7 +103,7 @@ class KeyShares:
     @property
     def destroyed(self) -> bool:
         """Whether enough custodians have attested that the key is unrecoverable."""
-        return len(self.attested) >= self.suffice
+        return len(self.attested) >= self.suffice and len(self.former_attested) == len(self.former)
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,9 +219,13 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
                 f"the attestation by {holder.hex()} is a duplicate, or is not from a holder of this erasure",
             )
         attested[holder] = proved.time_ms
-    shared = [
-        _key_shares(verify_receipt(receipt, genesis, trusted), attested) for receipt in certificate.epochs
-    ]
+    entries = [verify_receipt(receipt, genesis, trusted) for receipt in certificate.epochs]
+    former = {
+        one.key[1:]: sharings.SHARINGS.decode(one.value).former
+        for one in entries
+        if one.key is not None and one.value is not None and one.key[:1] == keys.SHARING
+    }
+    shared = [_key_shares(one, attested, former) for one in entries if (one.key or b"")[:1] != keys.SHARING]
     return Certified(
         erasure=certificate.erasure,
         patient=body.patient,
@@ -259,7 +267,7 @@ def _sender(proved: Proved) -> bytes:
     return proved.transaction.sender
 
 
-def _key_shares(proved: Proved, attested: dict[bytes, int]) -> KeyShares:
+def _key_shares(proved: Proved, attested: dict[bytes, int], former: dict[bytes, list[bytes]]) -> KeyShares:
     width = len(keys.EPOCH) + ID_BYTES + records.EPOCH_BYTES
     if proved.key is None or proved.value is None or proved.key[:1] != keys.EPOCH or len(proved.key) != width:
         raise Refused(
@@ -273,6 +281,8 @@ def _key_shares(proved: Proved, attested: dict[bytes, int]) -> KeyShares:
         custodians=tuple(epoch.custodians),
         threshold=epoch.threshold,
         attested=tuple(one for one in epoch.custodians if one in attested),
+        former=tuple(former.get(proved.key[1:], ())),
+        former_attested=tuple(one for one in former.get(proved.key[1:], ()) if one in attested),
     )
 
 
