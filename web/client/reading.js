@@ -19,6 +19,8 @@ const RECORDS_MAX = 256;
 const AT_ONCE = 64;
 const ATTEMPTS = 5;
 const PAUSE_MS = 500;
+const RESHARED_MS = 10_000;
+const RESHARING_CODES = /^(sealing\.|custodian\.(no_|not_ours|incomplete)|vault\.unknown)/;
 const PAGES_MAX = 4096;
 /** A longer envelope is read with `stream`. */
 const WHOLE_BYTES_MAX = 4 * 1024 * 1024;
@@ -60,6 +62,24 @@ export async function* read(session, records, purpose = "PATRQT", { progress = (
  * is not waited for, and who lies does no harm, while others are enough.
  */
 export async function fetchRecords(session, asked, progress = (count) => {}) {
+  for (let attempt = 1; ; attempt++) {
+    const found = await fetchOnce(session, asked, progress);
+    if (attempt === ATTEMPTS || !(await metResharing(session, asked, found.withheld))) return found;
+    await pause(PAUSE_MS);
+  }
+}
+
+async function metResharing(session, { decision }, withheld) {
+  const known = new Known(session);
+  for (const { record } of withheld.filter(({ refusal }) => RESHARING_CODES.test(refusal.code))) {
+    const entry = await known.state("record", record);
+    const history = entry && (await known.state("sharing", entry.compartment, entry.epoch));
+    if (history && history.shared_ms > decision.time_ms - RESHARED_MS) return true;
+  }
+  return false;
+}
+
+async function fetchOnce(session, asked, progress) {
   const verdicts = asked.decision.verdicts.map((one) => ({ ...one, records: one.records ?? [] }));
   const denied = verdicts.filter((one) => !one.allow).flatMap((one) =>
     one.records.map((record) => ({ record, refusal: new Refused("access.not_allowed", one.basis) })));

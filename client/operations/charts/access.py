@@ -19,7 +19,7 @@ from consilium.client.crypto import boxes, group, records as sealing
 from consilium.client.crypto.envelope import Context, ParsedEnvelope, SignedHeader, parse_anchored
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
-from consilium.client.custody import institutions, routing
+from consilium.client.custody import institutions, resharing, routing
 from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.custody.releases import (
     FETCH_BYTES_MAX as FETCH_BYTES_MAX,
@@ -164,6 +164,10 @@ class _LedgerCache:
             self._keys[place] = await compartment_key(self.session, *place)
         return self._keys[place]
 
+    def forget_keys(self) -> None:
+        """Drop the cached keys, whose commitments a re-sharing may have changed."""
+        self._keys.clear()
+
     async def allowed(self, asked: Asked) -> dict[bytes, records.Record | None]:
         """Return all records that the decision allows: those it lists, and the visible records of allowed
         compartments.
@@ -301,7 +305,8 @@ async def collect(
 ) -> Fetched:
     """Fetch and decrypt like `fetch`, but list every unreadable record as withheld, even if that is all of them.
 
-    If custodians are still copying a new record from its author, this waits for up to COPIED_S.
+    If custodians are still copying a new record from its author or switching to a new sharing, this waits
+    for up to COPIED_S.
 
     Args:
         asked: The access decision from `request`.
@@ -323,20 +328,33 @@ async def collect(
         try:
             found = await _collect(known, asked, custodians, envelope_bytes_max, opening)
         except Refused as refusal:
-            if not (
-                refusal.code == NOT_COPIED
-                and is_being_copied(asked, (await known.allowed(asked)).values())
-                and await attempts.pause()
-            ):
+            is_new = refusal.code == NOT_COPIED and is_being_copied(
+                asked, (await known.allowed(asked)).values()
+            )
+            whole = [Withheld(index, None, refusal) for index in range(len(asked.decision.verdicts))]
+            if not ((is_new or await _met_resharing(known, asked, whole)) and await attempts.pause()):
                 raise
         else:
             missing = [one.record for one in found.withheld if one.record and one.refusal.code == NOT_COPIED]
+            is_new = bool(missing) and is_being_copied(asked, (await known.entries(missing)).values())
             if not (
-                missing
-                and is_being_copied(asked, (await known.entries(missing)).values())
-                and await attempts.pause()
+                (is_new or await _met_resharing(known, asked, found.withheld)) and await attempts.pause()
             ):
                 return found
+        known.forget_keys()
+
+
+async def _met_resharing(known: _LedgerCache, asked: Asked, withheld: Sequence[Withheld]) -> bool:
+    """Return whether a re-sharing during this read may explain why records are withheld."""
+    suspect = [one for one in withheld if resharing.is_symptom(one.refusal)]
+    if not suspect:
+        return False
+    entries = await known.entries([one.record for one in suspect if one.record])
+    epochs = [(one.compartment, one.epoch) for one in entries.values() if one is not None]
+    for index, verdict in enumerate(asked.decision.verdicts):
+        if verdict.allow and verdict.compartment and any(one.verdict == index for one in suspect):
+            epochs.append((verdict.compartment, verdict.epoch))
+    return await resharing.overlapped(known.session, asked.decision.time_ms, epochs)
 
 
 def copy_attempts() -> Attempts:

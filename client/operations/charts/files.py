@@ -29,7 +29,7 @@ from consilium.client.crypto.record_streams import (
 )
 from consilium.client.crypto.records import data_key_with_partials
 from consilium.client.crypto.release import Partial, open_release
-from consilium.client.custody import institutions, routing
+from consilium.client.custody import institutions, resharing, routing
 from consilium.client.custody.encrypted_files import Note, Sealer, StagedFile, envelope_bytes, fingerprint
 from consilium.client.custody.partial_files import PartFile, part_bytes
 from consilium.client.custody.quorum_request import ConcurrentRequests
@@ -365,12 +365,16 @@ async def fetch(
             sources, others = await _sources(
                 asked, custodians, record, signature, key.threshold, opening, further
             )
+            first = await asyncio.to_thread(opening, sources)
             break
         except Refused as refusal:
             is_new = refusal.code == reading.NOT_COPIED and reading.is_being_copied(asked, [known])
-            if not is_new or not await attempts.pause():
+            is_reshared = resharing.is_symptom(refusal) and await resharing.overlapped(
+                session, asked.decision.time_ms, [(known.compartment, known.epoch)]
+            )
+            if not (is_new or is_reshared) or not await attempts.pause():
                 raise
-    first = await asyncio.to_thread(opening, sources)
+            key = await reading.compartment_key(session, known.compartment, known.epoch)
     await reading.check_author(session, first.header.key, known.author)
     with await asyncio.to_thread(PartFile, target) as part:
         await asyncio.to_thread(part.go_on, first)

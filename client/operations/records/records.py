@@ -258,6 +258,8 @@ async def deliver_shares(
         secret = patient.compartment_secret(identifier, number)
         if secret is None:
             continue
+        if secret.point == epoch.point and secret.commitments != tuple(epoch.commitments):
+            continue  # The custodians have re-shared the key, and repair its shares themselves.
         for one in epoch.custodians:
             if one not in keys:  # most compartments have the same custodians
                 keys[one] = (await session.identity_of(one)).encryption_key
