@@ -444,6 +444,20 @@ class CustodianSection(Section, frozen=True):
             "every block.",
         ),
     ] = 60_000
+    repair: Annotated[
+        bool,
+        Meta(
+            description="Whether the node starts repairs of key shares. It always helps with other nodes' repairs."
+        ),
+    ] = True
+    repair_delay_ms: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=86_400_000,
+            description="How long clients have to deliver a new epoch's shares before a repair.",
+        ),
+    ] = 10_000
 
 
 class PatientsSection(Section, frozen=True):

@@ -2056,6 +2056,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The key is not a removed validator, its institution runs another one, or the removal is already noted.",
             "Nothing to do.",
         ),
+        "custody.repair_pending": _entry(
+            "The node had not finished its repairs when the time limit ended.",
+            "Start every member's node and wait again. `consilium doctor DIR` says what a repair is waiting for.",
+        ),
         "custody.unconfirmed": _entry(
             "Too few of the new custodians have confirmed that they hold their shares.",
             "Start the custodians' nodes. The section `repair` of `consilium node status` names them.",

@@ -103,6 +103,12 @@ LETTERS_OF: Final = b"O"  # institution:16 -> private data items:u64 + their byt
 # ---- a custodian's store of shares
 SHARES_FORMAT: Final = 1
 SHARE: Final = b"K"  # compartment:16 + epoch:u64 -> key share, encrypted for the institution
+STAGED_SHARE: Final = (
+    b"p"  # compartment:16 + epoch:u64 + sender:16 + expiry:u64 + hash:8 -> uncommitted share
+)
+HANDED_KEY: Final = (
+    b"h"  # digest:32 -> key of an envelope's header or of conditions, encrypted for the institution
+)
 RELEASED: Final = (
     b"J"  # transaction:32 + operation:u16 + verdict:u16 -> what was released on it (storage.releases)
 )

@@ -58,7 +58,7 @@ class LocalCluster:
     Args:
         folder: A new or empty folder. It is deleted at the end unless `keep` is true.
         cuttable: Route peer traffic through proxies on this event loop, for `cut_off` and `partition`.
-        settings: Extra configuration keys for every node, by section.
+        settings: Extra configuration keys for every node, by section. `custodian.repair` is off unless it is set.
         program: Returns the command that runs a node, such as a Byzantine validator or a node in a network
             namespace.
         waits_for: Returns whether to wait for a node's health. Other nodes start first and only have to respond.
@@ -100,7 +100,9 @@ class LocalCluster:
         """The observers that `join_observer` has not started yet."""
         self._keep = keep
         self._cuttable = cuttable
-        self._settings = settings
+        # A repair would change a test's custodians at an unpredictable moment, so a test must ask for it.
+        custodian = {"repair": False, **(settings or {}).get("custodian", {})}
+        self._settings = {**(settings or {}), "custodian": custodian}
         self._decided = decided
         self._names = names
         self._program = program

@@ -22,7 +22,7 @@ from consilium.appkit.cli.output import Answer, Report, example, reporting, say,
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
-from consilium.cli.node import keys, storage
+from consilium.cli.node import keys, repair, storage
 from consilium.cli.node.join import NODE_FOLDER, join_by_invitation, rpc_port
 from consilium.client import wallet as wallets
 from consilium.client.wallet.file import LOCAL_COST
@@ -374,4 +374,5 @@ def _address(text: str) -> tuple[str, int]:
 
 
 keys.add_to(app)
+repair.add_to(app)
 storage.add_to(app)  # rarely needed, so listed last in the help

@@ -306,16 +306,32 @@ def seal_header(
     return SealedHeader(slots, key_commitment(key, context), body)
 
 
-def open_header_as_custodian(head: EnvelopeHead, context: Context, custodian: boxes.BoxKey) -> SignedHeader:
-    """Decrypt and verify a record header with a custodian's key.
+def open_header_as_custodian(
+    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, handed: bytes | None = None
+) -> SignedHeader:
+    """Decrypt and verify a record header with a custodian's key. `handed` is as in `header_key_of`.
 
     Raises Refused `sealing.wrong_key` if the custodian has no slot, or the errors of `open_header_with_key`.
     """
+    return _open_header(head.header, context, header_key_of(head, context, custodian, handed))
+
+
+def header_key_of(
+    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, handed: bytes | None = None
+) -> bytes:
+    """Return the verified header key from the custodian's slot, or from a slot that another custodian `handed` over.
+
+    Raises Refused `sealing.wrong_key` if the custodian has no slot, or `sealing.damaged`.
+    """
     hints = {_hint(pair.public, context) for pair in boxes.key_pairs(custodian)}
-    for slot in head.header.slots:
-        if slot.hint in hints:
-            return _open_header(head.header, context, boxes.open_sealed(custodian, slot.sealed_key))
-    raise Refused("sealing.wrong_key", "the record header is not encrypted to this custodian in this context")
+    sealed = handed or next((slot.sealed_key for slot in head.header.slots if slot.hint in hints), None)
+    if sealed is None:
+        raise Refused(
+            "sealing.wrong_key", "the record header is not encrypted to this custodian in this context"
+        )
+    key = boxes.open_sealed(custodian, sealed)
+    _require_header_key(head.header, context, key)
+    return key
 
 
 def open_header_with_key(head: EnvelopeHead, context: Context, data_key: bytes) -> SignedHeader:
@@ -327,9 +343,13 @@ def open_header_with_key(head: EnvelopeHead, context: Context, data_key: bytes) 
     return _open_header(head.header, context, _header_key(data_key, context))
 
 
-def _open_header(header: SealedHeader, context: Context, key: bytes) -> SignedHeader:
+def _require_header_key(header: SealedHeader, context: Context, key: bytes) -> None:
     if len(key) != boxes.CIPHER_KEY_BYTES or key_commitment(key, context) != header.key_commitment:
         raise Refused("sealing.damaged", "the header key does not match the envelope's key commitment")
+
+
+def _open_header(header: SealedHeader, context: Context, key: bytes) -> SignedHeader:
+    _require_header_key(header, context, key)
     plain = boxes.decrypt(key, boxes.SINGLE_USE, header.body, context.digest())
     end = 2 + int.from_bytes(plain[:2], "big")
     if len(plain) % HEADER_GRAIN_BYTES or not 0 <= len(plain) - end < HEADER_GRAIN_BYTES or any(plain[end:]):

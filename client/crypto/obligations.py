@@ -90,9 +90,16 @@ def parse_sealed(raw: bytes) -> _Sealed:
 
 
 def open_conditions(
-    raw: bytes, digest: bytes, chain_id: bytes, consents: Sequence[bytes], custodian: boxes.BoxKey
+    raw: bytes,
+    digest: bytes,
+    chain_id: bytes,
+    consents: Sequence[bytes],
+    custodian: boxes.BoxKey,
+    handed: bytes | None = None,
 ) -> Conditions:
     """Decrypt and verify a consent's conditions. `consents` lists the consent and those it was delegated from.
+
+    `handed` is as in `conditions_key`.
 
     Raises:
         Refused: `sealing.damaged` if the document does not match the digest, `sealing.wrong_key` if it is not
@@ -101,7 +108,7 @@ def open_conditions(
     if envelope_digest(raw) != digest:
         raise Refused("sealing.damaged", "the conditions do not match the digest in the consent")
     sealed = parse_sealed(raw)
-    key = _key(sealed, custodian)
+    key = _key(sealed, custodian, handed)
     plain = boxes.decrypt(key, boxes.SINGLE_USE, sealed.body, _BINDING.digest(chain_id))
     end = 4 + int.from_bytes(plain[:4], "big")
     document = codec.decode(plain[4:end], Conditions, CONDITIONS_BYTES_MAX)
@@ -110,6 +117,14 @@ def open_conditions(
     if document.consent not in consents:
         raise Refused("sealing.damaged", "the conditions belong to another consent")
     return document
+
+
+def conditions_key(raw: bytes, custodian: boxes.BoxKey, handed: bytes | None = None) -> bytes:
+    """Return the verified key of encrypted conditions, from the custodian's slot or a slot that was `handed` over.
+
+    Raises Refused `sealing.wrong_key`, `sealing.damaged` or `codec.*`.
+    """
+    return _key(parse_sealed(raw), custodian, handed)
 
 
 def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
@@ -130,8 +145,8 @@ def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
     )
 
 
-def _key(sealed: _Sealed, custodian: boxes.BoxKey) -> bytes:
-    for slot in sealed.slots:
+def _key(sealed: _Sealed, custodian: boxes.BoxKey, handed: bytes | None) -> bytes:
+    for slot in (handed,) if handed else sealed.slots:
         try:
             key = boxes.open_sealed(custodian, slot)
         except Refused:

@@ -29,6 +29,7 @@ from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.local_reads.committer import ReadingsCommitter
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.node.custody.local_reads.service import LocalReadService
+from consilium.node.custody.resharing.service import RepairPolicy
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
@@ -90,7 +91,9 @@ class Institution:
             clear_beside=self._clear,
             erase_patient=None if parts.wallet is None else self._erase_patient,
             limits=CustodyLimits(
-                config.storage.unanchored_grace_s * 1_000, config.custodian.release_staleness_max_ms
+                config.storage.unanchored_grace_s * 1_000,
+                config.custodian.release_staleness_max_ms,
+                RepairPolicy(config.custodian.repair, config.custodian.repair_delay_ms),
             ),
             freshness=freshness,
             next_block=next_block,

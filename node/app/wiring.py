@@ -394,6 +394,7 @@ class _Node:
                 "ending": self._ending.status,
                 "wallet": lambda: {} if parts.wallet is None else parts.wallet.status(),
                 "replication": self._custody.durability.status,
+                "repair": self._custody.repair_status,
                 "letters": self._institution.letters_kept,
                 "evidence": lambda: self._evidence.seen,
                 "voting": self._restart.status,

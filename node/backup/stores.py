@@ -5,10 +5,10 @@ Envelopes and the contents of blocks never change, so a backup reads only the ne
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from functools import cache, partial
-from itertools import takewhile
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -19,6 +19,7 @@ from consilium.node.stores import disk
 from consilium.storage import pruning, schema
 from consilium.storage.kv import KeyValueReader
 from consilium.storage.leveldb import LevelKV
+from consilium.storage.shares import PLACE_END
 from consilium.storage.vault.port import Totals
 from consilium.storage.vault.rows import row_in, totals_write
 
@@ -43,7 +44,9 @@ def save_chain(writer: PackWriter, chain: KeyValueReader, height: int) -> None:
         if at < height and not writer.keep(schema.at_height(b"\x00", at), store_format + following):
             writer.add([row for kind in _BLOCK_CONTENTS for row in chain.iterate(schema.at_height(kind, at))])
     for kind in _BLOCK_CONTENTS:
-        _save_rows(writer, takewhile(lambda row: schema.height_in(row[0]) < first, chain.iterate(kind)))
+        _save_rows(
+            writer, itertools.takewhile(lambda row: schema.height_in(row[0]) < first, chain.iterate(kind))
+        )
         _save_rows(writer, chain.iterate(kind, start=schema.at_height(kind, height)))
     _save_rows(writer, _rows_except(chain, _BLOCK_CONTENTS))
 
@@ -65,10 +68,16 @@ def save_vault(writer: PackWriter, vault: KeyValueReader, owners: Owners) -> Non
 def save_shares(writer: PackWriter, shares: KeyValueReader, owners: Owners) -> None:
     """Add a snapshot of the share store."""
     writer.begin(Section.SHARES)
-    for name, share in shares.iterate(schema.SHARE):
-        if not writer.keep(name, share) and (key := owners.of_share(name)) is not None:
+    for name, share in itertools.chain(shares.iterate(schema.SHARE), shares.iterate(schema.STAGED_SHARE)):
+        if (
+            not writer.keep(name, share)
+            and (key := owners.of_share(schema.SHARE + name[1:PLACE_END])) is not None
+        ):
             writer.add([(name, share)], key)
-    _save_rows(writer, _rows_except(shares, (schema.SHARE,)))
+    for name, handed in shares.iterate(schema.HANDED_KEY):
+        if handed and not writer.keep(name, handed) and (key := owners.of_envelope(name[1:])) is not None:
+            writer.add([(name, handed)], key)
+    _save_rows(writer, _rows_except(shares, (schema.SHARE, schema.STAGED_SHARE, schema.HANDED_KEY)))
 
 
 def restore_store(reader: PackReader, section: Section, work: Path) -> None:

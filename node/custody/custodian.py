@@ -46,7 +46,7 @@ from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
 from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.kernel.conditions import Conditions
 from consilium.contracts.people import identity
-from consilium.contracts.records import records
+from consilium.contracts.records import records, sharings
 from consilium.ledger import codec
 from consilium.ledger.block import Header
 from consilium.ledger.crypto import verify
@@ -91,6 +91,14 @@ class ShareStore(Protocol):
     def share(self, compartment: bytes, epoch: int) -> bytes | None: ...
 
     def compartment_count(self) -> int: ...
+
+
+class Received(Protocol):
+    """What a custodian has received from other custodians (`node.custody.resharing`). `ShareVault` implements it."""
+
+    def candidates(self, compartment: bytes, epoch: int) -> list[bytes]: ...
+
+    def handed_key(self, digest: bytes) -> bytes | None: ...
 
 
 class Envelopes(Protocol):
@@ -159,6 +167,7 @@ class Custodian:
         clock_ms: Callable[[], int],
         opened: ShareCache | None = None,
         require_current: Callable[[int], None] | None = None,
+        received: Received | None = None,
     ) -> None:
         """`require_current` rejects a tip that a quorum has not recently confirmed.
 
@@ -169,6 +178,7 @@ class Custodian:
         self._chain_id = chain_id
         self._ledger = ledger
         self._shares = shares
+        self._received = received
         self._envelopes = envelopes
         # Check once, because a runtime protocol check takes longer than reading an envelope.
         self._pieces = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
@@ -181,14 +191,19 @@ class Custodian:
     def deposit(self, parcel: bytes) -> None:
         """Store a key share, if the chain assigns it to this institution and it matches the committed polynomial.
 
-        It is durable on return. Raises Refused `custodian.not_ours`, and the errors of `sharing.decrypt_key_share`.
+        It is durable on return. A share of a sharing that has since been replaced is accepted and discarded. Raises
+        Refused `custodian.not_ours`, and the errors of `sharing.decrypt_key_share`.
         """
         if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
             raise Refused("codec.oversized", f"an encrypted key share has at most {PARCEL_BYTES_MAX} bytes")
         claimed = codec.decode(
             boxes.open_sealed(self._wallet.encryption, parcel), ShareParcel, PARCEL_BYTES_MAX
         ).key
-        opened = self._open(parcel, claimed.compartment, claimed.epoch)
+        if self._is_replaced(claimed):
+            return
+        opened = sharing.decrypt_key_share(
+            parcel, self._wallet.encryption, *self._assigned(claimed.compartment, claimed.epoch)
+        )
         place = (claimed.compartment, claimed.epoch)
         if self._opened.get(*place) == opened and self._shares.share(*place) is not None:
             return  # Deposits are unauthenticated, so a duplicate must not cost a write.
@@ -256,7 +271,7 @@ class Custodian:
             head, size = self._head(record)
             context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
             conditions = self._conditions(state, decision, verdict, now_ms)
-            if not self._permits(head, context, decision, verdict, state, now_ms, conditions):
+            if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                 continue
             partial = make_partial(self._share(record.compartment, record.epoch), head, context)
             named = enumerate(islice(self._named(verdict), RELEASED_RECORDS_MAX))
@@ -409,7 +424,7 @@ class Custodian:
             if refusal.code == "vault.oversized" and conditions is not None:
                 # Never mention a record that the patient's conditions withhold, whatever its size.
                 head, _ = self._head(record)
-                if not self._permits(head, context, decision, verdict, state, now_ms, conditions):
+                if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                     return True
             raise
         if envelope is None or envelope_digest(envelope) != record.envelope:
@@ -417,7 +432,7 @@ class Custodian:
         if not page.has_room(len(envelope)):
             return False
         head = parse_anchored(envelope, context, record.anchor).head
-        if not self._permits(head, context, decision, verdict, state, now_ms, conditions):
+        if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
             return True
         partial = make_partial(self._share(record.compartment, record.epoch), head, context)
         page.add(index, place, record.epoch, RecordPartial(identifier, partial), envelope)
@@ -443,6 +458,7 @@ class Custodian:
 
     def _permits(
         self,
+        record: records.Record,
         head: EnvelopeHead,
         context: Context,
         decision: Decision,
@@ -454,7 +470,9 @@ class Custodian:
         """Return whether the patient's consent conditions, if any, permit releasing this record."""
         if conditions is None:
             return True
-        header = open_header_as_custodian(head, context, self._wallet.encryption)
+        header = open_header_as_custodian(
+            head, context, self._wallet.encryption, self._handed(record.envelope)
+        )
         facts = facts_of(context.author, header.fields)
         return access.permits_record(state, decision, verdict, now_ms, facts, conditions)
 
@@ -473,8 +491,13 @@ class Custodian:
             raw = self._envelopes.get(digest)
             if raw is None:
                 raise Refused("custodian.no_conditions", digest.hex())
-            opened[digest] = open_conditions(raw, digest, self._chain_id, consents, self._wallet.encryption)
+            opened[digest] = open_conditions(
+                raw, digest, self._chain_id, consents, self._wallet.encryption, self._handed(digest)
+            )
         return opened
+
+    def _handed(self, digest: bytes) -> bytes | None:
+        return None if self._received is None else self._received.handed_key(digest)
 
     def _keeps(self, record: records.Record, known: dict[tuple[bytes, int], bool]) -> bool:
         """Return whether this institution is a custodian of the record's compartment and epoch."""
@@ -493,28 +516,42 @@ class Custodian:
         return self._ledger.records_in(verdict.patient, verdict.compartment)
 
     def _share(self, compartment: bytes, epoch: int) -> ShareParcel:
+        """Return the share of the certified sharing, which may still be staged right after a re-sharing."""
+        key, index = self._assigned(compartment, epoch)
         cached = self._opened.get(compartment, epoch)
-        if cached is not None:
+        if cached is not None and cached.key == key:
             return cached
-        parcel = self._shares.share(compartment, epoch)
-        if parcel is None:
-            raise Refused("custodian.no_share", f"compartment {compartment.hex()} epoch {epoch}")
-        opened = self._open(parcel, compartment, epoch)
-        self._opened.remember(compartment, epoch, opened)
-        return opened
+        stored = self._shares.share(compartment, epoch)  # This also checks that the share may be used.
+        parcels = [stored] if self._received is None else self._received.candidates(compartment, epoch)
+        for parcel in filter(None, parcels):
+            try:
+                opened = sharing.decrypt_key_share(parcel, self._wallet.encryption, key, index)
+            except Refused as refusal:
+                if refusal.code == "sealing.bad_share":
+                    continue  # It belongs to another generation.
+                raise
+            self._opened.remember(compartment, epoch, opened)
+            return opened
+        raise Refused("custodian.no_share", f"compartment {compartment.hex()} epoch {epoch}")
 
-    def _open(self, parcel: bytes, compartment: bytes, number: int) -> ShareParcel:
-        """Decrypt and verify a key share. The key and index come from committed state, never from the depositor."""
-        epoch = None
-        if number <= records.EPOCH_MAX:
-            epoch = records.EPOCHS.get(
-                self._ledger.certified_state(), compartment, records.epoch_bytes(number)
-            )
+    def _assigned(self, compartment: bytes, number: int) -> tuple[CompartmentKey, int]:
+        """Return an epoch's key and this custodian's index, from committed state and never from a depositor."""
+        epoch = self._epoch(compartment, number)
         if epoch is None or self._wallet.identity not in epoch.custodians:
             raise Refused("custodian.not_ours", f"compartment {compartment.hex()} epoch {number}")
-        index = epoch.custodians.index(self._wallet.identity) + 1
         key = CompartmentKey(self._chain_id, compartment, number, tuple(epoch.commitments))
-        return sharing.decrypt_key_share(parcel, self._wallet.encryption, key, index)
+        return key, epoch.custodians.index(self._wallet.identity) + 1
+
+    def _is_replaced(self, claimed: CompartmentKey) -> bool:
+        epoch = self._epoch(claimed.compartment, claimed.epoch)
+        if epoch is None or epoch.point != claimed.point or tuple(epoch.commitments) == claimed.commitments:
+            return False
+        return sharings.generation(self._ledger.certified_state(), claimed.compartment, claimed.epoch) > 0
+
+    def _epoch(self, compartment: bytes, number: int) -> records.Epoch | None:
+        if number > records.EPOCH_MAX:
+            return None
+        return records.EPOCHS.get(self._ledger.certified_state(), compartment, records.epoch_bytes(number))
 
 
 def _is_of_others(state: StateReader, identifier: bytes, kept: dict[tuple[bytes, int], bool]) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
@@ -24,7 +24,9 @@ from consilium.node.custody.erasure_guard import ErasureGuard, GuardedShares, Gu
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.read_repair import ReportingEnvelopes
 from consilium.node.custody.release_reporter import ReleaseReporter
-from consilium.node.custody.replication import KINDS as KINDS, FreshnessCheck, Replicator
+from consilium.node.custody.replication import KINDS as ENVELOPE_KINDS, FreshnessCheck, Replicator
+from consilium.node.custody.resharing.exchange import KINDS as REPAIR_KINDS
+from consilium.node.custody.resharing.service import Repair, RepairPolicy
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
@@ -36,6 +38,7 @@ from consilium.storage.vault.anchors import AnchorIndex
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import PrivateDataIndex
 
+KINDS: Final = (*ENVELOPE_KINDS, *REPAIR_KINDS)
 LOOK_S: Final = 2.0
 """The interval between checks for changes in the stored key shares."""
 
@@ -65,6 +68,7 @@ class CustodyLimits:
 
     grace_ms: int
     staleness_max_ms: int
+    repair: RepairPolicy
 
 
 class Custody:
@@ -124,7 +128,7 @@ class Custody:
             is_letter=stores.letters.has_envelope,
             next_block=next_block,
             about=about,
-            holds_share=lambda compartment, epoch: stores.shares.share(compartment, epoch) is not None,
+            holds_share=self.holds_share,
         )
         self.durability = Durability(
             institution, chain, lambda: executor.context.validators, self._replicator
@@ -147,8 +151,25 @@ class Custody:
                 clock_ms=clock_ms,
                 opened=opened,
                 require_current=freshness.require,
+                received=stores.shares,
             )
             metrics.owing(self.custodian, lambda: self.unattested, clock_ms)
+        self._repair: Repair | None = None
+        if wallet is not None and submitter is not None:
+            self._repair = Repair(
+                wallet=wallet,
+                chain=chain,
+                shares=stores.shares,
+                vault=self.vault,
+                peers=peers,
+                validators=lambda: executor.context.validators,
+                submitter=submitter,
+                is_current=lambda: self.current,
+                confirm=freshness.confirm,
+                forget_share=opened.forget,
+                policy=limits.repair,
+            )
+            metrics.repair(self.repair_status)
         if submitter is not None:
             self._release_reporter = ReleaseReporter(
                 stores.releases, submitter, clock_ms, told=metrics.attested
@@ -184,6 +205,21 @@ class Custody:
         """The number of compartments that this custodian can decrypt without other custodians."""
         return self._readable_alone.count
 
+    def holds_share(self, compartment: bytes, epoch: int) -> bool:
+        """Return whether this node has a share of an epoch's current sharing. Blocks on disk I/O."""
+        return self._repair is not None and self._repair.holder.holds_current((compartment, epoch))
+
+    def repair_status(self) -> dict[str, Any]:
+        """Return the status section `repair`, which is empty on a node without a wallet."""
+        if self._repair is None:
+            return {}
+        report = self._repair.report
+        return report._asdict() | {
+            "waiting_for": list(report.waiting_for),
+            "missing_envelopes": self.missing_envelopes,
+            "scanning_envelopes": self.scanning_envelopes,
+        }
+
     def tip_claimed(self, peer: bytes, height: int) -> None:
         """Record a peer's announced height."""
         self._replicator.tip_claimed(peer, height)
@@ -204,7 +240,10 @@ class Custody:
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """A message of one of KINDS. Raises PeerFault or Refused where the peer is at fault."""
-        await self._replicator.handle(peer, kind, body)
+        if kind not in REPAIR_KINDS:
+            await self._replicator.handle(peer, kind, body)
+        elif self._repair is not None:
+            self._repair.exchange.requests.handle(peer, kind, body)
 
     def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the background tasks by name. Each can fail independently."""
@@ -215,6 +254,9 @@ class Custody:
         }
         if self._release_reporter is not None:
             parts["release reporter"] = self._release_reporter.run
+        if self._repair is not None:
+            parts["share repair"] = self._repair.run
+            parts["repair requests from peers"] = self._repair.exchange.requests.run
         if self.custodian is not None:
             parts["share counter"] = self._readable_alone.run
         return parts

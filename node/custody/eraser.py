@@ -63,6 +63,10 @@ class Shares(Protocol):
 
     def erase(self, compartment: bytes, epoch: int) -> bool: ...
 
+    def handed_digests(self) -> Iterator[bytes]: ...
+
+    def erase_handed_keys(self, digests: Sequence[bytes]) -> None: ...
+
     def scrub(self) -> bool: ...
 
 
@@ -130,6 +134,7 @@ class Eraser:
         count = 0
         for start in range(0, len(digests), ERASED_AT_ONCE):
             count += self._vault.erase(digests[start : start + ERASED_AT_ONCE])
+            self._shares.erase_handed_keys(digests[start : start + ERASED_AT_ONCE])
             self._erased += 1
         return count
 
@@ -200,6 +205,9 @@ class Eraser:
         The share store may be older than the vault, which holds the chain position.
         """
         self._destroy_shares(self._shares.kept())
+        if self._rounds == 0 and (stale := list(filter(self._vault.erased, self._shares.handed_digests()))):
+            self._shares.erase_handed_keys(stale)
+            self._erased += 1
 
     def _destroy_shares(self, places: Iterable[tuple[bytes, int]]) -> int:
         state, count = self._chain.state, 0

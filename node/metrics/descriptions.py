@@ -82,6 +82,11 @@ SERIES: Final[dict[str, str]] = {
     "number does not fall, no reachable node has them.",
     "consilium_envelopes_fetched": "Envelopes that this node has fetched from other nodes, for new records or as "
     "a repair.",
+    "consilium_shares_missing": "Epochs of which this custodian has no current key share, or only one that is "
+    "encrypted to a replaced key.",
+    "consilium_resharings_pending": "Epochs that must move to or from this custodian, or get more custodians.",
+    "consilium_repairs_pending": "All unfinished repairs of key shares, header keys and consent conditions. If the "
+    "number does not fall, `consilium doctor` says what they are waiting for.",
     "consilium_letters": "Private data items that this node stores for applications.",
     "consilium_letter_bytes": "Bytes of private data in the vault.",
     "consilium_emergency_events": "Emergency access events in blocks, by `kind`: `declared`, `reviewed`, "

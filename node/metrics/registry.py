@@ -21,6 +21,7 @@ from consilium.node.custody.local_reads.committer import ReadBacklog
 from consilium.node.metrics.backups import BackupCollector
 from consilium.node.metrics.descriptions import named
 from consilium.node.metrics.emergency import EmergencyMetrics
+from consilium.node.metrics.repair import RepairCollector
 from consilium.node.metrics.replication import ReplicationCollector
 from consilium.p2p.frame import Lane
 from consilium.p2p.metrics import MeshMetrics
@@ -324,6 +325,10 @@ class Metrics:
     def replication(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the metrics of record replication. Call this once."""
         self._show(ReplicationCollector(status))
+
+    def repair(self, status: Callable[[], dict[str, Any]]) -> None:
+        """Register the metrics of key share repair. Call this once."""
+        self._show(RepairCollector(status))
 
     def letters(self, totals: Callable[[], PrivateDataTotals]) -> None:
         """Register the private data metrics. Call this once."""

@@ -42,6 +42,8 @@ HOLDINGS_RECORDS_MAX: Final = 256
 HOLDINGS_BYTES_MAX: Final = 2 * PIECE_BYTES + 32 * HOLDINGS_RECORDS_MAX
 """An answer ends once it has PIECE_BYTES of envelopes, and none of them is larger than that."""
 
+REPAIR_BYTES_MAX: Final = 1024 * 1024
+
 LENGTH_BYTES: Final = 16
 """An upper bound on the encoding overhead of one length-prefixed item."""
 
@@ -75,6 +77,8 @@ class Kind(IntEnum):
     RUN = 35
     LEAVES_REQUEST = 36
     LEAVES = 37
+    REPAIR_ASK = 40
+    REPAIR_ANSWER = 41
 
 
 class Send(Protocol):
@@ -191,6 +195,20 @@ class CallAnswer(codec.Wire, frozen=True):
     sealed: Annotated[bytes, msgspec.Meta(max_length=ANSWER_BYTES_MAX)] | None
 
 
+class RepairAsk(codec.Wire, frozen=True):
+    """A custodian's encoded request for the repair of key shares (`node.custody.resharing.messages`)."""
+
+    nonce: codec.Bytes16
+    body: Annotated[bytes, msgspec.Meta(max_length=REPAIR_BYTES_MAX)]
+
+
+class RepairAnswer(codec.Wire, frozen=True):
+    """The encoded reply to a `RepairAsk`, or None if the node declines."""
+
+    nonce: codec.Bytes16
+    sealed: Annotated[bytes, msgspec.Meta(max_length=REPAIR_BYTES_MAX)] | None
+
+
 class Tip(codec.Wire, frozen=True):
     """The sender's newest committed block."""
 
@@ -248,6 +266,8 @@ LIMITS: Final[dict[int, int]] = {
     Kind.LETTER_ANSWER: LETTER_BYTES_MAX + 128,
     Kind.CALL_ASK: CALL_BYTES_MAX + 64,
     Kind.CALL_ANSWER: ANSWER_BYTES_MAX + 64,
+    Kind.REPAIR_ASK: REPAIR_BYTES_MAX + 64,
+    Kind.REPAIR_ANSWER: REPAIR_BYTES_MAX + 64,
     Kind.BLOCKS: BLOCKS_BYTES_MAX,
     Kind.STATUS_REQUEST: REQUEST_BYTES_MAX,
     Kind.STATUS: STATUS_BYTES_MAX,

@@ -27,6 +27,8 @@ from consilium.node.peers.messages import (
     Kind,
     LetterAnswer,
     LetterAsk,
+    RepairAnswer,
+    RepairAsk,
 )
 from consilium.node.peers.port import Peers
 
@@ -34,7 +36,7 @@ NONCE_BYTES: Final = 16
 UNSENT: Final = bytes(NONCE_BYTES)
 """The placeholder nonce of a request that has not been sent."""
 
-_Ask = TypeVar("_Ask", bound=HoldingsAsk | LetterAsk | CallAsk)
+_Ask = TypeVar("_Ask", bound=HoldingsAsk | LetterAsk | CallAsk | RepairAsk)
 
 
 class PeerRequests(Generic[_Ask]):
@@ -47,7 +49,7 @@ class PeerRequests(Generic[_Ask]):
     def __init__(
         self,
         ask: type[_Ask],
-        answer: type[HoldingsAnswer] | type[LetterAnswer] | type[CallAnswer],
+        answer: type[HoldingsAnswer] | type[LetterAnswer] | type[CallAnswer] | type[RepairAnswer],
         peers: Peers,
         answered: Callable[[bytes, _Ask], Awaitable[bytes | None]],
         *,
@@ -120,4 +122,5 @@ _KINDS: Final[dict[type[codec.Wire], tuple[Kind, Kind]]] = {
     HoldingsAsk: (Kind.HOLDINGS_ASK, Kind.HOLDINGS_ANSWER),
     LetterAsk: (Kind.LETTER_ASK, Kind.LETTER_ANSWER),
     CallAsk: (Kind.CALL_ASK, Kind.CALL_ANSWER),
+    RepairAsk: (Kind.REPAIR_ASK, Kind.REPAIR_ANSWER),
 }

@@ -1,0 +1,83 @@
+"""`consilium node wait-repaired`: wait until a node holds every envelope and key share that belongs on it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Annotated, Any, Final
+
+import typer
+
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
+from consilium.cli.context.nodes import target
+from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
+
+LOOK_S: Final = 0.5
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command to `consilium node`."""
+    epilog = example("consilium node wait-repaired demo/node-0 --timeout 600")
+    app.command("wait-repaired", epilog=epilog)(wait_repaired)
+
+
+@reported
+def wait_repaired(
+    report: Report,
+    node: Annotated[
+        str, argument("[DIR|URL]", "The node's folder or RPC address.", show_default="the current folder")
+    ] = ".",
+    timeout_s: Annotated[int, option("--timeout SECONDS", "How long to wait.", min=0)] = 3_600,
+) -> None:
+    """Wait until a running node has caught up and has finished repairing envelopes and key shares.
+
+    Each node answers only for itself, so run this at every member.
+    """
+    status = asyncio.run(_wait(node, timeout_s, report))
+    report.answer(Answer({"repaired": True, "height": status["height"]}, "Repair is complete."))
+
+
+async def _wait(node: str, timeout_s: int, report: Report) -> dict[str, Any]:
+    attempts = Retry(first_s=LOOK_S, max_s=LOOK_S, within_s=timeout_s).schedule()
+    height: int | None = None
+    noted = ""
+    while True:
+        try:
+            status = await target(node).status()
+        except Refused as refusal:
+            if refusal.code not in ("rpc.unreachable", "rpc.timeout"):
+                raise
+            left = "the node does not respond"
+        else:
+            height = status["height"] if height is None else height
+            if not (left := outstanding(status, height)):
+                return status
+        if left != noted:
+            report.note(f"waiting: {(noted := left)}")
+        if not await attempts.pause():
+            raise Refused("custody.repair_pending", left)
+
+
+def outstanding(status: Mapping[str, Any], height: int) -> str:
+    """Describe what a node still has to repair for the blocks up to `height`. Return "" if there is nothing."""
+    repair = status.get("repair")
+    if repair is None:
+        return "the node's program is too old to report its repairs"
+    if not repair:
+        return ""  # The node has no wallet, so it holds nothing.
+    if repair["scanning"] or repair["scanning_envelopes"] or repair["height"] < height:
+        return "the node is catching up and checking what it holds"
+    counts = {
+        "envelopes are missing": repair["missing_envelopes"],
+        "key shares are missing": repair["missing_shares"],
+        "epochs wait for re-sharing": repair["moving"],
+        "header keys are missing": repair["missing_header_keys"],
+        "consents lack their conditions": repair["missing_conditions"],
+    }
+    left = [f"{count} {what}" for what, count in counts.items() if count]
+    if repair["waiting_for"]:
+        left.append(f"no cooperation from {', '.join(repair['waiting_for'])}")
+    return "; ".join(left) or ("the last changes are being applied" if repair["pending"] else "")

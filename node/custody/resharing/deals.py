@@ -1,0 +1,85 @@
+"""The deals of a compartment's re-sharing: create them, choose a sufficient set, and derive a new share from it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from consilium.client.crypto import boxes, redistribution, sharing
+from consilium.client.crypto.sharing import PARCEL_VERSION, CompartmentKey, ShareParcel
+from consilium.ledger import codec
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+from consilium.node.custody.resharing.messages import Deal, Plan, Step
+
+_PLAN: Final = Tag("consilium/resharing-plan/1")
+
+
+def make_deal(held: ShareParcel, plan: Plan, step: Step, recipients: Sequence[bytes]) -> Deal:
+    """Share a held share among the new custodians, whose X25519 keys are `recipients`."""
+    secret = redistribution.split_share(held.share, plan.threshold, len(recipients))
+    label = _label(held.key.chain_id, plan, step, held.share.index, secret.commitments)
+    parcels = sharing.encrypt_key_shares(secret, label, tuple(recipients))
+    return Deal(held.key.commitments, held.share.index, label.commitments, parcels)
+
+
+def choose_deals(offered: Sequence[Deal], plan: Plan, point: bytes) -> list[Deal] | None:
+    """Return the first sufficient set of well-formed deals from one sharing of `point`, or None."""
+    by_source: dict[tuple[bytes, ...], dict[int, Deal]] = {}
+    for deal in offered:
+        if len(deal.parcels) == len(plan.terms.custodians) and _is_well_formed(deal, plan, point):
+            same = by_source.setdefault(deal.source, {})
+            same.setdefault(deal.index, deal)
+            if len(same) == len(deal.source):
+                return list(same.values())
+    return None
+
+
+def new_commitments(deals: Sequence[Deal], plan: Plan, point: bytes) -> tuple[bytes, ...]:
+    """Return the commitments that the deals produce. Raises Refused `sealing.*` unless they keep the public key."""
+    is_distinct = len({deal.index for deal in deals}) == len(deals)
+    if not is_distinct or any(len(deal.commitments) != plan.threshold for deal in deals):
+        raise Refused("sealing.bad_share", "the deals do not match the re-sharing plan")
+    commitments = redistribution.combine_commitments([deal.commitments for deal in deals], _weights(deals))
+    if commitments[0] != point:
+        raise Refused("sealing.bad_share", "the deals do not add up to the compartment's public key")
+    return commitments
+
+
+def new_share(
+    deals: Sequence[Deal], plan: Plan, step: Step, key: CompartmentKey, index: int, recipient: boxes.BoxKey
+) -> ShareParcel:
+    """Decrypt, verify and combine custodian `index`'s sub-shares. `key` holds the result of `new_commitments`.
+
+    Each deal carries only this custodian's parcel. Raises Refused `sealing.*` or `codec.*`.
+    """
+    received = [
+        sharing.decrypt_key_share(
+            deal.parcels[0], recipient, _label(key.chain_id, plan, step, deal.index, deal.commitments), index
+        ).share
+        for deal in deals
+    ]
+    share = redistribution.combine_shares(received, _weights(deals))
+    if not sharing.share_matches(share, key.commitments):
+        raise Refused("sealing.bad_share", "the combined key share does not match the commitments")
+    return ShareParcel(PARCEL_VERSION, key, share)
+
+
+def _is_well_formed(deal: Deal, plan: Plan, point: bytes) -> bool:
+    if deal.source[0] != point or len(deal.commitments) != plan.threshold:
+        return False
+    try:
+        return redistribution.deals_own_share(deal.commitments, deal.source, deal.index)
+    except Refused:
+        return False
+
+
+def _weights(deals: Sequence[Deal]) -> tuple[bytes, ...]:
+    return sharing.lagrange_at_zero(tuple(deal.index for deal in deals))
+
+
+def _label(
+    chain_id: bytes, plan: Plan, step: Step, dealer: int, commitments: tuple[bytes, ...]
+) -> CompartmentKey:
+    """Bind a deal's parcels to its plan, so that they can be neither deposited nor used for another plan."""
+    return CompartmentKey(chain_id, _PLAN.digest(codec.encode((plan, step)))[:16], dealer, commitments)

@@ -1,0 +1,55 @@
+"""Find the compartments that depend on an institution, before it leaves or is removed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from consilium.contracts.custody import placement, resharing
+from consilium.contracts.kernel import keys
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.records import records
+from consilium.contracts.records.keepers import KEEPERS
+from consilium.ledger.validators import ValidatorSet
+from consilium.node.stores import state_scan
+from consilium.storage.chain import ChainStore
+
+
+class Dependents(NamedTuple):
+    """The epochs of which an institution is a custodian, and their patients.
+
+    An epoch is unreadable without the institution if it has records, and its remaining custodians are fewer than
+    its threshold. The counts assume that those custodians hold their shares.
+    """
+
+    epochs: int
+    patients: int
+    unreadable_epochs: int
+    unreadable_patients: int
+
+
+async def dependents(chain: ChainStore, institution: bytes, validators: ValidatorSet) -> Dependents:
+    """Scan the state for the epochs that still name an institution as a custodian. Erased epochs do not count."""
+    patients: set[bytes] = set()
+    stranded: set[bytes] = set()
+
+    def pick(rows: Iterator[state_scan.Row]) -> Iterator[bool]:
+        state = chain.state
+        network = placement.membership(state, validators, chain.tip.time_ms)
+        for _, key, value in rows:
+            if key[:1] != keys.EPOCH or institution not in value:
+                continue
+            compartment, number = key[1 : 1 + ID_BYTES], key[1 + ID_BYTES :]
+            epoch = resharing.live_epoch(state, compartment, int.from_bytes(number, "big"))
+            known = records.COMPARTMENTS.get(state, compartment)
+            if epoch is None or known is None or institution not in epoch.custodians:
+                continue
+            others = sum(one != institution and network.remains(one) for one in epoch.custodians)
+            is_unreadable = others < epoch.threshold and KEEPERS.get(state, compartment, number) is not None
+            patients.add(known.patient)
+            if is_unreadable:
+                stranded.add(known.patient)
+            yield is_unreadable
+
+    found = await state_scan.search(chain, pick)
+    return Dependents(len(found), len(patients), sum(found), len(stranded))

@@ -1,0 +1,284 @@
+"""The background task that works off a custodian's repair backlog, and answers the other custodians' requests."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final, TypeVar
+
+import structlog
+
+from consilium.client.wallet import Wallet
+from consilium.contracts.custody import placement, resharing
+from consilium.contracts.network.replication import Placement
+from consilium.contracts.records import records, sharings
+from consilium.contracts.registry import operation
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.validators import ValidatorSet
+from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.custody.resharing.backlog import Backlog, Task
+from consilium.node.custody.resharing.coordinator import Coordinator, Failure, batch_size
+from consilium.node.custody.resharing.exchange import PeerExchange
+from consilium.node.custody.resharing.handover import Handover
+from consilium.node.custody.resharing.holder import LedgerView, Place, ShareHolder
+from consilium.node.custody.resharing.messages import (
+    CONSENTS_MAX,
+    HEADER_KEYS_MAX,
+    DealRequest,
+    HandoverReply,
+    HandoverRequest,
+    Plan,
+    Request,
+    StageRequest,
+    Step,
+)
+from consilium.node.custody.resharing.report import RepairReport, report
+from consilium.node.custody.resharing.survey import Survey
+from consilium.node.mempool.submitter import OperationSubmitter
+from consilium.node.peers.port import Peers
+from consilium.runtime.clock import monotonic_s
+from consilium.runtime.threads import in_vault_thread
+from consilium.storage.chain import ChainStore
+from consilium.storage.shares import ShareVault
+from consilium.storage.vault.port import EnvelopeStore
+
+PAUSE_S: Final = 0.5
+SURVEY_S: Final = 0.25
+"""The time that one round spends on the survey. A rest of the same length follows, so that consensus keeps its CPU."""
+EPOCHS_PER_ROUND_MAX: Final = 1_024
+BATCHES_AT_ONCE: Final = 2
+VALIDITY_MS: Final = 120_000
+"""How long a re-sharing may take from its plan to its commit."""
+PATIENCE_S: Final = 300.0
+"""How long a move waits for a member before the next one becomes a custodian in its place."""
+STUCK_S: Final = 2 * PATIENCE_S
+"""How long an item may occupy a full backlog."""
+
+_log = structlog.get_logger("consilium.repair")
+_K = TypeVar("_K")
+_Batches = list[tuple[Plan, dict[Step, records.Epoch]]]
+
+
+@dataclass(frozen=True, slots=True)
+class RepairPolicy:
+    """Whether this node starts repairs, and how long it leaves a new epoch alone. It always answers other nodes."""
+
+    is_enabled: bool = True
+    delay_ms: int = 10_000
+
+
+class Repair:
+    """Keeps this custodian's shares, header keys and conditions in line with the ledger.
+
+    `is_current` says whether the node has caught up since its start, and `confirm` raises Refused unless it has
+    every decided block. `vault` must hide erased data.
+    """
+
+    def __init__(
+        self,
+        *,
+        wallet: Wallet,
+        chain: ChainStore,
+        shares: ShareVault,
+        vault: EnvelopeStore,
+        peers: Peers,
+        validators: Callable[[], ValidatorSet],
+        submitter: OperationSubmitter,
+        is_current: Callable[[], bool],
+        confirm: Callable[[], Awaitable[None]],
+        forget_share: Callable[[bytes, int], None],
+        policy: RepairPolicy,
+    ) -> None:
+        self._submitter = submitter
+        self._is_current = is_current
+        self._confirm = confirm
+        self._policy = policy
+        self._backlog = Backlog()
+        self.holder = ShareHolder(
+            wallet=wallet,
+            chain_id=chain.chain_id,
+            ledger=LedgerReader(chain),
+            shares=shares,
+            validators=validators,
+            may_pass_over=self._has_waited,
+            forget=forget_share,
+        )
+        self._handover = Handover(
+            wallet=wallet, chain_id=chain.chain_id, state=lambda: chain.state, shares=shares, vault=vault
+        )
+        self._survey = Survey(chain, self.holder, self._handover, self._backlog, policy.delay_ms)
+        self.exchange = PeerExchange(wallet.identity, peers, validators, self._answer)
+        self._coordinator = Coordinator(chain.chain_id, LedgerReader(chain), self.exchange, submitter)
+        self.report = RepairReport()
+        """The state of the backlog after the last round."""
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            is_busy = self._is_current() and await self.round()
+            await asyncio.sleep(SURVEY_S if is_busy else PAUSE_S)
+
+    async def round(self) -> bool:
+        """Survey the ledger and make the repairs that are due. Return whether more work is waiting."""
+        has_more = await in_vault_thread(self._look)
+        if not self._survey.is_in_force or not self._policy.is_enabled:
+            return has_more
+        batches, wanted = await in_vault_thread(self._due)
+        if not (batches or wanted.records or wanted.consents or self._backlog.removals):
+            return has_more
+        try:
+            await self._confirm()
+        except Refused:
+            return False
+        await self._note_removals()
+        room = asyncio.Semaphore(BATCHES_AT_ONCE)
+        await asyncio.gather(*(self._reshare(plan, epochs, room) for plan, epochs in batches))
+        await self._fetch(wanted)
+        return True
+
+    async def _answer(self, sender: bytes, request: Request) -> codec.Wire:
+        if not self._is_current() or not self._survey.is_in_force:
+            raise Refused("vault.behind")
+        await self._confirm()
+        if isinstance(request, DealRequest):
+            return await asyncio.to_thread(self.holder.deal, sender, request)
+        if isinstance(request, StageRequest):
+            return await asyncio.to_thread(self.holder.stage, sender, request)
+        return await in_vault_thread(self._handover.serve, sender, request)
+
+    def _has_waited(self, place: Place) -> bool:
+        task = self._backlog.epochs.get(place)
+        return task is not None and monotonic_s() >= task.since_s + PATIENCE_S
+
+    # --- in a thread --------------------------------------------------------------------------------------------------
+
+    def _look(self) -> bool:
+        """Advance the survey, apply the certified re-sharings, and update the report."""
+        backlog, until_s = self._backlog, monotonic_s() + SURVEY_S
+        if backlog.is_full:
+            backlog.make_room(monotonic_s() - STUCK_S)
+        while (has_more := self._survey.step()) and monotonic_s() < until_s:
+            pass
+        unsettled = self.holder.settle()
+        self.holder.retire(list(backlog.retired))
+        places, backlog.retired = backlog.retired, set()
+        view = self.holder.view()
+        self._drop_finished(view)
+        for place in places:
+            self._survey.examine_epoch(place, view)
+        self.report = report(backlog, self._survey, unsettled, is_enabled=self._policy.is_enabled)
+        return has_more
+
+    def _drop_finished(self, view: LedgerView) -> None:
+        """Examine again a share of the backlog, because clients also deliver shares, and patients erase records."""
+        backlog = self._backlog
+        for place in _rotated(backlog.epochs):
+            self._survey.examine_epoch(place, view)
+        for record in _rotated(backlog.header_keys):
+            if not self._handover.lacks_header_key(view.state, record):
+                del backlog.header_keys[record]
+        for consent in _rotated(backlog.conditions):
+            if not self._handover.lacks_conditions(view.state, consent, view.time_ms):
+                del backlog.conditions[consent]
+        for key in list(backlog.removals):
+            if not resharing.is_unnoted_removal(view.state, key, view.network):
+                backlog.removals.remove(key)
+                self._survey.rescan()
+
+    def _due(self) -> tuple[_Batches, HandoverRequest]:
+        view, backlog = self.holder.view(), self._backlog
+        groups: dict[tuple[Placement, bytes | None, tuple[bytes, ...]], list[tuple[Step, records.Epoch]]] = {}
+        for place in _due_keys(backlog.epochs, EPOCHS_PER_ROUND_MAX):
+            epoch = self._survey.examine_epoch(place, view)
+            if epoch is not None and self.holder.institution not in epoch.custodians:
+                backlog.epochs[place].postpone(monotonic_s(), None)  # A future custodian only waits.
+            elif epoch is not None:
+                passed_over = self._passed_over(place, epoch)
+                target = placement.target(epoch, view.network, [passed_over] if passed_over else [])
+                step = Step(*place, sharings.generation(view.state, *place) + 1)
+                groups.setdefault((target, passed_over, tuple(epoch.custodians)), []).append((step, epoch))
+        batches: _Batches = []
+        for (target, passed_over, _), members in groups.items():
+            terms = resharing.Terms(list(target.custodians), passed_over, view.time_ms + VALIDITY_MS)
+            size = batch_size(target.threshold)
+            parts = [dict(members[at : at + size]) for at in range(0, len(members), size)]
+            batches += [(Plan(terms, target.threshold), part) for part in parts]
+        ready = []
+        for record in _due_keys(backlog.header_keys, HEADER_KEYS_MAX):
+            if self._handover.has_envelope(view.state, record):
+                ready.append(record)
+            else:
+                backlog.header_keys[record].postpone(monotonic_s(), None)
+        return batches, HandoverRequest(ready, _due_keys(backlog.conditions, CONSENTS_MAX))
+
+    def _passed_over(self, place: Place, epoch: records.Epoch) -> bytes | None:
+        """Return the future custodian that blocked the last attempt, if the epoch has waited long enough."""
+        failure = self._backlog.epochs[place].failure
+        if failure is None or not self._has_waited(place):
+            return None
+        return next((one for one in failure.blockers if one not in epoch.custodians), None)
+
+    def _accept(self, request: HandoverRequest, reply: HandoverReply) -> HandoverRequest:
+        """Store a reply, and return what is still missing."""
+        self._handover.accept(request, reply)
+        view = self.holder.view()
+        return HandoverRequest(
+            [one for one in request.records if self._handover.lacks_header_key(view.state, one)],
+            [
+                one
+                for one in request.consents
+                if self._handover.lacks_conditions(view.state, one, view.time_ms)
+            ],
+        )
+
+    # --- with other nodes ---------------------------------------------------------------------------------------------
+
+    async def _note_removals(self) -> None:
+        for key in sorted(self._backlog.removals):
+            await self._submitter.submit(operation("custody.note_removal", resharing.NoteRemoval(key)))
+
+    async def _reshare(self, plan: Plan, epochs: dict[Step, records.Epoch], room: asyncio.Semaphore) -> None:
+        async with room:
+            failures = await self._coordinator.reshare(plan, epochs)
+        for step in epochs:
+            if (task := self._backlog.epochs.get((step.compartment, step.epoch))) is not None:
+                task.postpone(monotonic_s(), failures.get(step))  # The ledger's event ends the task.
+        if len(failures) < len(epochs):
+            _log.info("custody.reshared", epochs=len(epochs) - len(failures))
+
+    async def _fetch(self, wanted: HandoverRequest) -> None:
+        left = wanted
+        for institution in sorted(self.exchange.reachable() - {self.holder.institution}):
+            if not (left.records or left.consents):
+                break
+            if (reply := await self.exchange.ask(institution, left, HandoverReply)) is not None:
+                left = await in_vault_thread(self._accept, left, reply)
+        _conclude(self._backlog.header_keys, wanted.records, {*left.records}, "a header key")
+        _conclude(self._backlog.conditions, wanted.consents, {*left.consents}, "a consent's conditions")
+
+
+def _due_keys(tasks: Mapping[_K, Task], count: int) -> list[_K]:
+    """Return a random sample of the due tasks, so that custodians with the same backlog rarely duplicate work."""
+    now_s = monotonic_s()
+    due = [key for key, task in tasks.items() if task.due_s <= now_s]
+    return random.sample(due, min(count, len(due)))
+
+
+def _rotated(tasks: dict[_K, Task], count: int = 128) -> list[_K]:
+    """Move the first tasks to the end, and return their keys."""
+    first = list(islice(tasks, count))
+    for key in first:
+        tasks[key] = tasks.pop(key)
+    return first
+
+
+def _conclude(tasks: dict[bytes, Task], asked: list[bytes], missing: set[bytes], what: str) -> None:
+    for key in asked:
+        if key in missing:
+            tasks[key].postpone(monotonic_s(), Failure(f"no connected member has {what}"))
+        else:
+            del tasks[key]

@@ -1,0 +1,246 @@
+"""Find what needs repair: scan the state after a start or a change of membership, and follow the events in between."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from consilium.contracts.access import consent
+from consilium.contracts.custody import placement, resharing
+from consilium.contracts.kernel import keys
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.network import ballot, roles, rules
+from consilium.contracts.people import identity
+from consilium.contracts.records import departures, records, sharings
+from consilium.contracts.records.keepers import KEEPERS
+from consilium.ledger import codec
+from consilium.ledger.execution import EVENT_BYTES_MAX, Event
+from consilium.node.custody.resharing.backlog import Backlog, Task
+from consilium.node.custody.resharing.handover import Handover
+from consilium.node.custody.resharing.holder import LedgerView, Place, ShareHolder
+from consilium.runtime.clock import monotonic_s
+from consilium.storage.chain import ChainStore
+from consilium.storage.events import EVENT_INDEX_LAST, Place as Cursor
+
+EVENTS_PAGE: Final = 1_000
+STATE_PAGE: Final = 2_000
+RESCAN_S: Final = 24 * 3600.0
+"""The interval of routine scans, which find a share that was damaged on disk."""
+RESCAN_SET_ASIDE_S: Final = 600.0
+"""The interval of scans while items are set aside."""
+TURN_S: Final = 15.0
+"""How long each custodian leaves a move to the custodian before it, so that usually only one coordinates."""
+DELIVERY_S: Final = 2.0
+"""How long the client that grants a consent has to deliver its conditions."""
+
+_MEMBERSHIP: Final = (departures.CHANGED.name, roles.ROLES_CHANGED.name, identity.STATUS_CHANGED.name)
+_FOLLOWED: Final = (
+    *_MEMBERSHIP,
+    ballot.VALIDATOR_CHANGED.name,
+    consent.GRANTED.name,
+    records.ANCHORED.name,
+    records.EPOCH_BEGUN.name,
+    records.OPENED.name,
+    sharings.RESHARED.name,
+)
+
+
+class Survey:
+    """Fills the backlog. Methods block. A new epoch is left alone for `delay_ms`, while its shares are delivered."""
+
+    def __init__(
+        self, chain: ChainStore, holder: ShareHolder, handover: Handover, backlog: Backlog, delay_ms: int
+    ) -> None:
+        self._chain = chain
+        self._holder = holder
+        self._handover = handover
+        self._backlog = backlog
+        self._delay_ms = delay_ms
+        self._cursor: Cursor | None = None
+        self._scanned: bytes | None = b""
+        """The key hash that the scan has reached, or None between scans."""
+        self._scan_again = False
+        self._scan_ended_s = 0.0
+        self._counted_before = 0
+        self._circumstances: object = None
+        self.height = 0
+        """The height up to which the events have been examined."""
+        self.is_in_force = False
+        """Whether the network's rules allow re-sharing."""
+
+    @property
+    def is_scanning(self) -> bool:
+        """Whether the backlog may still be incomplete."""
+        return self._scanned is not None or self._scan_again
+
+    def rescan(self) -> None:
+        """Scan the whole state again, after the current scan."""
+        self._scan_again = self._scanned != b""
+
+    def step(self) -> bool:
+        """Examine one page of events and one of state. Return whether more can be examined at once."""
+        height = self._chain.tip.height
+        if self._cursor is None:
+            self._cursor = Cursor(height, EVENT_INDEX_LAST)
+        page, upto = self._chain.events_of_kinds(self._cursor, EVENTS_PAGE, _FOLLOWED)
+        view = self._holder.view()
+        self._notice_changes(view)
+        for _, event in page:
+            self._examine_event(event, view)
+        is_behind, self._cursor = upto != self._cursor, upto
+        if not is_behind:
+            self.height = height
+        if self._scanned is not None and not self._backlog.is_full:
+            self._scan_page(self._scanned, view)
+        return is_behind or (self.is_scanning and not self._backlog.is_full)
+
+    def examine_epoch(self, place: Place, view: LedgerView) -> records.Epoch | None:
+        """Update an epoch's entry in the backlog, and return the epoch if it needs a re-sharing."""
+        own, backlog = self._holder.institution, self._backlog
+        epoch = resharing.live_epoch(
+            view.state, *place
+        )  # It is read first, in case a block moves it meanwhile.
+        if own in sharings.former_custodians(view.state, *place) and self._holder.has_old_share(place):
+            backlog.retired.add(place)
+        is_missing = is_moving = False
+        if epoch is not None:
+            key = self._holder.registered_key(view.state)
+            is_missing = own in epoch.custodians and not self._holder.holds(place, epoch, key)
+            is_moving = self.is_in_force and _moves_with(own, epoch, view.network)
+        if epoch is None or not (is_missing or is_moving):
+            backlog.epochs.pop(place, None)
+            return None
+        task = backlog.epochs.get(place)
+        if task is None:
+            wait_s = max(0, epoch.begun_ms + self._delay_ms - view.time_ms) / 1000
+            wait_s += 0 if is_missing else TURN_S * _turn(own, epoch, view.network)
+            task = backlog.epochs[place] = _task(wait_s)
+        task.is_missing, task.is_moving = is_missing, is_moving
+        task.has_records = KEEPERS.get(view.state, place[0], records.epoch_bytes(place[1])) is not None
+        return epoch
+
+    def _notice_changes(self, view: LedgerView) -> None:
+        self.is_in_force = rules.shared_version(view.state, view.time_ms) >= resharing.SHARED_VERSION_MIN
+        network, key = view.network, self._holder.registered_key(view.state).public
+        circumstances = (self.is_in_force, network.members, network.operators, network.factor, key)
+        interval_s = RESCAN_SET_ASIDE_S if self._backlog.set_aside else RESCAN_S
+        is_due = self._scanned is None and monotonic_s() > self._scan_ended_s + interval_s
+        if is_due or circumstances != self._circumstances:
+            self.rescan()
+        self._circumstances = circumstances
+        if self._scanned is None and self._scan_again:
+            self._scanned, self._scan_again, self._counted_before = b"", False, self._backlog.set_aside
+
+    def _scan_page(self, after: bytes, view: LedgerView) -> None:
+        rows = list(self._chain.state_rows(after, STATE_PAGE))
+        for _, key, _ in rows:
+            kind, name = key[:1], key[1:]
+            if kind == keys.EPOCH:
+                self.examine_epoch((name[:ID_BYTES], int.from_bytes(name[ID_BYTES:], "big")), view)
+            elif kind == keys.RECORD and self.is_in_force:
+                self._examine_record(name, view)
+            elif kind == keys.CONSENT:
+                self._examine_consent(name, view, 0.0)
+            elif kind == keys.RETIRED:
+                self._examine_removal(name, view)
+        if len(rows) == STATE_PAGE:
+            self._scanned = rows[-1][0]
+            return
+        self._backlog.set_aside -= self._counted_before
+        self._scanned, self._scan_ended_s, self._counted_before = None, monotonic_s(), 0
+
+    def _examine_event(self, event: Event, view: LedgerView) -> None:
+        if event.kind in _MEMBERSHIP:
+            known = identity.IDENTITIES.get(view.state, event.subjects[0])
+            if known is not None and known.kind == identity.INSTITUTION:
+                self.rescan()
+        elif event.kind == ballot.VALIDATOR_CHANGED.name:
+            self._examine_removal(
+                codec.decode(event.data, ballot.ValidatorChanged, EVENT_BYTES_MAX).key, view
+            )
+        elif self._backlog.is_full:
+            self.rescan()
+        elif event.kind == records.ANCHORED.name:
+            anchored = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
+            self._examine_anchor(anchored, view)
+        elif event.kind == consent.GRANTED.name:
+            granted = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
+            self._examine_consent(granted.consent, view, DELIVERY_S)
+        elif event.kind == records.OPENED.name:
+            for one in codec.decode(event.data, records.PatientCompartments, EVENT_BYTES_MAX).compartments:
+                self.examine_epoch((one, 0), view)
+        elif event.kind == records.EPOCH_BEGUN.name:
+            begun = codec.decode(event.data, records.EpochBegun, EVENT_BYTES_MAX)
+            self.examine_epoch((begun.compartment, begun.epoch), view)
+            self._examine_patient(event.subjects[0], begun.compartment, view)
+        else:
+            reshared = codec.decode(event.data, sharings.Reshared, EVENT_BYTES_MAX)
+            self._backlog.epochs.pop((reshared.compartment, reshared.epoch), None)
+            self.examine_epoch((reshared.compartment, reshared.epoch), view)
+            if self._holder.institution in reshared.added:
+                self._examine_patient(event.subjects[0], reshared.compartment, view)
+
+    def _examine_anchor(self, anchored: records.Anchored, view: LedgerView) -> None:
+        """Examine a new record, whose writer may have encrypted its header before the last re-sharing."""
+        compartment = records.COMPARTMENTS.get(view.state, anchored.compartment)
+        if compartment is None:
+            return
+        task = self._backlog.epochs.get((anchored.compartment, compartment.epoch))
+        if task is not None and task.is_unused:
+            task.due_s = monotonic_s()
+        if task is not None:
+            task.has_records = True
+        if sharings.generation(view.state, anchored.compartment, compartment.epoch):
+            self._examine_record(anchored.record, view)
+
+    def _examine_patient(self, patient: bytes, compartment: bytes, view: LedgerView) -> None:
+        """Examine a patient's consents, and the records of one compartment."""
+        if self._chain.base:  # The events before the snapshot are not available.
+            self.rescan()
+            return
+        for event in self._events_of(patient):
+            if event.kind == consent.GRANTED.name:
+                granted = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
+                self._examine_consent(granted.consent, view, 0.0)
+            elif event.kind == records.ANCHORED.name and compartment in event.data:
+                self._examine_record(codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX).record, view)
+
+    def _events_of(self, patient: bytes) -> Iterator[Event]:
+        after = Cursor(-1, -1)
+        while page := self._chain.events_of(patient, after, EVENTS_PAGE):
+            after = page[-1][0]
+            yield from (event for _, event in page)
+
+    def _examine_record(self, record: bytes, view: LedgerView) -> None:
+        if record not in self._backlog.header_keys and self._handover.lacks_header_key(view.state, record):
+            self._backlog.header_keys[record] = _task(0.0)
+
+    def _examine_consent(self, identifier: bytes, view: LedgerView, wait_s: float) -> None:
+        is_known = identifier in self._backlog.conditions
+        if not is_known and self._handover.lacks_conditions(view.state, identifier, view.time_ms):
+            self._backlog.conditions[identifier] = _task(wait_s)
+
+    def _examine_removal(self, key: bytes, view: LedgerView) -> None:
+        if self.is_in_force and resharing.is_unnoted_removal(view.state, key, view.network):
+            self._backlog.removals.add(key)
+
+
+def _task(wait_s: float) -> Task:
+    due_s = monotonic_s() + wait_s
+    return Task(since_s=due_s, due_s=due_s)
+
+
+def _moves_with(institution: bytes, epoch: records.Epoch, network: placement.Membership) -> bool:
+    """Return whether the epoch must move, and the institution is one of its present or future custodians."""
+    target = placement.target(epoch, network)
+    if target == placement.current(epoch):
+        return False
+    has_coordinator = any(one in network.operators for one in epoch.custodians)
+    return institution in epoch.custodians or (has_coordinator and institution in target.custodians)
+
+
+def _turn(institution: bytes, epoch: records.Epoch, network: placement.Membership) -> int:
+    """Return how many custodians try to coordinate a move before this one."""
+    able = [one for one in epoch.custodians if one in network.operators]
+    order = sorted(able, key=lambda one: not network.remains(one))
+    return order.index(institution) if institution in order else 0
