@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Final
 
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.record_index import Versions
+
+_REGROUPED: Final = ("Observation", "DiagnosticReport")
 
 Evidence = Callable[[RecordFingerprint], Iterable[Hashable]]
 
@@ -63,6 +66,25 @@ def pair_conversions(
                         pairs[position] = found
                         taken.add(id(found[0]))
     return pairs
+
+
+def obsolete_conversions(new: Sequence[RecordFingerprint], resources: Sequence[Versions]) -> list[Versions]:
+    """Return the earlier conversions of the originals that are converted again. Unpaired ones must be withdrawn.
+
+    Converters group measurements and text differently, so those are always included. Other records are included only if
+    the new conversion has their type, so that an allergy never goes because a converter cannot read it.
+    """
+    kinds = {(one.source, one.kind) for one in new if one.source and not one.is_original}
+    kinds |= {(source, kind) for source, _ in kinds for kind in _REGROUPED}
+    return [
+        versions
+        for versions in (resources if kinds else ())
+        if versions
+        and not (newest := versions[-1]).key
+        and not newest.is_original
+        and newest.kind != "Patient"
+        if (newest.source, newest.kind) in kinds
+    ]
 
 
 def overlap(one: RecordFingerprint, other: RecordFingerprint) -> bool:

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import new_id
-from consilium.ingest.matching.conversions import overlap, pair_conversions
+from consilium.ingest.matching.conversions import obsolete_conversions, overlap, pair_conversions
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -217,6 +217,9 @@ class RecordDeduplicator:
             self._withdraw(_bare(sent_ms=final.sent_ms, sequence=final.sequence), versions)
         self._take_reports(reports, incoming, deletions)
         self._withdraw_omitted(replaced)
+        for versions in obsolete_conversions([one.new for one in incoming], self._index.resources):
+            if id(versions) not in self._current:
+                self._withdraw(_bare(), versions)
         if self._renamed:
             pending = zip(found.payloads, found.noted, strict=True)
             found.payloads = [self._relinked(one) if new.essence else one for one, new in pending]
@@ -274,6 +277,10 @@ class RecordDeduplicator:
             return self._skip(one, matches[-1][-1])
         if new.is_original and (stored := self._index.originals.get(new.source)) is not None:
             return self._skip(one, stored)
+        if pair is not None and self._index.find(new.key):
+            # An earlier release imported each version in a file as a record of its own.
+            self._withdraw(_bare(), pair[0])
+            pair = None
         versions = self._versions_of(one) if pair is None else pair[0]
         expected = self._marks.mark("version", condition.version)
         if expected and (not versions or versions[-1].version != expected):
@@ -396,6 +403,7 @@ class RecordDeduplicator:
         self._found.known += not is_older
         if known is not None:
             self._found.same[one.new.record] = known.record
+            self._current.add(id(self._index.find(known.record)))
             if one.new.essence and known.reference not in ("", one.new.reference):
                 self._renamed[one.new.reference] = known.reference
 

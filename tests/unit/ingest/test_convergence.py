@@ -46,14 +46,15 @@ RESOURCES = [
     observation("a", 3, 3, "amended"),
     observation("b", 4, 1),
     observation("b", 4, 2, "entered-in-error"),
-    observation("c", 5, 1),
-    observation("c", 6, 2),
 ]
+DELETED = [observation("c", 5, 1), observation("c", 6, 2)]
+"""The SDK has no journal, so it does not know of a deletion that arrived before its resource."""
 DELETION = Change("Observation/c", None, version=SourceVersion(sent_ms=DAY_9_MS), patient="Patient/p100")
 WRITE = observation("d", 7)
 EVENTS = [
     *((one, ("mllp", "file")) for one in MESSAGES),
     *((one, ("connector", "file", "sdk")) for one in RESOURCES),
+    *((one, ("connector", "file")) for one in DELETED),
     (DELETION, ("connector",)),
     (WRITE, ("rest",)),
 ]
