@@ -6,7 +6,6 @@ import json
 import secrets
 import shutil
 import signal
-from collections import Counter
 from contextlib import AsyncExitStack
 from types import SimpleNamespace
 
@@ -316,13 +315,10 @@ async def test_two_gateways_lose_nothing_and_record_nothing_twice(tmp_path):
                 for number, focus in said((await webhook.got.get())[1])["events"]:
                     assert events.setdefault(number, focus) == focus
         assert sorted(events) == list(range(1, len(events) + 1))
+        assert sorted(one for one in events.values() if one != f"Observation/{updated}") == sorted(expected)
 
         records = await sdk.history.records_of(cluster.clients[HOSPITAL], ward.patient.identity)
         assert len(records) == records_before + 2 + WRITERS * WRITES
-        # A second transaction links a new version to the old one. Until then, it is notified under its own id.
-        (second,) = (one.later.hex() for one in records if one.record.hex() == updated)
-        others = Counter(events.values()) - Counter(expected)
-        assert others.keys() <= {f"Observation/{updated}", f"Observation/{second}"}, events
         (lee,) = StaffNames(node.path).all()
         assert sum(one.written.practitioner == lee for one in records) == 2 + WRITERS * WRITES
         texts = {
