@@ -19,6 +19,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Patients and records": {
         "records": "Import, list, read and move records.",
         "convert": "Show the FHIR that an import of a file would record.",
+        "review": "Inspect and decide what was received and is not in a chart.",
         "patients": "Find patients by card or national identifier, and link accounts.",
         "treatment": "Attest and end treatment relationships.",
         "sessions": "Create and revoke session keys for a shift.",
@@ -89,6 +90,7 @@ MODULES: Final = {
     "receipt": "network.receipt",
     "records": "records.commands",
     "representation": "consent.representation",
+    "review": "records.review",
     "sessions": "identity.sessions",
     "staff": "identity.staff",
     "summaries": "emergency.summaries",

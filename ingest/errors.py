@@ -91,6 +91,11 @@ AREAS: Final = {
             "Send the Patient resource before or with the records. If no new patient is accepted, check "
             "that `[intake] patients_folder` is set.",
         ),
+        "receiving.stuck": CatalogueEntry(
+            "Accepted records have waited for the ledger for more than ten minutes. They are safe on disk.",
+            "Check that a gateway or connector is running, and that the network commits blocks. The lines "
+            "`receiving.put_off` in its log give the cause. After a large import, the queue may only need time.",
+        ),
         "receiving.taken_over": CatalogueEntry(
             "Another process has taken over the recording of a patient's queued records, or the patient was erased.",
             "No action is needed. If it happens often, check the gateways' clocks and their database connections.",
@@ -128,9 +133,21 @@ AREAS: Final = {
             "Some of the received content is not in a chart, and waits for a person's decision.",
             "Run `consilium review list`, and correct, replay or discard each item.",
         ),
+        "review.no_reason": CatalogueEntry(
+            "The decision about a review item has no reason, or the reason is too long.",
+            "Say briefly why you decide so. The reason is kept with the item.",
+        ),
+        "review.not_a_reviewer": CatalogueEntry(
+            "Only the staff whom the institution has named may use the review queue.",
+            "Ask the operator to add your practitioner id to `[gateway] reviewers`.",
+        ),
         "review.unknown_item": CatalogueEntry(
             "The review queue has no item with this number, or the item was erased with its patient.",
             "Run `consilium review list`.",
+        ),
+        "review.wrong_action": CatalogueEntry(
+            "The review item does not allow this action, or somebody has closed it meanwhile.",
+            "Look at the item again, and choose one of the actions that it allows.",
         ),
     },
 }

@@ -1,15 +1,17 @@
-"""Check the institution's database."""
+"""Check the institution's database, and the accepted content that waits in it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from consilium.appkit import plugins
+from consilium.appkit.cli.timestamps import when
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, owners
 from consilium.database.layout import was_created
+from consilium.ingest import errors  # noqa: F401 (declares the backlog's codes)
 
 
 @check(after=(configuration, owners))
@@ -22,3 +24,23 @@ def database(node: Examined) -> Iterator[Finding]:
     for activity in probe(node.config, plugins.schemas()):
         command = shell_command(["consilium", "database", "confirm", node.folder, activity])
         yield Finding("database.suspended", f"a restore has suspended {activity}", command)
+
+
+@check(after=(database,))
+def backlog(node: Examined) -> Iterator[Finding]:
+    """The review queue has no open item, and no accepted write is stuck on its way to the ledger."""
+    if not was_created(node.config):
+        return
+    from consilium.ingest.backlog import STUCK_AFTER_MS, backlog_of
+
+    found = backlog_of(node.config)
+    if found.review.oldest_ms is not None:
+        kinds = ", ".join(f"{kind} {count}" for kind, count in sorted(found.review.kinds.items()))
+        detail = f"open items in the review queue: {kinds}; the oldest since {when(found.review.oldest_ms)}"
+        command = shell_command(["consilium", "review", "list", "--node", node.folder])
+        yield Finding("review.items_open", detail, command)
+    if found.stuck:
+        detail = (
+            f"{found.stuck} of {found.pending} have waited for more than {STUCK_AFTER_MS // 60_000} minutes"
+        )
+        yield Finding("receiving.stuck", detail)

@@ -31,6 +31,7 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CARD_FILE, CONFIG_FILE
 from consilium.config.loader import variable_of
 from consilium.config.sections import host_and_port
+from consilium.database.layout import was_created
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.genesis.ceremony import NodeEndpoints
@@ -297,7 +298,16 @@ def status(
 
 
 async def _status(node: str) -> dict[str, Any]:
-    return await target(node).status()
+    chosen = target(node)
+    value = await chosen.status()
+    if chosen.config is not None and was_created(chosen.config):
+        from consilium.ingest.backlog import backlog_of
+
+        try:
+            value |= (await asyncio.to_thread(backlog_of, chosen.config)).value
+        except Refused as refusal:  # The node works without its database, whose faults `doctor` explains.
+            value["review"] = {"error": refusal.code}
+    return value
 
 
 def summary(value: Mapping[str, Any]) -> str:
@@ -309,6 +319,10 @@ def summary(value: Mapping[str, Any]) -> str:
         condition = f"healthy, but {reason}" if reason else "healthy"
         if value.get("ending", {}).get("searching"):
             condition += "; still scanning for credentials that expire soon"
+    if waiting := value.get("review", {}).get("open"):
+        condition += f"; open review items: {waiting}"
+    if stuck := value.get("pending_writes", {}).get("stuck"):
+        condition += f"; stuck writes: {stuck}"
     told = f"height {value['height']}, {reached} of {len(validators)} connected, {condition}"
     return "".join(filter(str.isprintable, f"{value['name']}, {told}"))
 

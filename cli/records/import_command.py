@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from functools import partial as partial_
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -140,7 +139,7 @@ def import_(
     named = None if patient in (None, NEW_PATIENT) else identity_id(str(patient))
     same = _same(same_patient or ())
     # The FHIR definitions and classification vocabulary load slowly, so import them only here.
-    from consilium.cli.records import import_report, import_run, merge_assertions
+    from consilium.cli.records import import_report, import_review, import_run, merge_assertions
     from consilium.ingest import intake
     from consilium.ingest.matching.patient_matching import OperatorChoice
 
@@ -171,6 +170,7 @@ def import_(
             )
         word = OperatorChoice(named, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip())
         recorder = None if wallet_file is None else anybody(chosen, wallet_file, speaks_for, passphrase_file)
+        review = import_review.ImportReview(report, journal.database, delivery, files, same)
         taken = complete(
             import_run.import_files(
                 report,
@@ -184,12 +184,14 @@ def import_(
                 word,
                 recorder,
                 agreed,
-                partial_(import_report.leave_out, report, delivery) if partial else None,
+                review.leave_out if partial else None,
+                review,
             )
         )
         value = import_report.import_results(delivery, [import_run.imported_file_value(one) for one in taken])
         said = merge_assertions.report_assertions(report, chosen, journal, node, patients, delivery)
         value = [{**one, "claims": said.pop(one["file"], [])} for one in value]
+        value = [{**one, "review": review.held.numbers.get(Path(one["file"]), [])} for one in value]
         report.result(value, lambda console: import_run.show_imported_files(taken, console))
 
 

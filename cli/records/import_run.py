@@ -5,6 +5,7 @@ No other command loads this module, because it is slow to import.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -27,6 +28,7 @@ from consilium.cli.context.custodians import custodians
 from consilium.cli.context.institutions import AgreeingParty, connect_institutions, institution_targets
 from consilium.cli.context.nodes import Target
 from consilium.cli.records import registration
+from consilium.cli.records.import_review import ImportReview
 from consilium.client.operations.records.records import author_of
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
@@ -98,12 +100,13 @@ async def import_files(
     recorder: Signer | None = None,
     agreed: AgreeingParty | None = None,
     left_out: Callable[[Part, Refused], None] | None = None,
+    review: ImportReview | None = None,
 ) -> list[FileImportResult]:
     """Check that all files can be imported and matched to patients, then import them in order.
 
     `recorder` is a practitioner who signs for the institution. `agreed` names who agreed to registering the files'
     national identifiers. If `left_out` is given, it receives each part that must be skipped, and the rest is
-    imported.
+    imported. `review` holds what is not recorded, before anything is.
 
     Raises:
         Refused: With the name of the failed file and the number of files imported before it.
@@ -124,7 +127,10 @@ async def import_files(
             table=table_of(node.config),
             recorder=None if recorder is None else await _recording(rpc, genesis, recorder, institution),
         )
-        for file in await _importable(report, intake, checked, again, left_out):
+        importable = await _importable(report, intake, checked, again, left_out)
+        if review is not None:
+            await asyncio.to_thread(review.hold)
+        for file in importable:
             with report.progress(file.path.name) as progress:
                 try:
                     taken.append(await intake.take(file, progress, again=again))
@@ -132,6 +138,8 @@ async def import_files(
                     about = "" if refusal.code.startswith("wallet.") else f"{file.path}: "
                     told = f"{about}{said(refusal)} Files imported before: {len(taken)}."
                     raise Refused(refusal.code, told) from None
+            if review is not None:
+                await asyncio.to_thread(review.held.imported, file.path, taken[-1].imported.patient)
             if agreed is not None:
                 taken[-1] = await _findable(node, rpc, genesis, file, taken[-1], agreed)
             file.release()

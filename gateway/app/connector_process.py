@@ -17,6 +17,7 @@ from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_ta
 from consilium.gateway.connector.metrics import serving_metrics
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
+from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.gateway.smart.clients import is_safe
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import record_number_keys
@@ -105,7 +106,9 @@ async def _follow(
         )
         if (port := config.follow.metrics_port) and not is_once:
             await stack.enter_async_context(
-                serving_metrics(config.follow.metrics_host, port, rounds.status.report)
+                serving_metrics(
+                    config.follow.metrics_host, port, rounds.status.report, BacklogMetrics(at_node.database)
+                )
             )
 
         async def once() -> int:

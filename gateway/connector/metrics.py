@@ -13,6 +13,7 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 from prometheus_client.registry import Collector
 
 from consilium.config import errors  # noqa: F401 (declares `config.port_taken`)
+from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.process_metrics import add_process_metrics
@@ -49,14 +50,16 @@ class _StatusCollector(Collector):
 
 @asynccontextmanager
 async def serving_metrics(
-    host: str, port: int, status: Callable[[], Mapping[str, Any]]
+    host: str, port: int, status: Callable[[], Mapping[str, Any]], backlog: BacklogMetrics
 ) -> AsyncIterator[None]:
     """Serve the metrics of a status report while the block runs. Raises Refused `config.port_taken`."""
     registry = CollectorRegistry()
     add_process_metrics(registry)
     registry.register(_StatusCollector(status))
+    registry.register(backlog.registry)
 
     async def scrape(request: web.Request) -> web.Response:
+        await backlog.refresh()
         return web.Response(body=generate_latest(registry), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
 
     app = web.Application()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -14,20 +14,31 @@ from consilium.gateway.mllp.changes import MessageConverter, MessageEffects
 from consilium.gateway.mllp.findings import MessageFindings
 from consilium.gateway.mllp.header import Header
 from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
-from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, IngestionQueue, QueuedBatchStatus
+from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.merge_assertions import accounts
+from consilium.ingest.matching.patient_matching import OperatorChoice
+from consilium.ingest.queue.api import (
+    AcceptedBatch,
+    Change,
+    IngestionBatch,
+    IngestionQueue,
+    QueuedBatchStatus,
+)
 from consilium.ingest.readers.hl7v2.framing import Message
 from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, claims
-from consilium.ingest.readers.hl7v2.messages import read
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.review.items import IDENTITY_CONFLICT, Finding, kind_of
 from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
 
 _LOCKS: Final = 64
 _KEY: Final = Tag("consilium/messages-delivery/1")
+_RETRYABLE: Final = frozenset({"receiving.full", "records.enrolment_suspended", "review.full", *TRANSIENT})
 _UNKNOWN: Final = "receiving.unknown_patient"
 
 
@@ -45,12 +56,14 @@ class Replay:
     """The circumstances of a replay.
 
     Attributes:
-        key: Derives the batch's idempotency key from the converted message.
+        key: Derives the batch's idempotency key from the converted changes.
         account: The account that receives the records, whoever the message names.
+        choice: A reviewer's confirmation that the message's patient is an account's, despite a conflict.
     """
 
-    key: Callable[[MessageEffects], bytes]
+    key: Callable[[Sequence[Change]], bytes]
     account: bytes | None = None
+    choice: OperatorChoice | None = None
 
 
 class MessageDelivery:
@@ -88,13 +101,18 @@ class MessageDelivery:
             )
             for number, (part, changed) in enumerate(zip(parts, effects, strict=True)):
                 part_key = _KEY.digest(key, number.to_bytes(4, "big")) if number else key
+                if account is None and await self._only_renumbers(part, changed):
+                    continue
                 own = MessageFindings(part_key, replace(message, raw=part.original(message)), part)
                 try:
-                    result.batches += await self._take(replay.key(changed) if replay else part_key, changed)
+                    result.batches += await self._take(part_key, changed, replay)
                 except Refused as refusal:
-                    if kind_of(refusal.code) != IDENTITY_CONFLICT:
+                    # One patient's rejection must not cost the other patients of the message their records.
+                    is_final = len(parts) > 1 and not is_retryable(refusal)
+                    if not is_final and kind_of(refusal.code) != IDENTITY_CONFLICT:
                         raise
-                    result.findings.append(own.rejected(refusal))
+                    if refusal.code != "erasure.erased":
+                        result.findings.append(own.rejected(refusal))
                 else:
                     unconverted = await asyncio.to_thread(part.unconverted)
                     result.findings += own.partly_converted([one for one in unconverted if one.is_clinical])
@@ -102,19 +120,41 @@ class MessageDelivery:
         result.findings += found.merges(result.claims)
         return result
 
-    async def _take(self, key: bytes, changed: MessageEffects) -> list[AcceptedBatch]:
+    async def _only_renumbers(self, part: ParsedMessage, changed: MessageEffects) -> bool:
+        """Return whether a message only gives a known patient a new number, which must not get a second account.
+
+        The message is then kept with its merge in the review queue.
+        """
+        if any(not one.reference.startswith(ORIGINAL) for one in changed.changes):
+            return False
+        merges = [one for one in claims(part, "") if one.says == "one"]
+        return bool(merges) and await asyncio.to_thread(self._is_new_number, merges[0])
+
+    def _is_new_number(self, claim: MergeAssertion) -> bool:
+        database = self._standing.database
+        journal, systems = (
+            IntakeJournal(database),
+            database.config.intake.record_number_systems if database.config else (),
+        )
+        return not accounts(journal, claim.patient, systems) and bool(accounts(journal, claim.other, systems))
+
+    async def _take(self, key: bytes, changed: MessageEffects, replay: Replay | None) -> list[AcceptedBatch]:
         """Queue the changes, unless they are already queued. Return their batch, if there are any."""
+        choice = replay.choice if replay else None
+        if choice is not None:
+            changed = replace(changed, is_told=True, conflict=None)
+        if replay is not None:
+            key = replay.key([changed.patient, *changed.changes])
         earlier = await self._road.standing(key)
         if earlier is not None and earlier.standing is not QueuedBatchStatus.REFUSED:
-            await asyncio.to_thread(
-                self._standing.finish, key
-            )  # The earlier attempt may have crashed before this.
+            # The earlier attempt may have crashed before this step.
+            await asyncio.to_thread(self._standing.finish, key)
             return [earlier]
         if changed.conflict is not None:
             raise changed.conflict
         begun = await asyncio.to_thread(self._standing.begin, key, changed.said, changed.over)
         try:
-            batches = await self._submit(key, changed)
+            batches = await self._submit(key, changed, choice)
         except Refused as refusal:
             if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
                 await asyncio.to_thread(self._standing.undo, key, begun)
@@ -122,14 +162,25 @@ class MessageDelivery:
         await asyncio.to_thread(self._standing.finish, key, changed.patient.reference, changed.traits)
         return batches
 
-    async def _submit(self, key: bytes, changed: MessageEffects) -> list[AcceptedBatch]:
+    async def _submit(
+        self, key: bytes, changed: MessageEffects, choice: OperatorChoice | None
+    ) -> list[AcceptedBatch]:
         changes = (changed.patient, *changed.changes) if changed.is_told else tuple(changed.changes)
         try:
-            return [await self._road.take(IngestionBatch(key, SOURCE, changes))] if changes else []
+            return (
+                [await self._road.take(IngestionBatch(key, SOURCE, changes, choice=choice))]
+                if changes
+                else []
+            )
         except Refused as refusal:
             if refusal.code != _UNKNOWN or changed.is_told or changed.patient.resource is None:
                 raise
             return [await self._road.take(IngestionBatch(key, SOURCE, (changed.patient, *changes)))]
+
+
+def is_retryable(refusal: Refused) -> bool:
+    """Return whether an error lies with the receiver, so that the same content may be accepted later."""
+    return refusal.code in _RETRYABLE or is_transient_error(refusal)
 
 
 def message_key(message: Message, header: Header) -> bytes:

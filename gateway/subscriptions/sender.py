@@ -10,17 +10,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
+from urllib.parse import urlsplit
 
 import structlog
 
+from consilium.gateway.audit.events import EXPORT, Activity
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.core.subscribers import Subscribers, automated_requester
 from consilium.gateway.shared.leases import Lease
 from consilium.gateway.subscriptions import notifications
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
-from consilium.gateway.subscriptions.models import ACTIVE, ERROR, OFF, REQUESTED, Subscription
+from consilium.gateway.subscriptions.models import ACTIVE, ERROR, OFF, REQUESTED, NumberedEvent, Subscription
 from consilium.gateway.subscriptions.requests import HOOK, Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
@@ -91,7 +94,9 @@ class NotificationSender:
         subscribers: Subscribers,
         channels: Channels,
         clock_ms: Callable[[], int],
+        audit: AuditTrail | None = None,
     ) -> None:
+        self._audit = audit
         self._store = store
         self._looking = looking
         self._subscribers = subscribers
@@ -234,10 +239,12 @@ class NotificationSender:
         fresh = await self._database.query(self._store.find, one.id)  # This has the new event count.
         if events and fresh is not None:
             body = await self._looking.notification(fresh, asker, notifications.EVENTS, events)
-            if await self._sent(fresh, courier, body):
+            if await self._sent(fresh, courier, body, events):
                 await self._database.run(self._store.sent, one.id, [event.number for event in events])
 
-    async def _sent(self, one: Subscription, courier: _DeliveryState, body: bytes) -> bool:
+    async def _sent(
+        self, one: Subscription, courier: _DeliveryState, body: bytes, events: Sequence[NumberedEvent] = ()
+    ) -> bool:
         """Post a notification and return whether it was delivered.
 
         On failure, back off or set the status to `error`.
@@ -248,6 +255,8 @@ class NotificationSender:
         if not self._is_responsible(one):
             return False
         failure = await self._channels.post(one, body)
+        if events and self._audit is not None:  # A failed attempt may have reached the recipient too.
+            await self._audit.record(_activity(one, events, is_delivered=not failure))
         if not failure:
             courier.failures, courier.sent_s = 0, monotonic_s()
             return True
@@ -287,6 +296,20 @@ class NotificationSender:
 
     async def _set_status(self, one: Subscription, status: str, why: str = "") -> None:
         await self._database.run(self._store.say, one, status, why)
+
+
+def _activity(one: Subscription, events: Sequence[NumberedEvent], *, is_delivered: bool) -> Activity:
+    """Describe a delivery attempt. It names only the webhook's host, because its path may contain a secret."""
+    return Activity(
+        EXPORT,
+        f"Subscription/{one.id} {one.asked.channel} {'delivered' if is_delivered else 'failed'}",
+        "0" if is_delivered else "8",
+        system=one.who.client,
+        address=urlsplit(one.asked.endpoint).hostname or "",
+        person=one.who.practitioner,
+        patients=[event.patient for event in events],
+        records=[event.about for event in events],
+    )
 
 
 async def _wait_for(bell: asyncio.Event, within_s: float) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 
 from consilium.client.rpc import RpcClient
 from consilium.database import Database
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.consents import Consents
@@ -59,6 +60,7 @@ class Subscriptions:
         base: str,
         networks: Sequence[str],
         is_tried: bool,
+        audit: AuditTrail | None = None,
     ) -> None:
         """Open the store and build the components. This blocks, and raises Refused `database.*`."""
         ledger = LedgerAccessPredictor(rpc)
@@ -80,7 +82,7 @@ class Subscriptions:
             self._store, greeting, lambda identifier: self._sending.changed(identifier)
         )
         self._sending = NotificationSender(
-            self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms
+            self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms, audit
         )
         self._hearing = EventCollector(rpc, self._store, drafts, clock_ms, self._sending.news, base)
         self.routes = SubscriptionHandler(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -35,6 +35,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 OPEN_ITEMS_MAX: Final = 100_000
+ORIGINAL_BYTES_MAX: Final = 64 * 1024 * 1024
+"""The limit for an imported file's copy and for an edited original."""
 PAGE_ITEMS_MAX: Final = 500
 DETAILS_MAX: Final = 200
 TEXT_CHARS_MAX: Final = 2_000
@@ -142,11 +144,22 @@ class ReviewQueue:
 
     def totals(self, source: str | None = None) -> Totals:
         """Count the open items, of all sources or of one."""
-        query = _TOTALS if source is None else _TOTALS.where(ITEMS.c.source == self._source(source))
+        conditions = () if source is None else (ITEMS.c.source == self._source(source),)
         with self.database.read() as transaction:
-            rows = transaction.execute(query).all()
-        oldest_ms = min((row.oldest_ms for row in rows), default=None)
-        return Totals({row.kind: row.total for row in rows}, sum(int(row.size) for row in rows), oldest_ms)
+            return open_totals(transaction.connection, *conditions)
+
+    def link(self, number: int, account: bytes, context: Mapping[str, str]) -> None:
+        """Note an account that an item has turned out to concern, unless the item has been erased meanwhile."""
+        with self.database.write() as transaction:
+            if (row := transaction.execute(ITEMS.select().where(ITEMS.c.number == number)).first()) is None:
+                return
+            item = _item(transaction, row)
+            held = item.description
+            accounts = tuple(dict.fromkeys((*held.accounts, account)))
+            held = msgspec.structs.replace(held, accounts=accounts, context={**held.context, **context})
+            _write(transaction, row._asdict(), row.patient, held, item.decisions)
+            mark = account_mark(self.database, account)
+            transaction.insert_new(LINKS, {"mark": mark, "number": number, "patient": row.patient})
 
     def decide(
         self,
@@ -222,6 +235,13 @@ class ReviewQueue:
         totals = self.totals()
         if totals.open >= OPEN_ITEMS_MAX or totals.size + size > self.bytes_max:
             raise Refused("review.full", f"{totals.open} items with {totals.size} bytes are open")
+
+
+def open_totals(connection: sa.Connection, *conditions: sa.ColumnElement[bool]) -> Totals:
+    """Count the open items that meet some conditions. This needs no key."""
+    rows = connection.execute(_TOTALS.where(*conditions)).all()
+    oldest_ms = min((row.oldest_ms for row in rows), default=None)
+    return Totals({row.kind: row.total for row in rows}, sum(int(row.size) for row in rows), oldest_ms)
 
 
 def _description(finding: Finding, accounts: Sequence[bytes]) -> Description:

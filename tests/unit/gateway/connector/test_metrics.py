@@ -9,12 +9,16 @@ from prometheus_client.parser import text_string_to_metric_families
 from consilium.gateway.connector.metrics import serving_metrics
 from consilium.gateway.connector.status import StatusWriter
 from consilium.gateway.connector.submission import SubmissionStats
+from consilium.gateway.core.backlog_metrics import BacklogMetrics
+from consilium.ingest.review.items import Finding
+from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import Reservation
 
 
 @pytest.mark.integration
-async def test_the_metrics_follow_the_status():
+async def test_the_metrics_follow_the_status(database):
+    ReviewQueue(database).hold(Finding(b"1", "merge", "lab", "A40", "none", b""))
     stats = SubmissionStats()
     status = StatusWriter(
         SimpleNamespace(save_status=lambda *_: None), "https://ehr.example/fhir", stats, round_ms=1
@@ -24,18 +28,23 @@ async def test_the_metrics_follow_the_status():
         async with aiohttp.request("GET", f"http://127.0.0.1:{port}/metrics") as response:
             families = text_string_to_metric_families(await response.text())
         return {
-            one.labels.get("outcome", one.name): one.value for family in families for one in family.samples
+            next(iter(one.labels.values()))
+            if one.labels.keys() & {"outcome", "kind"}
+            else one.name: one.value
+            for family in families
+            for one in family.samples
         }
 
     with Reservation(1) as held:
         port = held.ports[0]
         held.yield_to_nodes()
-        async with serving_metrics("127.0.0.1", port, status.report):
+        async with serving_metrics("127.0.0.1", port, status.report, BacklogMetrics(database)):
             status.waits(Refused("rpc.timeout"), 1)
             failing = await scrape()
             stats.taken = 3
             status.whole({"Flag": Refused("rpc.timeout")})
             recovered = await scrape()
+    assert (failing["merge"], failing["not-recorded"], failing["consilium_pending_writes_stuck"]) == (1, 0, 0)
     age, skipped = "consilium_connector_sync_age_seconds", "consilium_connector_types_skipped"
     assert (failing["consilium_connector_failing"], recovered["consilium_connector_failing"]) == (1, 0)
     assert recovered[age] < failing[age]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
@@ -46,6 +48,17 @@ async def test_a_rejected_resource_is_held_until_a_version_is_imported(hospital,
         await rounds._parts.again.unsettled()
         assert rounds.open_items() == 0
     assert "Condition/a" in road.stands
+
+
+async def test_imported_and_skipped_batches_are_audited(road, follow, queue):
+    activities = asyncio.Queue()
+    road.refuses = reject_conditions
+    async with follow() as rounds:
+        rounds._parts.handing._audit = SimpleNamespace(record=activities.put)
+        await rounds.once()
+    imported, skipped = activities.get_nowait(), activities.get_nowait()
+    assert (imported.outcome, imported.address, skipped.outcome) == ("0", "127.0.0.1", "4")
+    assert skipped.description == "FHIR connector, 1 changes bundle.invalid_resource"
 
 
 @pytest.mark.parametrize("state", [State.DISCARDED, State.RESOLVED])

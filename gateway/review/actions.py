@@ -1,0 +1,33 @@
+"""The actions that each review item allows."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from consilium.ingest.review import items
+from consilium.ingest.review.items import Item, State
+
+ASSIGN: Final = "assign"
+EDIT: Final = "edit"
+CONFIRM: Final = "confirm"
+REJECT: Final = "reject"
+REPLAY: Final = "replay"
+DISCARD: Final = "discard"
+
+
+class Confirmed(NamedTuple):
+    """The result of a confirmation: what was done or remains to be done, and whether the item can be closed."""
+
+    outcome: str
+    is_complete: bool = False
+
+
+def actions_of(item: Item, *, is_proposal: bool) -> list[str]:
+    """Return the actions that an item allows now. A proposal, such as a merge, is confirmed or rejected."""
+    can_replay = not is_proposal and item.description.format in (items.HL7V2, items.CHANGES, items.FILE)
+    if item.state is not State.OPEN:
+        return [REPLAY] if can_replay and item.state is State.DISCARDED else []
+    if not can_replay:
+        return [CONFIRM, REJECT, DISCARD] if is_proposal else [DISCARD]
+    # The rest of a partly converted item is in a chart already, and an assignment would not take it out.
+    return [*([] if item.kind == items.PARTLY_CONVERTED else [ASSIGN]), EDIT, REPLAY, DISCARD]

@@ -1,0 +1,160 @@
+"""The decisions about review items. Each is stored with its author and reason, and produces an audit event."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any, Final
+
+from consilium.client.session import Session
+from consilium.gateway.audit.events import INSPECTION, REVIEW, Activity
+from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.review import merges, views
+from consilium.gateway.review.actions import (
+    ASSIGN,
+    CONFIRM,
+    DISCARD,
+    EDIT,
+    REJECT,
+    REPLAY,
+    Confirmed,
+    actions_of,
+)
+from consilium.gateway.review.replay import Replayer
+from consilium.ingest import enrolment
+from consilium.ingest.matching.patient_matching import REASON_CHARS_MAX
+from consilium.ingest.review import items
+from consilium.ingest.review.bundles import decode_changes
+from consilium.ingest.review.items import Decision, Item, State
+from consilium.ingest.review.store import ORIGINAL_BYTES_MAX, ReviewQueue
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+
+LOCK_TIMEOUT_S: Final = 20.0
+
+Confirmation = Callable[[ReviewQueue, Session, Item], Awaitable[Confirmed]]
+"""Applies what an item proposes. It must be idempotent."""
+CONFIRMATIONS: Final[Mapping[str, Confirmation]] = {items.MERGE: merges.apply}
+"""The kinds of item that a person confirms or rejects, instead of replaying them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reviewer:
+    """The person who decides. `practitioner` is their ledger id if they have logged in at the portal."""
+
+    name: str
+    practitioner: bytes | None = None
+
+    def __str__(self) -> str:
+        return self.name if self.practitioner is None else f"{self.name} ({self.practitioner.hex()})"
+
+
+class ReviewDesk:
+    """One reviewer's access to the queue. Methods raise Refused `review.*` or `database.*`.
+
+    Decisions are made one at a time, across all of the institution's processes.
+    """
+
+    def __init__(self, queue: ReviewQueue, reviewer: Reviewer, audit: AuditTrail | None) -> None:
+        self._queue = queue
+        self._database = queue.database
+        self._reviewer = reviewer
+        self._audit = audit
+
+    async def show(self, number: int) -> dict[str, Any]:
+        """Return an item with its problems, its history and its original."""
+        item = await self._database.query(self._queue.get, number)
+        await self._record(INSPECTION, "show", item)
+        return await self.view(item)
+
+    async def view(self, item: Item) -> dict[str, Any]:
+        """Return an item as `show` does, after a decision that has been audited already."""
+        actions = actions_of(item, is_proposal=item.kind in CONFIRMATIONS)
+        return await self._database.query(views.detailed, self._queue, item, actions)
+
+    async def assign(self, number: int, account: bytes, reason: str, session: Session) -> Item:
+        """Choose the account to which a replay sends the item's records."""
+        async with self._deciding(number, ASSIGN, reason):
+            if (await session.identity_of(account)).kind != "patient":
+                raise Refused("records.not_a_patient", account.hex())
+            await enrolment.require_custody(session, account)
+            return await self._decide(number, ASSIGN, reason, f"account {account.hex()}", assigned=account)
+
+    async def edit(self, number: int, original: bytes, reason: str) -> Item:
+        """Store an edited copy of the original, which a replay then reads."""
+        async with self._deciding(number, EDIT, reason) as item:
+            if not 0 < len(original) <= ORIGINAL_BYTES_MAX:
+                raise Refused("review.bad_original", f"it must have 1 to {ORIGINAL_BYTES_MAX} bytes")
+            if item.description.format == items.CHANGES:
+                await self._database.query(decode_changes, original)
+            revision = f"revision {item.description.revision + 1}"
+            return await self._decide(number, EDIT, reason, revision, edited=original)
+
+    async def confirm(self, number: int, reason: str, session: Session) -> Item:
+        """Apply what an item proposes, such as a merge, and close the item if nothing remains to be done."""
+        async with self._deciding(number, CONFIRM, reason) as item:
+            done = await CONFIRMATIONS[item.kind](self._queue, session, item)
+            state = State.RESOLVED if done.is_complete else State.OPEN
+            return await self._decide(number, CONFIRM, reason, done.outcome, state=state)
+
+    async def reject(self, number: int, reason: str) -> Item:
+        """Close an item without applying what it proposes."""
+        async with self._deciding(number, REJECT, reason):
+            return await self._decide(number, REJECT, reason, state=State.DISCARDED)
+
+    async def discard(self, number: int, reason: str) -> Item:
+        """Close an item without recording anything. Its original is kept, so it can still be replayed."""
+        async with self._deciding(number, DISCARD, reason):
+            return await self._decide(number, DISCARD, reason, state=State.DISCARDED)
+
+    async def replay(self, number: int, reason: str, replayer: Replayer) -> Item:
+        """Read an item's original again, and close the item if all of it is now in a chart.
+
+        It is idempotent: the same content is never recorded twice, and a resolved item is left as it is.
+        """
+        async with self._database.exclusive("review", LOCK_TIMEOUT_S):
+            item = await self._database.query(self._queue.get, number)
+            if item.state is State.RESOLVED:
+                return item
+            _require_allowed(item, REPLAY, reason or REPLAY)
+            done = await replayer.replay(item)
+            state = State.RESOLVED if done.is_complete else State.OPEN
+            effects = {"state": state, "finding": done.finding, "accounts": done.accounts}
+            return await self._decide(number, REPLAY, reason, done.outcome, **effects)
+
+    @asynccontextmanager
+    async def _deciding(self, number: int, action: str, reason: str) -> AsyncIterator[Item]:
+        async with self._database.exclusive("review", LOCK_TIMEOUT_S):
+            item = await self._database.query(self._queue.get, number)
+            _require_allowed(item, action, reason)
+            yield item
+
+    async def _decide(self, number: int, action: str, reason: str, outcome: str = "", **effects: Any) -> Item:
+        decision = Decision(action, str(self._reviewer), reason.strip(), wall_ms(), outcome)
+        item = await self._database.run(self._queue.decide, number, decision, **effects)
+        await self._record(REVIEW, action, item)
+        return item
+
+    async def _record(self, kind: tuple[str, str, str], action: str, item: Item) -> None:
+        if self._audit is not None:
+            held, who = item.description, self._reviewer
+            await self._audit.record(
+                Activity(
+                    kind,
+                    f"review item {item.number} ({item.kind}): {action}, now {item.state}",
+                    system="" if who.practitioner else who.name,
+                    person=who.practitioner,
+                    patients=[*held.accounts, *filter(None, [held.assigned])],
+                )
+            )
+
+
+def _require_allowed(item: Item, action: str, reason: str) -> None:
+    allowed = actions_of(item, is_proposal=item.kind in CONFIRMATIONS)
+    if action not in allowed:
+        possible = ", ".join(allowed) or "nothing"
+        told = f"item {item.number} ({item.kind}, {item.state}) allows {possible}, but not {action}"
+        raise Refused("review.wrong_action", told)
+    if not 0 < len(reason.strip()) <= REASON_CHARS_MAX:
+        raise Refused("review.no_reason", f"the reason must have 1 to {REASON_CHARS_MAX} characters")

@@ -1,0 +1,144 @@
+"""Portal routes for the review queue. Only the practitioners in `[gateway] reviewers` may use it.
+
+GET    /staff/review/access                  find out whether you are a reviewer
+GET    /staff/review?state=STATE&after=N     list a page of items: open (the default), resolved or discarded
+GET    /staff/review/N                       read an item
+POST   /staff/review/N                       decide: assign, edit, confirm, reject, replay or discard
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Annotated, Final, Literal
+
+import msgspec
+from aiohttp import web
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.session import Session
+from consilium.contracts.people import identity
+from consilium.database import Database
+from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.values import private_json_response, read_value
+from consilium.gateway.review import views
+from consilium.gateway.review.desk import ReviewDesk, Reviewer
+from consilium.gateway.review.replay import Replayer
+from consilium.gateway.staff.routes import ROOT, person
+from consilium.ingest.queue.api import IngestionQueue
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+from consilium.ingest.review import items
+from consilium.ingest.review.items import Item, State
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger.errors import Refused
+
+PAGE_ITEMS: Final = 50
+
+
+class PageRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The query of a list."""
+
+    state: State = State.OPEN
+    after: Annotated[int, msgspec.Meta(ge=0, le=2**53)] = 0
+
+
+class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A decision. `account` belongs to `assign`, and `original` to `edit`."""
+
+    action: Literal["assign", "edit", "confirm", "reject", "replay", "discard"]
+    reason: str = ""
+    account: Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{32})?\Z")] = ""
+    original: str = ""
+
+
+class ReviewRoutes:
+    """Handles the review page's requests. `reviewers` are ledger ids in hexadecimal. The constructor blocks."""
+
+    def __init__(
+        self,
+        askers: TokenResolver,
+        reviewers: Collection[str],
+        institution: Session,
+        database: Database,
+        road: IngestionQueue,
+        audit: AuditTrail | None,
+    ) -> None:
+        self._askers = askers
+        self._reviewers = frozenset(one.lower() for one in reviewers)
+        self._institution = institution
+        self._queue = ReviewQueue(database)
+        self._replayer = Replayer(self._queue, road, institution, SenderProfiles.of(database.config))
+        self._audit = audit
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes."""
+        item = f"{ROOT}/review/{{number:[0-9]{{1,15}}}}"
+        return [
+            web.get(f"{ROOT}/review/access", self._access),
+            web.get(f"{ROOT}/review", self._list),
+            web.get(item, self._show),
+            web.post(item, self._decide),
+        ]
+
+    async def _access(self, request: web.Request) -> web.Response:
+        asker = await person(request, self._askers)
+        return private_json_response({"is_reviewer": asker.session.identity.hex() in self._reviewers})
+
+    async def _list(self, request: web.Request) -> web.Response:
+        await self._desk(request)
+        try:
+            asked = msgspec.convert(dict(request.query), PageRequest, strict=False)
+        except msgspec.ValidationError as error:
+            raise Refused("gateway.bad_request", str(error)) from None
+        query = self._queue.database.query
+        page = await query(self._queue.page, asked.state, None, asked.after, PAGE_ITEMS + 1)
+        return private_json_response(
+            {
+                "open": (await query(self._queue.totals)).open,
+                "items": [views.summary(one) for one in page[:PAGE_ITEMS]],
+                "next": page[PAGE_ITEMS - 1].number if len(page) > PAGE_ITEMS else None,
+            }
+        )
+
+    async def _show(self, request: web.Request) -> web.Response:
+        desk = await self._desk(request)
+        return private_json_response(await desk.show(int(request.match_info["number"])))
+
+    async def _decide(self, request: web.Request) -> web.Response:
+        desk = await self._desk(request)
+        asked = await read_value(request, DecisionRequest)
+        return private_json_response(
+            await desk.view(await self._act(desk, int(request.match_info["number"]), asked))
+        )
+
+    async def _act(self, desk: ReviewDesk, number: int, asked: DecisionRequest) -> Item:
+        match asked.action:
+            case "assign":
+                if not asked.account:
+                    raise Refused("gateway.bad_request", "account: expected a patient's id")
+                return await desk.assign(
+                    number, bytes.fromhex(asked.account), asked.reason, self._institution
+                )
+            case "edit":
+                item = await self._queue.database.query(self._queue.get, number)
+                is_message = item.description.format == items.HL7V2
+                # A browser's text field turns every segment terminator into a line feed.
+                text = asked.original.replace("\n", "\r") if is_message else asked.original
+                return await desk.edit(number, text.encode(), asked.reason)
+            case "confirm":
+                return await desk.confirm(number, asked.reason, self._institution)
+            case "reject":
+                return await desk.reject(number, asked.reason)
+            case "replay":
+                return await desk.replay(number, asked.reason, self._replayer)
+            case "discard":
+                return await desk.discard(number, asked.reason)
+
+    async def _desk(self, request: web.Request) -> ReviewDesk:
+        """Authenticate a reviewer. The ledger does not decide these reads, so this checks for a suspension."""
+        asker = await person(request, self._askers)
+        who = asker.session.identity
+        if who.hex() not in self._reviewers:
+            raise Refused("review.not_a_reviewer")
+        await CertifiedState(self._institution.rpc).judge(lambda state: identity.require(state, who))
+        return ReviewDesk(self._queue, Reviewer(asker.name or "a practitioner", who), self._audit)

@@ -1,0 +1,57 @@
+"""Count what has been accepted and is not in a chart yet. The counts identify nobody, so they need no key."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import sqlalchemy as sa
+
+from consilium.config.loader import Config
+from consilium.database.backends import Backend
+from consilium.database.opening import backends_of
+from consilium.ingest.queue.tables import BATCHES, PARTS
+from consilium.ingest.review.store import Totals, open_totals
+from consilium.ingest.review.tables import ITEMS
+from consilium.runtime.clock import wall_ms
+
+STUCK_AFTER_MS: Final = 10 * 60 * 1000
+"""A pending write counts as stuck once it has waited this long for the ledger."""
+
+
+@dataclass(frozen=True, slots=True)
+class Backlog:
+    """The open review items, and the pending writes: one for each patient of each batch in the ingestion queue."""
+
+    review: Totals = field(default_factory=lambda: Totals({}, 0, None))
+    pending: int = 0
+    stuck: int = 0
+
+    @property
+    def value(self) -> dict[str, Any]:
+        """The counts as JSON."""
+        return {
+            "review": {"open": self.review.open, "kinds": self.review.kinds, "bytes": self.review.size},
+            "pending_writes": {"waiting": self.pending, "stuck": self.stuck},
+        }
+
+
+def backlog_in(backend: Backend) -> Backlog:
+    """Return a database's backlog. This blocks, and raises Refused `database.*`."""
+    has_review, has_queue = backend.has_table(ITEMS.name), backend.has_table(PARTS.name)
+    pending = sa.select(sa.func.count()).select_from(PARTS)
+    arrived_ms = sa.select(BATCHES.c.at_ms).where(BATCHES.c.key == PARTS.c.batch).scalar_subquery()
+    stuck = pending.where(arrived_ms < wall_ms() - STUCK_AFTER_MS)
+    with backend.transaction(write=False) as connection:
+        counts = [connection.execute(query).scalar_one() if has_queue else 0 for query in (pending, stuck)]
+        return Backlog(open_totals(connection) if has_review else Backlog().review, *counts)
+
+
+def backlog_of(config: Config) -> Backlog:
+    """Return the backlog of an institution whose database exists. This blocks, and raises Refused `database.*`."""
+    data, key_store = backends_of(config, config.database.url)
+    try:
+        return backlog_in(data)
+    finally:
+        data.close()
+        key_store.close()

@@ -1,0 +1,241 @@
+"""Decisions about review items, from each source through the real ingestion queue to the ledger."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from consilium.client.operations.charts import linking
+from consilium.client.operations.network.history import records_of
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.mllp.frames import Frame
+from consilium.gateway.mllp.handler import MessageHandler
+from consilium.gateway.mllp.message_store import ActiveRecordStore
+from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.gateway.review.desk import ReviewDesk, Reviewer
+from consilium.gateway.review.redirection import redirected
+from consilium.gateway.review.replay import Replayer
+from consilium.ingest import backlog
+from consilium.ingest.queue.api import Change
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
+from consilium.ingest.readers.input_files import Reader
+from consilium.ingest.review import items
+from consilium.ingest.review.bundles import encode_changes
+from consilium.ingest.review.files import ImportFindings
+from consilium.ingest.review.items import Finding, State
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+from tests.unit.ingest.queue.test_pipeline import (  # noqa: F401 (fixtures)
+    ADA,
+    BOB,
+    SOURCE,
+    database_setting,
+    delivery,
+    opened,
+    patient,
+    pulse,
+)
+from tests.unit.ingest.readers.hl7v2.messages import message, result
+
+pytestmark = pytest.mark.integration
+
+NORA = {3: "52247^^^ELM^MR", 5: "Gale^Nora", 7: "19810412", 8: "F"}
+INES = {3: "52248^^^ELM^MR", 5: "Wardlow^Ines", 7: "19810412", 8: "F"}
+MIXED_UP = INES | {3: NORA[3]}
+
+
+class Office:
+    """An institution with an MLLP handler and a reviewer."""
+
+    def __init__(self, hospital) -> None:
+        self.hospital, self.session, database = hospital, hospital.care.north, hospital.database
+        self.queue = ReviewQueue(database)
+        self.trail = AuditTrail(database, self.session.identity)
+        self.desk = ReviewDesk(self.queue, Reviewer("Ann", b"A" * 16), self.trail)
+        self.replayer = Replayer(self.queue, hospital.road, self.session, NO_PROFILES)
+        names, store = RecordIds(self.session.wallet.root), ActiveRecordStore(database)
+        self.handler = MessageHandler(hospital.road, names, store, wall_ms, lambda claim: None)
+        self.wallets = ManagedWallets(database)
+
+    async def send(self, text: str) -> str:
+        answer = (await self.handler.answer(Frame(text.encode()))).decode()
+        assert "MSA|AA|" in answer, answer
+        async with asyncio.timeout(60):
+            while backlog.backlog_in(self.hospital.database.backend).pending:
+                await self.hospital.care.tick()
+        return answer
+
+    async def admit(self, person) -> bytes:
+        before = set(self.wallets.accounts())
+        await self.send(message("ADT^A28", person=person))
+        (account,) = set(self.wallets.accounts()) - before
+        return account
+
+    async def count(self, *accounts: bytes) -> list[int]:
+        await self.hospital.care.tick()
+        return [len(await records_of(self.session.rpc, one)) for one in accounts]
+
+    async def replay(self, number: int = 1):
+        return await self.desk.replay(number, "", self.replayer)
+
+
+@pytest.fixture
+async def office(opened):  # noqa: F811
+    async with opened() as hospital:
+        yield Office(hospital)
+
+
+async def test_a_result_under_another_patients_number_goes_where_the_reviewer_says(office):
+    nora, ines = await office.admit(NORA), await office.admit(INES)
+    before = await office.count(nora, ines)
+    assert "|W|" in await office.send(result(person=MIXED_UP))
+    assert (await office.replay()).state is State.OPEN
+    assert await office.count(nora, ines) == before
+
+    await office.desk.assign(1, ines, "The ward confirmed it", office.session)
+    unfinished = office.queue.get(1)
+    assert (await office.replayer.replay(unfinished)).is_complete  # A crash before the decision is stored.
+    after = await office.count(nora, ines)
+    assert (after[0], after[1] > before[1]) == (before[0], True)
+    for _ in range(2):
+        assert (await office.replay()).state is State.RESOLVED
+    assert await office.count(nora, ines) == after
+
+    assert "|W|" not in await office.send(result("9.1", person=NORA, number=2))
+    assert (await office.count(ines))[0] == after[1], "the number still belongs to Nora"
+    history = (await office.desk.show(1))["decisions"]
+    assert [(one["action"], one["reason"]) for one in history] == [
+        ("replay", ""),
+        ("assign", "The ward confirmed it"),
+        ("replay", ""),
+    ]
+    assert history[0]["by"] == f"Ann ({'41' * 16})"
+    await asyncio.gather(*office.trail._storing)
+    events = [one.decode() for one in office.trail.outbox.oldest(9).values()]
+    assert len(events) == 4
+    assert any("assign, now open" in one and ines.hex() in one for one in events)
+    assert not any("ward confirmed" in one or "Wardlow" in one for one in events)
+
+
+async def test_confirming_the_patient_also_admits_their_later_messages(office):
+    nora = await office.admit(NORA)
+    await office.send(result(person=MIXED_UP))
+    await office.desk.assign(1, nora, "She has changed her name", office.session)
+    before = await office.count(nora)
+    assert (await office.replay()).state is State.RESOLVED
+    assert await office.count(nora) > before
+    assert "|W|" not in await office.send(result("9.1", person=MIXED_UP, number=2))
+
+
+async def test_an_edited_original_is_replayed_and_a_discarded_item_can_return(office):
+    await office.admit(NORA)
+    sent = result(person=MIXED_UP)
+    await office.send(sent)
+    await office.desk.edit(1, b"no message", "A slip")
+    assert (await office.replay()).state is State.OPEN
+    await office.desk.edit(1, result(person=INES).encode(), "The right number")
+    with pytest.raises(Refused, match=r"review\.no_reason"):
+        await office.desk.discard(1, " ")
+    await office.desk.discard(1, "By mistake")
+    with pytest.raises(Refused, match=r"review\.wrong_action"):
+        await office.desk.discard(1, "Again")
+    assert (await office.replay()).state is State.RESOLVED
+    assert len(list(office.wallets.accounts())) == 2
+    assert office.queue.original(1) == sent.encode()
+
+
+async def test_a_confirmed_merge_closes_once_the_accounts_are_linked(office):
+    nora, ines = await office.admit(NORA), await office.admit(INES)
+    wallet = office.wallets.of_account(nora).open(str)[0]
+    for number in (1, 2):
+        await office.send(message("ADT^A40", f"MRG|{INES[3]}", person=NORA, number=number))
+    shown = await office.desk.show(1)
+    assert (shown["merge"]["surviving"], shown["merge"]["other"]) == ([nora.hex()], [ines.hex()])
+    assert (await office.desk.reject(1, "They are sisters")).state is State.DISCARDED
+    assert not await linking.links_of(office.session, wallet)
+    waiting = await office.desk.confirm(2, "Same card", office.session)
+    assert waiting.state is State.OPEN
+    assert "consilium patients link --node" in waiting.decisions[-1].outcome
+    await linking.link(office.session, wallet, office.wallets.of_account(ines).open(str)[0])
+    await office.hospital.care.tick()
+    assert (await office.desk.confirm(2, "Linked", office.session)).state is State.RESOLVED
+
+
+async def test_a_confirmed_change_of_number_keeps_the_account(office):
+    nora = await office.admit(NORA)
+    renumbered = NORA | {3: "60417^^^ELM^MR"}
+    await office.send(message("ADT^A47", f"MRG|{NORA[3]}", person=renumbered))
+    await office.desk.confirm(1, "Admissions renumbered her", office.session)
+    await office.send(result(person=renumbered))
+    assert list(office.wallets.accounts()) == [nora]
+
+
+async def test_held_fhir_changes_can_go_to_another_account(office):
+    ada, bob = [(await office.hospital.road.take(delivery(one))).patients[0] for one in (ADA, BOB)]
+    await office.hospital.bring(ADA)
+    await office.hospital.bring(BOB)
+    other = patient(name=[{"family": "Babbage"}], birthDate="1791-12-26")
+    original = encode_changes([("Patient/1", other), ("Observation/7", pulse(61))])
+    office.queue.hold(
+        Finding(b"1", items.IDENTITY_CONFLICT, SOURCE, "", items.CHANGES, original, accounts=[ada])
+    )
+    assert (await office.replay()).state is State.OPEN
+    with pytest.raises(Refused, match=r"records\.not_a_patient"):
+        await office.desk.assign(1, office.session.identity, "No patient", office.session)
+    await office.desk.assign(1, bob, "It is Bob's", office.session)
+    assert (await office.replay()).state is State.RESOLVED
+    assert await office.count(ada, bob) == [1, 2]
+    office.queue.hold(
+        Finding(b"2", items.IDENTITY_CONFLICT, SOURCE, "", items.CHANGES, original, accounts=[ada])
+    )
+    await office.desk.assign(2, ada, "It is Ada after all", office.session)
+    assert (await office.replay(2)).state is State.RESOLVED
+
+
+def test_a_redirection_changes_only_the_references_to_the_patient():
+    raw = pulse(61, note=[{"text": '"reference": "Patient/1"'}], performer=[{"reference": "Practitioner/1"}])
+    raw = raw.replace(b'"valueInteger": 61', b'"valueQuantity": {"value": 1.50}')
+    (change,) = redirected([ADA, Change("Observation/7", raw)], bytes(16))
+    assert change.resource == raw.replace(
+        b'{"reference": "Patient/1"}', b'{"reference": "Patient/%s"}' % (b"0" * 32)
+    )
+    with pytest.raises(Refused, match=r"bundle\.several_patients"):
+        redirected([Change("a", pulse(61)), Change("b", pulse(62, "8", "Patient/2"))], bytes(16))
+
+
+async def test_a_file_with_an_invalid_entry_is_held_and_completed(office, tmp_path):
+    def bundle(status: object) -> bytes:
+        resources = (patient(), pulse(61), pulse(62, "8", status=status))
+        entries = [{"resource": json.loads(one)} for one in resources]
+        return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+    path = tmp_path / "ada.json"
+    path.write_bytes(bundle(7))
+    with closing(Reader()) as reader:
+        read = reader.read([path])
+        ImportFindings(office.queue, read, [path], {}).hold(read.outcomes, [])
+    (item,) = office.queue.page()
+    assert (item.kind, office.queue.original(1)) == (items.PARTLY_CONVERTED, bundle(7))
+    assert "status" in item.description.details[0].location
+    assert (await office.replay()).state is State.OPEN
+    (ada,) = office.wallets.accounts()
+    assert await office.count(ada) == [2]
+    await office.desk.edit(1, bundle("final"), "Corrected the status")
+    assert (await office.replay()).state is State.RESOLVED
+    assert await office.count(ada) == [3]
+
+
+async def test_the_backlog_counts_items_and_stuck_writes(opened, monkeypatch):  # noqa: F811
+    async with opened(records=False) as hospital:
+        await hospital.road.take(delivery(ADA))
+        ReviewQueue(hospital.database).hold(Finding(b"1", items.MERGE, "lab", "", items.NO_ORIGINAL, b""))
+        fresh = backlog.backlog_of(hospital.database.config)
+        assert (fresh.review.kinds, fresh.pending, fresh.stuck) == ({items.MERGE: 1}, 1, 0)
+        monkeypatch.setattr(backlog, "wall_ms", lambda: wall_ms() + 2 * backlog.STUCK_AFTER_MS)
+        assert backlog.backlog_of(hospital.database.config) == replace(fresh, stuck=1)
