@@ -17,12 +17,14 @@ import msgspec
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.crypto.envelope import LABELS_MAX, HeaderFields
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.charts import moving
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.operations.network.history import RecordLine, in_parts
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
+from consilium.client.wallet.derived_ids import own_id
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
 from consilium.contracts.records import records
 from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
@@ -42,12 +44,17 @@ Eraser = Callable[[bytes, Sequence[bytes]], Awaitable[None]]
 
 
 class _Predecessor(NamedTuple):
-    """The current version of a record on the ledger. `is_full` means that it can have no further version."""
+    """The current version of a record on the ledger."""
 
     identifier: bytes
     record: records.Record
     is_general: bool
-    is_full: bool
+    number: int
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the record can have no further version."""
+        return self.number >= VERSIONS_MAX
 
 
 class RevisionResolver:
@@ -67,6 +74,10 @@ class RevisionResolver:
         await self._erase(patient, found, erase)
         pairs = list(found.corrected.items())
         current = await in_parts(pairs, lambda pair: self._predecessor(patient, pair[1]))
+        if None in current:
+            # Another process may have only just recorded a version, which must not be taken for an erased one.
+            await wait_until_visible(self._session.rpc)
+            current = await in_parts(pairs, lambda pair: self._predecessor(patient, pair[1]))
         before = {new: one for (new, _), one in zip(pairs, current, strict=True) if one is not None}
         erased = found.corrected.keys() - before.keys()
         found.observed += [one._replace(record=b"") for one in found.withdrawn if one.record in erased]
@@ -75,6 +86,9 @@ class RevisionResolver:
         for position, (payload, new) in enumerate(zip(found.payloads, found.noted, strict=True)):
             if new.record in before:
                 found.payloads[position] = await self._protected(payload, new, before[new.record], class_map)
+        for new in [one for one in found.noted if one.record in before and base_in(one.reference) is None]:
+            if before[new.record].number == VERSIONS_MAX - 1:
+                self._continue_in_new_record(patient, new, before[new.record], found, class_map)
         for final in found.withdrawn:
             old = before[final.record]
             last = self._final_version(patient, final, _categories(old, class_map))
@@ -88,6 +102,24 @@ class RevisionResolver:
             else:
                 await erase(patient, [old.identifier])
                 found.observed.append(final._replace(record=old.identifier, withdrawal=Withdrawal.ERASED))
+
+    def _continue_in_new_record(
+        self,
+        patient: bytes,
+        new: RecordFingerprint,
+        old: _Predecessor,
+        found: DeduplicationResult,
+        class_map: ClassMap | None,
+    ) -> None:
+        """Use a record's last possible version to withdraw it, because nothing could replace that version."""
+        identifier = own_id(self._session.wallet, "last version of a record", new.record)
+        final = RecordFingerprint(
+            identifier, identifier, b"", b"", 0, b"", new.kind, withdrawal=Withdrawal.WITHDRAWN
+        )
+        if (last := self._final_version(patient, final, _categories(old, class_map))) is not None:
+            found.corrected[identifier] = found.corrected.pop(new.record)
+            found.payloads.append(last)
+            found.noted.append(final)
 
     async def _erase(self, patient: bytes, found: DeduplicationResult, erase: Eraser | None) -> None:
         in_error = [one.earlier for one in found.withdrawn if one.withdrawal is Withdrawal.ERASED]
@@ -178,5 +210,5 @@ def _current(patient: bytes, identifier: bytes, state: StateReader) -> _Predeces
     if records.is_erased(state, record):
         return identifier
     place = records.COMPARTMENTS.get(state, record.compartment)
-    is_full = version is not None and version.number >= VERSIONS_MAX
-    return _Predecessor(identifier, record, place is not None and place.general, is_full)
+    number = 1 if version is None else version.number
+    return _Predecessor(identifier, record, place is not None and place.general, number)

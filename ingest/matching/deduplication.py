@@ -384,7 +384,7 @@ class RecordDeduplicator:
         new = new._replace(earlier=b"" if before is None else before.record)
         if before is not None and one.condition.record:
             new = new._replace(key=before.key, group=before.group, sent_ms=before.sent_ms)
-        # A pending erasure covers all later versions, so a resource that returns starts anew.
+        # A pending erasure covers all later versions, so a resource that returns starts a new record.
         if outdated and (before is None or before.withdrawal is not Withdrawal.ERASED):
             found.corrected[new.record] = outdated
             found.history[new.record] = [old for old in versions if old.record]

@@ -40,7 +40,7 @@ class Stage(IntEnum):
 
 
 class Withdrawal(IntEnum):
-    """Whether a version only withdraws its resource. If the resource is `ERASED`, a later version starts anew."""
+    """Whether a version only withdraws its resource. After `ERASED`, a later version starts a new record."""
 
     NONE = 0
     WITHDRAWN = 1

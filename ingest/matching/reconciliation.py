@@ -145,7 +145,7 @@ def _fingerprint(marks: Fingerprinter, record: bytes, own: OwnRecord) -> RecordF
         return RecordFingerprint(record, record, record, b"", 0, b"", own.header.resource_type)
     one = marks.converted(marks.of(record, own.header, own.resource), own.resource, b"")
     is_final = one.stage is Stage.RETRACTED and "id" not in own.resource
-    # Whether an erasure is pending is unknown, so a resource that returns must start anew.
+    # Whether an erasure is pending is unknown, so a resource that returns starts a new record.
     return one._replace(withdrawal=Withdrawal.ERASED) if is_final else one
 
 

@@ -11,6 +11,7 @@ import pytest
 from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.erasure import erasures_of
 from consilium.contracts.kernel.classes import ADOLESCENT, HIV
+from consilium.contracts.writing.corrections import VERSIONS_MAX
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.tables import CATEGORIES, FINGERPRINTS
@@ -83,6 +84,13 @@ async def test_a_late_version_neither_replaces_nor_revives(sources):
     assert await sources.values() == [1, 3]
     await sources.connector(observation("b", 4, 20))
     assert await sources.values() == [1, 3, 4]
+
+
+async def test_a_resource_outlives_the_version_limit(sources):
+    await sources.connector(NORA)
+    for value in range(VERSIONS_MAX + 2):
+        await sources.connector(observation("a", value))
+    assert await sources.values() == [VERSIONS_MAX + 1]
 
 
 async def test_a_resource_moves_to_its_new_subject(sources):
