@@ -22,7 +22,9 @@ from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
+from consilium.contracts.records.records import BUNDLES
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.scope import Scope, scope_of
@@ -132,6 +134,13 @@ class ChartReader:
         lines, scope = await asyncio.gather(
             records_of(session.rpc, patient), scope_of(asker, patient, wait=is_told)
         )
+        early = await _uncertified_corrections(session, lines, institution, before)
+        if early:
+            lines = [
+                replace(one, later=None) if one.later in early else one
+                for one in lines
+                if one.record not in early
+            ]
         shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
         visible = {one.record for one in shown}
         known = [one for one in (before.read if before is not None else ()) if one[0].record in visible]
@@ -148,7 +157,7 @@ class ChartReader:
         ours, theirs = await asyncio.gather(
             _own(asker, patient, own), self._others(asker, wanted, compartments, is_told=is_told)
         )
-        is_behind = isinstance(theirs, Refused) or theirs.is_incomplete
+        is_behind = isinstance(theirs, Refused) or theirs.is_incomplete or bool(early)
         # A record outside the reader's scope must not show that it exists, even during an outage.
         unreached = (
             {one.record for one in others if scope.permits(one)} if isinstance(theirs, Refused) else set()
@@ -251,6 +260,25 @@ class ChartReader:
         found.is_incomplete = bool(outages)
         if not outages:
             found.denied = set(wanted).difference(one.record for one, _ in found.opened)
+
+
+async def _uncertified_corrections(
+    session: Session, lines: Sequence[RecordLine], institution: bytes, before: ReadChart | None
+) -> set[bytes]:
+    """Return the records of the institution's bundles that replace others, but that cannot be opened yet.
+
+    Events appear one block before their state. Until then the chart keeps the old versions, so that it never has
+    neither version.
+    """
+    unread = {one.later for one in lines}.difference(one.record for one, _ in (before.read if before else ()))
+    corrections = [one for one in lines if one.record in unread and one.author == institution and one.visible]
+    waiting = set()
+    for bundle in dict.fromkeys(one.bundle for one in sorted(corrections, key=lambda one: -one.anchored_ms)):
+        certified = await session.state(BUNDLES, institution, bundle)
+        if certified is not None and certified.complete:
+            break
+        waiting.add(bundle)
+    return {one.record for one in lines if one.author == institution and one.bundle in waiting}
 
 
 async def _own(asker: FhirRequester, patient: bytes, wanted: Sequence[bytes]) -> Sequence[Opened]:
