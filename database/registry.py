@@ -21,6 +21,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.connector.erasure",  # Its erasure hook must run after that of the queue.
     # The endpoint
     "consilium.gateway.shared.schema",
+    "consilium.gateway.writes.schema",
     "consilium.gateway.smart.schema",
     "consilium.gateway.consent.schema",
     "consilium.gateway.subscriptions.schema",

@@ -19,6 +19,10 @@ AREAS: Final = {
             "Correct the problem shown in the message. `GET [base]/metadata` lists what the endpoint "
             "supports.",
         ),
+        "gateway.deleted": CatalogueEntry(
+            "The resource has been deleted, or moved to another patient's chart.",
+            "Remove your copy. `[type]/[id]/_history` lists the earlier versions.",
+        ),
         "gateway.denied": CatalogueEntry(
             "You may not read this patient's chart for this purpose, or the patient does not exist.",
             "Ask the patient for consent, or have the treatment relationship attested. If life is at risk, "

@@ -30,13 +30,15 @@ _NUMBERS: Final = frozenset({"decimal", "integer", "positiveInt", "unsignedInt"}
 _json: Final = msgspec.json.Encoder()
 
 
-def json_of(text: bytes, elements_max: int, depth_max: int) -> bytes:
+def json_of(text: bytes, elements_max: int, depth_max: int, *, strict: bool = False) -> bytes:
     """Convert UTF-8 FHIR XML to JSON. Unknown elements are included, so that validation can report them.
+
+    If `strict` is set, text outside a narrative is an error. FHIR has values only in attributes.
 
     Raises:
         Refused: `bundle.not_xml`, `bundle.too_deep` or `bundle.oversized`.
     """
-    return _json.encode(_resource(_Tree(text, elements_max, depth_max).root()))
+    return _json.encode(_resource(_Tree(text, elements_max, depth_max, strict).root()))
 
 
 def xml_of(resource: dict[str, Any]) -> str:
@@ -88,7 +90,7 @@ class _Element:
 class _Tree:
     """Builds the element tree of a document, enforcing limits on size and depth."""
 
-    def __init__(self, raw: bytes, elements_max: int, depth_max: int) -> None:
+    def __init__(self, raw: bytes, elements_max: int, depth_max: int, strict: bool) -> None:
         self._raw = raw
         self._elements_max = elements_max
         self._depth_max = depth_max
@@ -98,6 +100,8 @@ class _Tree:
         self._narrative = 0
         self._start = 0
         self._parser = parser_for(self._begin, self._end)
+        if strict:
+            self._parser.CharacterDataHandler = self._reject_text
 
     def root(self) -> _Element:
         """Parse and return the root element.
@@ -130,6 +134,12 @@ class _Tree:
         else:
             self._root = element
         self._open.append(element)
+
+    def _reject_text(self, text: str) -> None:
+        if not self._narrative and not text.isspace():
+            path = ".".join(f"{one.name:.40}" for one in self._open)
+            told = f"line {self._parser.CurrentLineNumber}: {path} has text; put a value in the attribute `value`"
+            raise Refused("bundle.not_xml", told)
 
     def _end(self, name: str) -> None:
         if self._narrative:

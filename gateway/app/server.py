@@ -35,7 +35,7 @@ from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.metrics import add_metrics
-from consilium.gateway.rest.reads import PendingWriteReader
+from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.search import routes as searching
 from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
 from consilium.gateway.shared.upkeep import periodically
@@ -45,7 +45,6 @@ from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import routes as writing
-from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ledger.errors import Refused
 
@@ -115,17 +114,16 @@ def routes_of(
     *parts: Iterable[web.RouteDef],
     served: Sequence[DeclaredCapabilities] = SERVED,
     names: Names = NO_NAMES,
-    fresh: PendingWriteReader | None = None,
 ) -> list[web.RouteDef]:
     """Return all routes. The first match wins, so the routes for any resource type come last.
 
-    `names` are institution names. `fresh` holds accepted writes that have not reached a chart yet.
+    `names` are institution names.
     """
     return [
         *metadata.routes(served, health),
         *(route for part in parts for route in part),
         *searching.routes(askers, charts),
-        *reads.routes(askers, charts, names, fresh),
+        *reads.routes(askers, charts, names),
     ]
 
 
@@ -172,9 +170,6 @@ async def serve(
         networks=settings.hook_networks,
         is_tried=smart is None,
     )
-    fresh = PendingWrites(
-        own.road, stores.charts, session.chain_id, session.identity, clock_ms, stores.shared_writes
-    )
     health = partial(_health, session.rpc, charts, database)
     routes = routes_of(
         askers,
@@ -187,10 +182,9 @@ async def serve(
         desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
         stores.bulk.routes(askers, stores.charts),
-        writing.routes(askers, stores.charts, own.road, fresh),
+        writing.routes(askers, stores.senders, stores.writer),
         served=[*SERVED, smart.served] if smart else SERVED,
         names=hospital.names,
-        fresh=fresh,
     )
     entrances: list[HttpListenerPort] = []
 
@@ -207,6 +201,7 @@ async def serve(
         audit=own.audit.middleware if own.audit else None,
     )
     app[searching.CURSORS] = stores.cursors
+    app[SENDERS] = stores.senders
     add_metrics(app, health, *([own.audit.metrics] if own.audit else []))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()

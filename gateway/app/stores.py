@@ -15,7 +15,11 @@ from consilium.gateway.search.cursors import Cursors
 from consilium.gateway.shared import rows
 from consilium.gateway.shared.schema import SCHEMA, SECRETS
 from consilium.gateway.staff.schema import SCHEMA as WORKSPACE
-from consilium.gateway.writes.shared_writes import SharedWrites
+from consilium.gateway.writes.changes import ResourceWriter
+from consilium.gateway.writes.pending_writes import PendingWrites
+from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.gateway.writes.store import WriteStore
+from consilium.gateway.writes.targets import TargetFinder
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.runtime.clock import wall_ms
 
@@ -24,7 +28,7 @@ class EndpointStores:
     """The stores behind the endpoint's routes. The constructor blocks, and raises Refused `database.*`.
 
     On PostgreSQL, a load balancer may send a client's requests to several gateways. They then also share which charts
-    are open and which writes are pending. On SQLite, both stay in memory.
+    are open. On SQLite, that stays in memory.
     """
 
     def __init__(
@@ -45,12 +49,16 @@ class EndpointStores:
         self.cursors = Cursors(b"".join(database.lookup("gateway.cursor key", half) for half in (0, 1)))
         self.shared_charts: SharedCharts | None = None
         self.shared_accountings: SharedCharts | None = None
-        self.shared_writes: SharedWrites | None = None
         if database.config is not None and database.config.database.url:
             self.shared_charts = SharedCharts(database, "charts", charts, clock_ms)
             self.shared_accountings = SharedCharts(database, "accountings", accountings, clock_ms)
-            self.shared_writes = SharedWrites(database, queue, clock_ms)
         self.charts: Charts = charts if self.shared_charts is None else self.shared_charts
+        writes = PendingWrites(
+            WriteStore(database), queue, self.charts, session.chain_id, session.identity, clock_ms
+        )
+        self.senders = SenderIds(writes)
+        finder = TargetFinder(self.senders, hospital.known, hospital.systems)
+        self.writer = ResourceWriter(self.senders, finder, is_shared=self.shared_charts is not None)
 
     async def sweep(self) -> None:
         """Delete the expired rows."""
@@ -59,6 +67,6 @@ class EndpointStores:
         await database.run(self.proposals.sweep)
         for table in WORKSPACE.tables:
             await database.run(rows.delete_expired, database, table, wall_ms())
-        for shared in (self.shared_charts, self.shared_accountings, self.shared_writes):
+        for shared in (self.shared_charts, self.shared_accountings, self.senders.writes):
             if shared is not None:
                 await shared.sweep()

@@ -27,6 +27,7 @@ class DeclaredCapabilities:
     parameters: Mapping[str, Sequence[Mapping[str, Any]]] = field(default_factory=dict)
     details: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     security: Mapping[str, Any] = field(default_factory=dict)
+    patch_formats: Sequence[str] = ()
 
 
 def statement(parts: Iterable[DeclaredCapabilities], base: str, date: str) -> dict[str, Any]:
@@ -47,6 +48,7 @@ def statement(parts: Iterable[DeclaredCapabilities], base: str, date: str) -> di
         rest["security"] = security
     rest["resource"] = [{"type": name, **_of_type(name, served)} for name in names]
     rest |= {key: value for key, value in _of_type("", served).items() if key in ("interaction", "operation")}
+    patch_formats = [one for part in served for one in part.patch_formats]
     return {
         "resourceType": "CapabilityStatement",
         "status": "active",
@@ -59,6 +61,7 @@ def statement(parts: Iterable[DeclaredCapabilities], base: str, date: str) -> di
         },
         "fhirVersion": FHIR_VERSION,
         "format": ["application/fhir+json", "application/fhir+xml"],
+        **({"patchFormat": patch_formats} if patch_formats else {}),
         "rest": [rest],
     }
 

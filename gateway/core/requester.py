@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
@@ -37,6 +38,7 @@ class FhirRequester:
         automated: Whether software made the request without a user's action.
         name: The practitioner's display name.
         purposes: The purposes that a request may state instead of `purpose`.
+        client: The application's SMART client id, or empty for a development token.
     """
 
     session: Session
@@ -47,6 +49,14 @@ class FhirRequester:
     automated: bool = False
     name: str = ""
     purposes: tuple[str, ...] = ()
+    client: str = ""
+
+    @property
+    def sender(self) -> bytes:
+        """The owner (16 bytes) of client-assigned ids: the application, or else the practitioner."""
+        if self.client:
+            return hashlib.sha256(f"client {self.client}".encode()).digest()[:16]
+        return self.application or self.session.identity
 
     @property
     def whose(self) -> tuple[bytes, str, bytes | None]:

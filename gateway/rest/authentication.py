@@ -12,6 +12,8 @@ from aiohttp import hdrs, web
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.addresses import ROOT
+from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
 TOKEN_CHARS_MAX: Final = 8_192
@@ -26,12 +28,22 @@ class TokenResolver(Protocol):
 
 
 async def authenticate_request(request: web.Request, askers: TokenResolver) -> FhirRequester:
-    """Authenticate a request and apply its purpose header.
+    """Authenticate a request and apply its purpose header. In the URL of a read, resolve the sender's own id.
 
     Raises Refused `gateway.unauthorised`, or as `for_purpose`.
     """
     requester = for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
     request_facts.report(requester=requester)
+    senders = request.app.get(SENDERS)
+    if senders is not None and await senders.has_own_ids(requester):
+        request[SENDER] = requester
+        if (
+            request.method in (hdrs.METH_GET, hdrs.METH_HEAD)
+            or request.path.rstrip("/").rpartition("/")[2][:1] == "$"
+        ):
+            kind = request.path.removeprefix(f"{ROOT}/").partition("/")[0]
+            for name in request.match_info.keys() & {"id", "patient"}:
+                request.match_info[name] = await senders.chart_id(requester, kind, request.match_info[name])
     return requester
 
 

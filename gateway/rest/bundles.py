@@ -5,6 +5,7 @@ Source: FHIR R4 bundle.html#searchset, search.html#3.1.1.4.5.
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Iterable
 from typing import Any
 
@@ -29,6 +30,13 @@ def bundle_entry(entry: Entry, base: str, mode: str = "match") -> dict[str, Any]
     }
 
 
+def with_full_url(entry: dict[str, Any]) -> dict[str, Any]:
+    """Give a `urn:uuid:` to an entry that has no URL. It depends only on the content, so equal results are equal."""
+    if "fullUrl" in entry:
+        return entry
+    return {"fullUrl": uuid.uuid5(uuid.NAMESPACE_URL, encode(entry["resource"]).decode()).urn, **entry}
+
+
 def searchset(
     entries: Iterable[dict[str, Any]],
     address: str,
@@ -42,6 +50,7 @@ def searchset(
     `total` counts the matches on all pages, and `further` is the URL of the next page. `is_incomplete` adds the
     warning that allowed records are missing.
     """
+    missing = [partial_results.missing_entry()] if is_incomplete else []
     links = [{"relation": "self", "url": address}]
     if further is not None:
         links.append({"relation": "next", "url": further})
@@ -50,9 +59,5 @@ def searchset(
         "type": "searchset",
         **({} if total is None else {"total": total}),
         "link": links,
-        "entry": [
-            *entries,
-            *([partial_results.missing_entry()] if is_incomplete else []),
-            partial_results.entry(),
-        ],
+        "entry": [with_full_url(one) for one in (*entries, *missing, partial_results.entry())],
     }

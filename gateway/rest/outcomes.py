@@ -36,6 +36,7 @@ AWAY: Final = ErrorStatus(503, "transient")
 KINDS: Final[Mapping[str, ErrorStatus]] = {
     "accounting.denied": ErrorStatus(403, "forbidden"),
     "database.erased": ErrorStatus(404, "not-found"),
+    "gateway.deleted": ErrorStatus(410, "deleted"),
     "gateway.denied": ErrorStatus(403, "forbidden"),
     "gateway.ended": ErrorStatus(403, "expired"),
     "gateway.no_format": ErrorStatus(406, "not-supported"),

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Protocol
+from typing import Any, Final
 from urllib.parse import urlencode
 
 from aiohttp import hdrs, web
@@ -19,7 +19,7 @@ from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
-from consilium.gateway.charts.shared import containing, opened_anywhere
+from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
@@ -33,6 +33,7 @@ from consilium.gateway.rest.authentication import (
 from consilium.gateway.rest.bundles import bundle_entry, raw, searchset
 from consilium.gateway.rest.parameters import OperationParameters, read_parameters
 from consilium.gateway.rest.responses import JSON, attachment, fhir_response, format_of, http_date
+from consilium.gateway.rest.senders import SENDERS, charts_of
 from consilium.ingest.validation.periods import data_period
 from consilium.ledger.errors import Refused
 
@@ -47,19 +48,9 @@ EVERYTHING: Final = ("_count", "_from", "_since", "_sort", "_type", "end", "star
 NEWEST_FIRST: Final = "-_lastUpdated"
 
 
-class PendingWriteReader(Protocol):
-    """A source of accepted writes that have not yet appeared in a chart."""
-
-    async def read(self, asker: FhirRequester, kind: str, identifier: str) -> Entry | None:
-        """Return the requester's own pending version of a resource, or None."""
-        ...
-
-
-def routes(
-    askers: TokenResolver, charts: Charts, names: Names = NO_NAMES, accepted: PendingWriteReader | None = None
-) -> list[web.RouteDef]:
+def routes(askers: TokenResolver, charts: Charts, names: Names = NO_NAMES) -> list[web.RouteDef]:
     """Return the read routes. `names` are institution names, which are served as Organization resources."""
-    reader = _Reader(askers, charts, names, accepted)
+    reader = _Reader(askers, charts, names)
     everything = f"{ROOT}/Patient/{ID}/$everything"
     return [
         web.get(everything, reader.everything),
@@ -72,54 +63,39 @@ def routes(
 
 
 class _Reader:
-    def __init__(
-        self, askers: TokenResolver, charts: Charts, names: Names, accepted: PendingWriteReader | None
-    ) -> None:
-        self._accepted = accepted
+    def __init__(self, askers: TokenResolver, charts: Charts, names: Names) -> None:
         self._askers = askers
         self._charts = charts
         self._institutions = {identity.hex(): name for identity, name in names.items()}
 
     async def read(self, request: web.Request) -> web.StreamResponse:
-        kind, identifier = request.match_info["type"], request.match_info["id"]
         asker = await authenticate_request(request, self._askers)
+        kind, identifier = request.match_info["type"], request.match_info["id"]
         if (kind, identifier) == ("Practitioner", asker.session.identity.hex()):
             return await fhir_response(request, requester_practitioner(asker))
         require_scope(asker, "r", kind)
         if kind == "Organization" and identifier in self._institutions:
             return await fhir_response(request, _institution(identifier, self._institutions[identifier]))
-        if self._accepted and (fresh := await self._accepted.read(asker, kind, identifier)) is not None:
-            return await _one(request, fresh)
-        for chart in await self._where(asker, kind, identifier):
-            if (entry := chart.find(kind, identifier)) is not None:
-                request_facts.report(patients=[chart.patient])
-                return await _one(request, entry)
-        raise _missing(kind, identifier)
+        queued = await _queued(request, asker, kind)
+        return await _one(request, queued or (await self._versions(request, asker))[0])
 
     async def vread(self, request: web.Request) -> web.StreamResponse:
-        for entry in await self._versions(request):
-            if entry.version == request.match_info["version"]:
+        asker = await authenticate_request(request, self._askers)
+        kind, version = request.match_info["type"], request.match_info["version"]
+        require_scope(asker, "r", kind)
+        queued = await _queued(request, asker, kind)
+        for entry in (
+            [queued] if queued and queued.version == version else await self._versions(request, asker)
+        ):
+            if entry.version == version:
                 return await _one(request, entry)
-        raise _missing(request.match_info["type"], request.match_info["id"])
+        raise _missing(kind, request.match_info["id"])
 
     async def history(self, request: web.Request) -> web.StreamResponse:
-        versions, base = await self._versions(request), base_of(request)
-        entries = [
-            {
-                "fullUrl": f"{base}/{one.type}/{one.id}",
-                "resource": raw(one),
-                "request": {
-                    "method": "POST" if one.version == "1" else "PUT",
-                    "url": one.type if one.version == "1" else f"{one.type}/{one.id}",
-                },
-                "response": {
-                    "status": "201" if one.version == "1" else "200",
-                    "etag": _etag(one),
-                    "lastModified": instant(one.recorded_ms),
-                },
-            }
-            for one in versions
-        ]
+        asker = await authenticate_request(request, self._askers)
+        require_scope(asker, "r", request.match_info["type"])
+        versions, base = await self._versions(request, asker), base_of(request)
+        entries = [_history_entry(one, base) for one in versions]
         bundle = {
             "resourceType": "Bundle",
             "type": "history",
@@ -133,7 +109,7 @@ class _Reader:
         asker = await authenticate_request(request, self._askers)
         require_scope(asker, "r", "Patient")
         asked = await read_parameters(request, EVERYTHING)
-        chart = await self._charts.open(asker, patient_of(request.match_info["id"]))
+        chart = await charts_of(request, self._charts).open(asker, patient_of(request.match_info["id"]))
         base = base_of(request)
         wanted = await asyncio.to_thread(
             lambda: list(_wanted(chart, asked))
@@ -161,16 +137,19 @@ class _Reader:
 
     async def original(self, request: web.Request) -> web.StreamResponse:
         """Serve a record's original bytes, wrapped in a Binary if the client accepts only FHIR."""
-        identifier = request.match_info["id"]
         asker = await authenticate_request(request, self._askers)
-        for chart in await self._where(asker, "Binary", identifier):
-            binary = chart.find("Binary", identifier)
-            if binary is not None:
+        identifier = request.match_info["id"]
+        if (queued := await _queued(request, asker, "Binary")) is not None:
+            return await _binary(request, asker, queued)
+        senders = request.app.get(SENDERS)
+        patient = None if senders is None else await senders.writes.patient_of(asker, "Binary", identifier)
+        written = (
+            [] if patient is None else await charts_of(request, self._charts).open_many(asker, [patient])
+        )
+        for chart in written or await self._where(asker, "Binary", identifier):
+            if versions := chart.versions("Binary", identifier):
                 request_facts.report(patients=[chart.patient])
-                require_scope(asker, "r", "Binary")
-                if _wants_fhir(request):
-                    return await _one(request, binary)
-                return attachment(_content(binary), str(binary.resource.get("contentType", "")))
+                return await _binary(request, asker, versions[0])
             for entry in _all(chart):
                 if entry.original and entry.record.hex() == identifier:
                     request_facts.report(patients=[chart.patient])
@@ -182,15 +161,14 @@ class _Reader:
                     return await fhir_response(request, made)
         raise _missing("Binary", identifier)
 
-    async def _versions(self, request: web.Request) -> list[Entry]:
-        """Return all readable versions of the requested resource, newest first."""
+    async def _versions(self, request: web.Request, asker: FhirRequester) -> list[Entry]:
+        """Return all readable versions of the requested resource, newest first. There is at least one."""
         kind, identifier = request.match_info["type"], request.match_info["id"]
-        asker = await authenticate_request(request, self._askers)
-        require_scope(asker, "r", kind)
+        senders = request.app.get(SENDERS)
+        if senders is not None and (found := await senders.writes.versions(asker, kind, identifier)):
+            return found
         for chart in await self._where(asker, kind, identifier):
-            newest = chart.find(kind, identifier)
-            found = [*([newest] if newest is not None else []), *chart.older.get((kind, identifier), ())]
-            if found:
+            if found := chart.versions(kind, identifier):
                 request_facts.report(patients=[chart.patient])
                 return found
         raise _missing(kind, identifier)
@@ -203,12 +181,44 @@ class _Reader:
             return [await self._charts.open(asker, patient_of(identifier))]
         if asker.patient is not None:
             return [await self._charts.open(asker, asker.patient)]
-        has_resource = containing(kind, identifier)
+
+        def has_resource(chart: OpenChart) -> bool:
+            return bool(chart.versions(kind, identifier))
 
         def has_original(chart: OpenChart) -> bool:
             return has_resource(chart) or any(one.record.hex() == identifier for one in _all(chart))
 
         return await opened_anywhere(self._charts, asker, has_original if kind == "Binary" else has_resource)
+
+
+async def _queued(request: web.Request, asker: FhirRequester, kind: str) -> Entry | None:
+    """Return the requester's own version of the requested resource, if it is still queued."""
+    senders = request.app.get(SENDERS)
+    return None if senders is None else await senders.writes.own_newest(asker, kind, request.match_info["id"])
+
+
+async def _binary(request: web.Request, asker: FhirRequester, binary: Entry) -> web.StreamResponse:
+    require_scope(asker, "r", "Binary")
+    if binary.deleted or _wants_fhir(request):
+        return await _one(request, binary)
+    return attachment(_content(binary), str(binary.resource.get("contentType", "")))
+
+
+def _history_entry(version: Entry, base: str) -> dict[str, Any]:
+    url = f"{version.type}/{version.id}"
+    method, status = (
+        ("DELETE", "204")
+        if version.deleted
+        else ("POST", "201")
+        if version.version == "1"
+        else ("PUT", "200")
+    )
+    return {
+        "fullUrl": f"{base}/{url}",
+        **({} if version.deleted else {"resource": raw(version)}),
+        "request": {"method": method, "url": version.type if method == "POST" else url},
+        "response": {"status": status, "etag": _etag(version), "lastModified": instant(version.recorded_ms)},
+    }
 
 
 def _wanted(chart: OpenChart, asked: OperationParameters) -> Iterator[Entry]:
@@ -252,6 +262,8 @@ def _etag(entry: Entry) -> str:
 
 
 async def _one(request: web.Request, entry: Entry) -> web.StreamResponse:
+    if entry.deleted:
+        raise Refused("gateway.deleted", f"in version {entry.version}")
     headers: dict[str, str] = {hdrs.ETAG: _etag(entry)}
     if entry.recorded_ms:
         headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)

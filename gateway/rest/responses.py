@@ -19,10 +19,13 @@ import msgspec
 from aiohttp import hdrs, web
 
 from consilium.formats.fhir import xml
+from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
 JSON: Final = "application/fhir+json"
 XML: Final = xml.MEDIA_TYPE
+JSON_TYPES: Final = (JSON, "application/json")
+XML_TYPES: Final = (XML, "application/xml", "text/xml")
 FHIR_VERSION: Final = "4.0"
 PACKED_FROM_BYTES: Final = 2_048
 HEAVY_BYTES: Final = 256 * 1024
@@ -30,6 +33,10 @@ HEAVY_BYTES: Final = 256 * 1024
 HEAVY_XML_BYTES: Final = 16 * 1024
 """Larger JSON is converted to XML in a worker thread."""
 BODY_BYTES_MAX: Final = 1024 * 1024
+XML_DEPTH_MAX: Final = 128
+XML_ELEMENTS_MIN: Final = 2_000
+XML_BYTES_PER_ELEMENT_MIN: Final = 20
+"""Beyond XML_ELEMENTS_MIN, a body may have one element for this many bytes, which bounds memory by its size."""
 
 PRIVATE: Final = {hdrs.CACHE_CONTROL: "no-store", "X-Content-Type-Options": "nosniff"}
 """Headers that forbid caching and MIME sniffing, for every response with patient data."""
@@ -122,8 +129,10 @@ async def fhir_response(
     """Build a response from a resource or its `msgspec.Raw` JSON. Raises Refused `gateway.no_format`."""
     media_type = format_of(request)
     body = encode(resource)
+    if (sender := request.get(SENDER)) is not None and SENDERS in request.app:
+        body = await request.app[SENDERS].with_own_ids(sender, body, request.path_qs)
     if media_type == XML:
-        body = await _off_loop(len(body) >= HEAVY_XML_BYTES, lambda: xml.xml_of(decode(body)).encode())
+        body = await _off_loop(len(body) >= HEAVY_XML_BYTES, lambda: _as_xml(body))
     elif request.query.get("_pretty") == "true":
         body = await _off_loop(len(body) >= HEAVY_BYTES, lambda: msgspec.json.format(body, indent=2) + b"\n")
     response = web.Response(
@@ -140,6 +149,13 @@ async def fhir_response(
         response.enable_compression(web.ContentCoding.gzip)
         response.headers[hdrs.VARY] = hdrs.ACCEPT_ENCODING
     return response
+
+
+def _as_xml(body: bytes) -> bytes:
+    try:
+        return xml.xml_of(decode(body)).encode()
+    except KeyError as error:
+        raise Refused("gateway.no_format", f"R4 does not define {error}, so use JSON") from None
 
 
 def attachment(raw: bytes, media_type: str, name: str = "") -> web.Response:
@@ -162,17 +178,32 @@ async def _off_loop(is_heavy: bool, work: Callable[[], bytes]) -> bytes:
     return await asyncio.to_thread(work) if is_heavy else work()
 
 
+def require_utf8(request: web.Request) -> None:
+    """Raise Refused `gateway.unsupported_media` if a body declares another character set than FHIR's."""
+    if (request.charset or "utf-8").lower() not in ("utf-8", "utf8", "us-ascii"):
+        raise Refused("gateway.unsupported_media", "the character set must be UTF-8")
+
+
+async def json_of_xml(raw: bytes) -> bytes:
+    """Convert a body from FHIR XML to JSON. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+    elements_max = XML_ELEMENTS_MIN + len(raw) // XML_BYTES_PER_ELEMENT_MIN
+    return await _off_loop(
+        len(raw) >= HEAVY_XML_BYTES, lambda: xml.json_of(raw, elements_max, XML_DEPTH_MAX, strict=True)
+    )
+
+
 async def body_of(request: web.Request) -> bytes:
-    """Return a request's body without a UTF-8 byte order mark."""
-    return (await request.read()).removeprefix(BOM_UTF8)
+    """Return a request's body as JSON without a byte order mark. Raises the same errors as `json_of_xml`."""
+    raw = (await request.read()).removeprefix(BOM_UTF8)
+    return await json_of_xml(raw) if request.content_type in XML_TYPES else raw
 
 
 async def read_resource(request: web.Request) -> Any:
-    """Parse the JSON resource in a request's body.
+    """Parse the JSON or XML resource in a request's body.
 
-    Raises Refused `gateway.unsupported_media`, `gateway.bad_request`.
+    Raises Refused `gateway.unsupported_media`, `gateway.bad_request`, or as `json_of_xml`.
     """
-    if request.content_type not in (JSON, "application/json"):
+    if request.content_type not in (*JSON_TYPES, *XML_TYPES):
         raise Refused("gateway.unsupported_media", f"Content-Type: {request.content_type[:100]}")
     try:
         return decode(await body_of(request))

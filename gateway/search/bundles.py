@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import partial_results
-from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.bundles import bundle_entry, searchset, with_full_url
 from consilium.gateway.search.pages import Page
 from consilium.gateway.search.projection import is_whole, shown
 from consilium.gateway.search.query import Query
@@ -37,7 +37,7 @@ def bundle_of(
         is_incomplete=is_incomplete,
     )
     if is_count and is_incomplete:
-        bundle["entry"] = [partial_results.missing_entry()]
+        bundle["entry"] = [with_full_url(partial_results.missing_entry())]
     elif is_count:
         del bundle["entry"]
     return bundle

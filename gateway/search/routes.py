@@ -22,9 +22,10 @@ from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.addresses import ROOT, TYPE, base_of
+from consilium.gateway.rest.addresses import ROOT, TYPE, base_of, patient_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
 from consilium.gateway.rest.responses import fhir_response
+from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
 from consilium.gateway.search.cursors import Cursors, Place
 from consilium.gateway.search.pages import search
@@ -69,17 +70,18 @@ def routes(
     only: str | None = None,
 ) -> list[web.RouteDef]:
     """Return the search routes, restricted to one resource type if `only` is given."""
-    searcher = _Searcher(askers, charts)
+    searcher = _Searcher(askers, charts, has_records=only is None)
     kind = TYPE if only is None else f"{{type:{only}}}"
     return [
         web.get(f"{ROOT}/{kind}", searcher.search),
         web.post(f"{ROOT}/{kind}/_search", searcher.search_by_form),
-        web.get(f"{ROOT}/Patient/{{patient:[0-9a-f]{{32}}}}/{kind}", searcher.search),
+        web.get(f"{ROOT}/Patient/{{patient:[A-Za-z0-9.\\-]{{1,64}}}}/{kind}", searcher.search),
     ]
 
 
 class _Searcher:
-    def __init__(self, askers: TokenResolver, charts: Charts) -> None:
+    def __init__(self, askers: TokenResolver, charts: Charts, *, has_records: bool) -> None:
+        self._has_records = has_records
         self._askers = askers
         self._charts = charts
         self._cursors = Cursors(secrets.token_bytes(KEY_BYTES))
@@ -97,9 +99,14 @@ class _Searcher:
             raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
         cursors = request.app.get(CURSORS, self._cursors)
         after = self._after(cursors, kind, given, mark)
+        # A route that is restricted to one type serves resources that no sender writes.
+        senders = request.app.get(SENDERS) if self._has_records else None
+        asked = TranslatedSearch(list(given if after is None else after.given))
+        if senders is not None:
+            asked = await senders.translate_search(asker, kind, asked.given, base)
         query = parse(
             kind,
-            given if after is None else after.given,
+            asked.given,
             base=base,
             now_ms=asker.session.clock_ms,
             lenient="handling=lenient" in request.headers.get("Prefer", "").replace(" ", ""),
@@ -107,7 +114,7 @@ class _Searcher:
         for searched in types_of(query):
             require_scope(asker, "s", searched)
         patient = request.match_info.get("patient")
-        charts = await self._charts_for(asker, query, patient)
+        charts = await self._charts_for(asker, query, patient, asked, senders.writes if senders else None)
         page = await asyncio.to_thread(
             search, charts, query, after=after, may=lambda one: asker.scopes.may("r", one)
         )
@@ -134,20 +141,27 @@ class _Searcher:
         return place
 
     async def _charts_for(
-        self, asker: FhirRequester, query: Query, patient: str | None
+        self,
+        asker: FhirRequester,
+        query: Query,
+        patient: str | None,
+        asked: TranslatedSearch,
+        writes: OwnWrites | None,
     ) -> Sequence[OpenChart]:
-        named = patients_of(query) if patient is None else [bytes.fromhex(patient)]
+        source = writes or self._charts
+        named = patients_of(query) if patient is None else [patient_of(patient)]
         if not named and asker.patient is not None:
             named = [asker.patient]
         if len(named) == 1:
-            return [await self._charts.open(asker, named[0])]
-        charts = (
-            await self._charts.open_many(asker, named)
-            if named
-            else await opened_anywhere(self._charts, asker)
-        )
+            return [await source.open(asker, named[0])]
+        charts = await source.open_many(asker, named or asked.patients) if named or asked.patients else []
+        if not named:
+            opened = [
+                one for one in await opened_anywhere(self._charts, asker) if one.patient not in asked.patients
+            ]
+            charts += opened if writes is None else [await writes.with_writes(asker, one) for one in opened]
         request_facts.report(patients=[chart.patient for chart in charts])
-        if not named and not charts:
+        if not named and not charts and not asked.is_by_name:
             raise Refused("search.no_patient")
         return charts
 

@@ -37,12 +37,3 @@ OPEN_CHARTS: Final = SCHEMA.table(
     backed_up=False,
 )
 """Which charts each requester has open, and at which gateway. The charts themselves are only in memory."""
-PENDING_WRITES: Final = SCHEMA.table(
-    "pending_writes",
-    sa.Column("resource", sa.LargeBinary, primary_key=True),
-    patient_column(),
-    sa.Column("value", sa.LargeBinary, nullable=False),
-    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
-    backed_up=False,
-)
-"""Each writer's newest version of a resource, until it has reached the charts of all gateways."""

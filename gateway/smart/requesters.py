@@ -59,4 +59,5 @@ class TokenAskers:
             automated=not grant.subject,
             name=grant.name,
             purposes=client.purposes,
+            client=grant.client,
         )

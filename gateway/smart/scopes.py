@@ -34,8 +34,8 @@ ALL: Final = "*"
 PATIENT: Final = "patient"
 USER: Final = "user"
 SYSTEM: Final = "system"
-RECORDS: Final = "crus"
-SERVED: Final[Mapping[str, str]] = {"AuditEvent": "rs", "Consent": "crds"}
+RECORDS: Final = "cruds"
+SERVED: Final[Mapping[str, str]] = {"AuditEvent": "rs", "Consent": "crds", "Patient": "crus"}
 """The supported interactions by type. Other types support RECORDS."""
 SERVED_TO_SYSTEMS: Final[Mapping[str, str]] = {**SERVED, "Group": "ruds", "List": "ruds"}
 """The supported interactions for `system` scopes, which can also maintain patient lists."""
@@ -74,7 +74,10 @@ class ScopeSet:
         """Return whether an interaction is both supported for the type and covered by a scope."""
         if interaction not in SERVED_TO_SYSTEMS.get(resource_type, RECORDS):
             return False
-        return any(interaction in one.letters and one.type in (ALL, resource_type) for one in self.rights)
+        # Only a service may delete a patient list, although a user's `*.d` covers every type.
+        needs_system = interaction == "d" and resource_type in SERVED_TO_SYSTEMS.keys() - SERVED.keys()
+        rights = [one for one in self.rights if one.whose == SYSTEM or not needs_system]
+        return any(interaction in one.letters and one.type in (ALL, resource_type) for one in rights)
 
     def concerns(self, whose: str) -> bool:
         """Return whether any resource scope has this context: `patient`, `user` or `system`."""
@@ -144,13 +147,8 @@ def _common(one: ResourceScope, other: ResourceScope) -> list[ResourceScope]:
     kind = other.type if one.type == ALL else one.type
     letters = [letter for letter in one.letters if letter in other.letters]
     special = SERVED_TO_SYSTEMS if one.whose == SYSTEM else SERVED
-    found = [(kind, special.get(kind, RECORDS))]
-    if kind == ALL:
-        found += [
-            (name, "".join(one for one in more if one not in RECORDS)) for name, more in special.items()
-        ]
-    cut = [(name, "".join(letter for letter in letters if letter in served)) for name, served in found]
-    return [ResourceScope(one.whose, name, kept) for name, kept in cut if kept]
+    kept = "".join(letter for letter in letters if letter in special.get(kind, RECORDS))
+    return [ResourceScope(one.whose, kind, kept)] if kept else []
 
 
 def _right(word: str) -> ResourceScope:

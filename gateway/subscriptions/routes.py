@@ -25,6 +25,7 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.core.subscribers import Subscriber, Subscribers
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.bundles import with_full_url
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response, read_resource
 from consilium.gateway.subscriptions import notifications, requests
@@ -275,11 +276,19 @@ def _resource(one: Subscription) -> dict[str, Any]:
     return requests.written(one.asked, one.id, one.status, one.error)
 
 
+def _full_url(request: web.Request, resource: dict[str, Any]) -> dict[str, str]:
+    is_stored = resource["resourceType"] == "Subscription"
+    return {"fullUrl": f"{base_of(request)}/Subscription/{resource['id']}"} if is_stored else {}
+
+
 def _searchset(request: web.Request, found: list[dict[str, Any]]) -> dict[str, Any]:
     return {
         "resourceType": "Bundle",
         "type": "searchset",
         "total": len(found),
         "link": [{"relation": "self", "url": self_of(request)}],
-        "entry": [{"resource": one, "search": {"mode": "match"}} for one in found],
+        "entry": [
+            with_full_url({**_full_url(request, one), "resource": one, "search": {"mode": "match"}})
+            for one in found
+        ],
     }

@@ -1,191 +1,190 @@
 """Process transaction Bundles, which are atomic, and batch Bundles, whose entries are independent.
 
-References by fullUrl are stored unchanged, and resolved when the chart is read.
-
-Source: FHIR R4 http.html#transaction.
+Source: FHIR R4 http.html#transaction, #transaction-response.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from dataclasses import dataclass
+import base64
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from http import HTTPStatus
 from typing import Any, Final
 
-from consilium.client.session import new_id
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.formats.fhir import definitions
 from consilium.formats.fhir.strict_json import original_resources
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.authentication import require_scope
-from consilium.gateway.rest.outcomes import kind_of, outcome
-from consilium.gateway.writes.changes import (
-    IncomingResource,
-    ResourceWriter,
-    WriteResult,
-    idempotency_key,
-    require_own,
-)
-from consilium.gateway.writes.errors import as_http_error
-from consilium.gateway.writes.incoming import version_of
-from consilium.gateway.writes.pending_writes import CurrentVersion
-from consilium.ingest.queue.api import Change
-from consilium.ingest.readers.fhir_json import read_document
-from consilium.ingest.readers.reader import Resource
-from consilium.ingest.validation.conditions import Condition
-from consilium.ingest.validation.problems import Problem, refuse
+from consilium.gateway.rest.bundles import raw as encoded
+from consilium.gateway.rest.outcomes import ElementProblem, HttpError, kind_of, outcome, public_refusal
+from consilium.gateway.writes import incoming
+from consilium.gateway.writes.changes import ResourceWriter
+from consilium.gateway.writes.errors import MALFORMED, TOO_LARGE, as_http_error
+from consilium.gateway.writes.requests import SCOPE_LETTERS, WriteRequest, WriteResult, result_outcome
+from consilium.ingest.readers import reference_names
+from consilium.ingest.validation.bundle import LIMITS
 from consilium.ledger.errors import Refused
 
 BATCH_ENTRIES_MAX: Final = 1_000
 AT_ONCE_MAX: Final = 32
-_LETTERS: Final[Mapping[str, str]] = {"POST": "c", "PUT": "u"}
 
 
-@dataclass(frozen=True, slots=True)
-class _TransactionEntry:
-    """A transaction entry, the version that it replaces, and any resource that its `ifNoneExist` matched.
+class BundleProcessor:
+    """Processes one Bundle that was posted to the base URL. `prefer` is the `Prefer: return` value."""
 
-    A matched entry is still queued. The pipeline deduplicates it and resolves other entries' references to it.
-    """
+    def __init__(self, writer: ResourceWriter, requester: FhirRequester, base: str, prefer: str) -> None:
+        self._writer = writer
+        self._requester = requester
+        self._base = base
+        self._prefer = prefer
 
-    brought: IncomingResource
-    change: Change
-    before: CurrentVersion | None
-    existing: CurrentVersion | None
-
-
-class Bundles:
-    """Processes Bundles posted to the base URL. Errors are raised as Refused with an HTTP status."""
-
-    def __init__(self, changing: ResourceWriter) -> None:
-        self._changing = changing
-
-    async def take(
-        self, asker: FhirRequester, raw: bytes, value: Mapping[str, Any], base: str
-    ) -> dict[str, Any]:
-        """Process a transaction or batch, and return the response Bundle."""
-        kind = value.get("type")
+    async def process(self, raw: bytes, value: Mapping[str, Any]) -> dict[str, Any]:
+        """Process a transaction or batch, and return the response Bundle. Raises Refused with an HTTP status."""
+        kind, entries = value.get("type"), value.get("entry", [])
         if value.get("resourceType") != "Bundle" or kind not in ("batch", "transaction"):
             raise Refused(
                 "gateway.bad_request", "this URL accepts only a Bundle of type transaction or batch"
             )
-        take = self._transaction if kind == "transaction" else self._batch
+        if not isinstance(entries, list) or not entries or not all(isinstance(one, dict) for one in entries):
+            raise _malformed("Bundle.entry", "must be a list of at least one object")
+        limit = BATCH_ENTRIES_MAX if kind == "batch" else LIMITS.entries_max
+        if len(entries) > limit:
+            raise HttpError("bundle.oversized", f"a {kind} may have at most {limit} entries", TOO_LARGE)
+        originals = await asyncio.to_thread(original_resources, raw)
+        process = self._transaction if kind == "transaction" else self._batch
         return {
             "resourceType": "Bundle",
             "type": f"{kind}-response",
-            "entry": await take(asker, raw, value, base),
+            "entry": await process(entries, originals),
         }
 
     async def _transaction(
-        self, asker: FhirRequester, raw: bytes, value: Mapping[str, Any], base: str
+        self, entries: Sequence[Mapping[str, Any]], originals: Sequence[bytes]
     ) -> list[dict[str, Any]]:
-        try:
-            document = await asyncio.to_thread(read_document, raw)
-            items = list(document.items)
-            faults = [one for one in items if isinstance(one, Problem)]
-            if faults:
-                raise refuse(faults)
-        except Refused as refusal:
-            raise as_http_error(refusal) from None
-        resources = [one for one in items if isinstance(one, Resource)]
-        requests = [entry["request"] for entry in value["entry"] if isinstance(entry.get("request"), dict)]
-        if len(requests) != len(resources):
-            raise Refused(
-                "gateway.bad_request", "every entry of a transaction needs a request and a resource"
-            )
-        asked = [
-            await self._asked(asker, one, request, base)
-            for one, request in zip(resources, requests, strict=True)
+        requests = [
+            await self._request(index, *one) for index, one in enumerate(zip(entries, originals, strict=True))
         ]
-        key = idempotency_key(
-            asker, "transaction", raw, *(one.before.entry.record for one in asked if one.before)
-        )
-        records = await self._changing.take(asker, key, *(one.change for one in asked))
-        return [
-            {"response": await self._response(one, record)}
-            for one, record in zip(asked, records, strict=True)
-        ]
-
-    async def _response(self, one: _TransactionEntry, record: bytes | None) -> dict[str, Any]:
-        if one.existing is not None:
-            return response_of(WriteResult(200, one.existing))
-        if record is None:
-            return {"status": "204 No Content"}
-        status, before = "200 OK", one.before
-        version = 1 if before is None or not before.entry.record else int(before.entry.version) + 1
-        identifier = "" if before is None else before.entry.id
-        if before is None:
-            status, identifier = "201 Created", await self._changing.identifier(one.brought.kind, record)
-        location = f"{one.brought.kind}/{identifier}/_history/{version}"
-        return {"status": status, "location": location, "etag": f'W/"{version}"'}
-
-    async def _asked(
-        self, asker: FhirRequester, one: Resource, request: Mapping[str, Any], base: str
-    ) -> _TransactionEntry:
-        kind, record = str(one.value.get("resourceType")), new_id()
-        method, url = str(request.get("method")), str(request.get("url"))
-        if method not in _LETTERS:
-            raise Refused(
-                "gateway.bad_request", "an entry of a transaction must write a resource with POST or PUT"
-            )
-        require_scope(asker, _LETTERS[method], kind)
-        brought = IncomingResource(kind, one.raw, one.value, base, str(request.get("ifNoneExist") or ""))
-        require_own(asker, brought)
-        condition, before = one.condition, None
-        if method == "PUT" and "?" not in url:
-            identifier = url.rpartition("/")[2]
-            version = condition.version if condition is not None else ""
-            before = await self._changing.current(asker, kind, identifier, version or None)
-            condition = Condition(is_update=True, record=before.entry.record)
-        reference = one.full_url or f"{base}/{kind}/{record.hex()}"
-        change = Change(reference, one.raw, record=record, condition=condition)
-        return _TransactionEntry(brought, change, before, await self._changing.existing(asker, brought))
+        first: dict[str, int | None] = {}
+        for one in (one for one in requests if one.full_url):
+            if first.setdefault(reference_names.normalise_reference(one.full_url), one.index) != one.index:
+                raise _malformed(f"Bundle.entry[{one.index}].fullUrl", "repeats that of an earlier entry")
+        return [self._entry(one) for one in await self._writer.write(self._requester, requests, self._base)]
 
     async def _batch(
-        self, asker: FhirRequester, raw: bytes, value: Mapping[str, Any], base: str
+        self, entries: Sequence[Mapping[str, Any]], originals: Sequence[bytes]
     ) -> list[dict[str, Any]]:
-        entries = value.get("entry")
-        if not isinstance(entries, list) or not 1 <= len(entries) <= BATCH_ENTRIES_MAX:
-            raise Refused("gateway.bad_request", f"a batch must have 1 to {BATCH_ENTRIES_MAX} entries")
-        if not all(isinstance(one, dict) for one in entries):
-            raise Refused("gateway.bad_request", "each entry of a batch must be a JSON object")
+        """Process Patients first and then the other entries. Only plain creates run concurrently."""
+        responses: dict[int, dict[str, Any]] = {}
         room = asyncio.Semaphore(AT_ONCE_MAX)
 
-        async def one(entry: Mapping[str, Any], original: bytes) -> dict[str, Any]:
+        async def process(index: int) -> None:
             async with room:
                 try:
-                    done = await self._one(asker, entry, original, base)
+                    request = replace(
+                        await self._request(index, entries[index], originals[index]), index=None
+                    )
+                    (result,) = await self._writer.write(self._requester, [request], self._base)
+                    responses[index] = self._entry(result)
                 except Refused as refusal:
-                    refused = {"status": str(kind_of(refusal).status), "outcome": outcome(refusal)}
-                    return {"response": refused}
-            return {"response": response_of(done)}
+                    status = _status_line(kind_of(refusal).status)
+                    responses[index] = {
+                        "response": {"status": status, "outcome": outcome(public_refusal(refusal))}
+                    }
 
-        return await asyncio.gather(*map(one, entries, original_resources(raw)))
+        stages = [_stage(one) for one in entries]
+        for index in sorted(range(len(entries)), key=stages.__getitem__):
+            if stages[index] < _CONCURRENT:
+                await process(index)
+        await asyncio.gather(*(process(index) for index, stage in enumerate(stages) if stage == _CONCURRENT))
+        return [responses[index] for index in range(len(entries))]
 
-    async def _one(
-        self, asker: FhirRequester, entry: Mapping[str, Any], raw: bytes, base: str
-    ) -> WriteResult:
-        request, resource = entry.get("request"), entry.get("resource")
-        if (
-            not isinstance(request, dict)
-            or not isinstance(resource, dict)
-            or str(request.get("method")) not in _LETTERS
+    async def _request(self, index: int, entry: Mapping[str, Any], raw: bytes) -> WriteRequest:
+        """Parse an entry. Raises Refused `gateway.bad_request` with the path of the wrong element."""
+        path, request, resource = f"Bundle.entry[{index}]", entry.get("request"), entry.get("resource")
+        if not isinstance(request, dict):
+            raise _malformed(f"{path}.request", "is missing")
+        for name, text in (
+            ("fullUrl", entry.get("fullUrl")),
+            *((f"request.{one}", request.get(one)) for one in _TEXTS),
         ):
-            raise Refused("gateway.bad_request", "an entry of a batch must write a resource with POST or PUT")
-        kind, _, identifier = str(request.get("url")).removeprefix(base).strip("/").partition("/")
-        if "?" in kind:
-            raise Refused("gateway.bad_request", "a conditional update is supported only in a transaction")
-        require_scope(asker, _LETTERS[request["method"]], kind)
-        brought = IncomingResource(kind, raw, resource, base, str(request.get("ifNoneExist") or ""))
-        if request["method"] == "POST":
-            return await self._changing.create(asker, brought)
-        version = version_of(request.get("ifMatch"))
-        return await self._changing.update(asker, brought, identifier, version)
+            if not isinstance(text, str | None):
+                raise _malformed(f"{path}.{name}", "must be a string")
+        method = request.get("method") or ""
+        if method not in SCOPE_LETTERS:
+            raise _malformed(f"{path}.request.method", "must be POST, PUT, PATCH or DELETE")
+        for name in ("ifNoneMatch", "ifModifiedSince", "ifMatch" if method == "POST" else "ifNoneExist"):
+            if name in request:
+                raise _malformed(f"{path}.request.{name}", f"does not apply to {method}")
+        location, is_search, query = request.get("url", "").removeprefix(self._base).partition("?")
+        kind, _, identifier = location.strip("/").partition("/")
+        if kind not in definitions.resource_types() or (is_search and identifier):
+            raise _malformed(f"{path}.request.url", "must be a resource type, `Type/id` or `Type?search`")
+        if isinstance(resource, dict) == (method == "DELETE"):
+            raise _malformed(
+                f"{path}.resource", "must be absent" if method == "DELETE" else "must be a resource"
+            )
+        try:
+            version = incoming.version_of(request.get("ifMatch"))
+        except Refused:
+            raise _malformed(f"{path}.request.ifMatch", 'must name a version, as in W/"3"') from None
+        parsed = WriteRequest(
+            method,
+            kind,
+            id="" if method == "POST" else identifier,
+            condition=query if is_search else request.get("ifNoneExist"),
+            version=version,
+            full_url=entry.get("fullUrl") or "",
+            index=index,
+        )
+        if method == "PATCH":
+            return await _with_patch(parsed, resource, f"{path}.resource")
+        return replace(parsed, raw=raw, value=resource) if resource is not None else parsed
+
+    def _entry(self, result: WriteResult) -> dict[str, Any]:
+        response: dict[str, Any] = {"status": _status_line(result.status)}
+        entry, found = result.entry, {}
+        if entry is not None:
+            if not entry.deleted:
+                response["location"] = f"{entry.type}/{entry.id}/_history/{entry.version}"
+            response["etag"] = f'W/"{entry.version}"'
+            if entry.recorded_ms:
+                response["lastModified"] = instant(entry.recorded_ms)
+            if self._prefer == "representation" and result.is_readable and not entry.deleted:
+                found = {"fullUrl": f"{self._base}/{entry.type}/{entry.id}", "resource": encoded(entry)}
+        if self._prefer == "OperationOutcome" or result.warning:
+            response["outcome"] = result_outcome(result)
+        return {**found, "response": response}
 
 
-def response_of(done: WriteResult) -> dict[str, Any]:
-    """Return the `response` element for a written resource."""
-    entry = done.entry
-    return {
-        "status": "201 Created" if done.status == 201 else "200 OK",
-        "location": f"{entry.type}/{entry.id}/_history/{entry.version}",
-        "etag": f'W/"{entry.version}"',
-    }
+_TEXTS: Final = ("method", "url", "ifNoneExist")
+_CONCURRENT: Final = 2
+
+
+def _stage(entry: Mapping[str, Any]) -> int:
+    request = entry.get("request")
+    if not isinstance(request, dict) or str(request.get("url")).startswith("Patient"):
+        return 0
+    return _CONCURRENT if request.get("method") == "POST" and "ifNoneExist" not in request else 1
+
+
+async def _with_patch(request: WriteRequest, binary: Any, path: str) -> WriteRequest:
+    """Add the patch that an entry carries in a Binary."""
+    media_type = binary.get("contentType")
+    if binary.get("resourceType") != "Binary" or media_type not in (incoming.PATCH, *incoming.MERGES):
+        raise _malformed(path, f"must be a Binary with the content type {incoming.PATCH}")
+    try:
+        patch = await incoming.parsed(base64.b64decode(binary.get("data", "")))
+    except (ValueError, TypeError):
+        raise _malformed(f"{path}.data", "must be base64") from None
+    except Refused as refusal:
+        raise as_http_error(refusal) from None
+    return replace(request, patch=patch, merges=media_type != incoming.PATCH)
+
+
+def _status_line(status: int) -> str:
+    return f"{status} {HTTPStatus(status).phrase}"
+
+
+def _malformed(path: str, reason: str) -> HttpError:
+    return HttpError("gateway.bad_request", "", MALFORMED, [ElementProblem(path, reason)])

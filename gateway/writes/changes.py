@@ -1,247 +1,304 @@
-"""Turn create and update requests into batches for the ingestion queue.
+"""Carry out a request's writes as one batch of the ingestion queue.
 
-An update is a new version, and only the authoring institution may make one. Writes are idempotent: an identical
-request from the same person maps to the same batch, so a client can safely retry.
-
-Source: FHIR R4 http.html#create, #ccreate, #update, #concurrency, #patch.
+An update is a new version, and only the authoring institution may make one. A request that depends on existing
+resources holds its patients' locks from planning until it is stored, among all gateways.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, nullcontext
-from dataclasses import dataclass
-from typing import Any, Final
-from urllib.parse import parse_qsl
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from typing import Final
 from weakref import WeakValueDictionary
 
 from consilium.client.session import new_id
-from consilium.gateway.charts.chart import Charts, Entry
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.outcomes import HttpError
-from consilium.gateway.rest.responses import decode
-from consilium.gateway.search.pages import search
-from consilium.gateway.search.query import parse
-from consilium.gateway.writes.errors import KINDS, STALE, as_http_error
-from consilium.gateway.writes.pending_writes import CurrentVersion, PendingWrites
-from consilium.ingest.queue.api import Change, IngestionBatch, IngestionQueue
-from consilium.ingest.readers.reader import Resource
-from consilium.ingest.readers.resource_checks import check
-from consilium.ingest.validation.conditions import Condition, condition_of
+from consilium.gateway.rest.responses import encode
+from consilium.gateway.shared.locks import LOCK_TIMEOUT_S
+from consilium.gateway.writes.errors import CONFLICT, INVALID, as_http_error
+from consilium.gateway.writes.pending_writes import CurrentVersion
+from consilium.gateway.writes.planning import WritePlanner
+from consilium.gateway.writes.requests import WriteRequest, WriteResult
+from consilium.gateway.writes.resolution import served_form
+from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
+from consilium.gateway.writes.steps import Step, located_at
+from consilium.gateway.writes.store import (
+    FULL_URL,
+    OWN_ID,
+    AcceptedVersion,
+    Move,
+    Name,
+    NamedResource,
+    WriteEffects,
+)
+from consilium.gateway.writes.targets import TargetFinder
+from consilium.gateway.writes.validation import require_valid, require_well_formed
+from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
+from consilium.ingest.readers import reference_names
+from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.problems import BundleRefused, refuse
+from consilium.ingest.validation.sender_addresses import sender_base
 from consilium.ledger.errors import Refused
 
-_OWN: Final = ("id", "meta")
-
-
-@dataclass(frozen=True, slots=True)
-class IncomingResource:
-    """A resource in a write request.
-
-    `address` is the endpoint's base URL, and `unless` is the `If-None-Exist` query.
-    """
-
-    kind: str
-    raw: bytes
-    value: Mapping[str, Any]
-    address: str
-    unless: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class WriteResult:
-    """The result of a write: an HTTP status and the resource."""
-
-    status: int
-    newest: CurrentVersion
-
-    @property
-    def entry(self) -> Entry:
-        """The resource's current version."""
-        return self.newest.entry
+PLANS_MAX: Final = 4
+"""A request fails if concurrent writes change its patients this many times while it waits for their locks."""
+SHARED_LOCKS: Final = 8
+"""Patients share this many locks among gateways, because each lock that is held costs a database connection."""
+NEW_PATIENTS: Final = b""
+"""The subject of the lock for patients who have no account yet."""
+NOT_STORED: Final = (
+    "The resource was not stored, because it names no patient and no patient's record refers to it."
+)
 
 
 class ResourceWriter:
-    """Performs creates and updates. Errors are raised as Refused with an HTTP status."""
+    """Performs writes. `is_shared` means that other gateways use the same database."""
 
-    def __init__(self, road: IngestionQueue, charts: Charts, fresh: PendingWrites) -> None:
-        self._road = road
-        self._charts = charts
-        self._fresh = fresh
-        self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
+    def __init__(self, ids: SenderIds, finder: TargetFinder, *, is_shared: bool) -> None:
+        self._ids = ids
+        self._writes = ids.writes
+        self._finder = finder
+        self._is_shared = is_shared
+        self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
-    async def create(self, asker: FhirRequester, brought: IncomingResource) -> WriteResult:
-        """Create a resource, or return the existing one that matches `If-None-Exist`."""
-        kind = brought.kind
-        require_type(brought.value, kind)
-        require_own(asker, brought)
-        condition = None
-        if brought.unless:
-            condition = parse_condition({"method": "POST", "url": kind, "ifNoneExist": brought.unless})
-        if (found := await self.existing(asker, brought)) is not None:
-            return WriteResult(200, found)
-        record = new_id()
-        change = Change(
-            f"{brought.address}/{kind}/{record.hex()}", brought.raw, record=record, condition=condition
-        )
-        key = idempotency_key(asker, "POST", kind, brought.unless, brought.raw)
-        return WriteResult(201, await self.bring(asker, key, change, brought))
+    async def write(
+        self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
+    ) -> list[WriteResult]:
+        """Carry out all requests or none, and return their results. Raises Refused with an HTTP status."""
+        for request in requests:
+            with located_at(request):
+                require_well_formed(requester, request)
+        await require_valid(requests)
+        digest = _digest(requester, requests)
 
-    async def update(
-        self, asker: FhirRequester, brought: IncomingResource, identifier: str, version: str | None
-    ) -> WriteResult:
-        """Record a new version, provided that the current one is `version`."""
-        require_type(brought.value, brought.kind)
-        if brought.value.get("id") != identifier:
-            raise Refused(
-                "gateway.bad_request", f"the resource id must match the id in the URL, {identifier}"
-            )
-        require_own(asker, brought)
-        async with self.alone(brought.kind, identifier):
-            before = await self.current(asker, brought.kind, identifier, version)
-            return await self.replace(asker, brought, before)
+        async def plan() -> list[Step]:
+            return await WritePlanner(self._ids, self._finder, requester, requests, digest, base).plan()
+
+        steps = await plan()
+        if all(one.method == "POST" and one.condition is None and one.kind != "Patient" for one in requests):
+            return await self._commit(requester, steps)
+        locked: set[bytes] = set()
+        for _ in range(PLANS_MAX):
+            locked |= _patients(steps)
+            async with self._holding(locked):
+                steps = await plan()
+                if _patients(steps) <= locked:
+                    return await self._commit(requester, steps)
+        raise HttpError("gateway.stale", "other requests keep changing the same resources", CONFLICT)
 
     @asynccontextmanager
-    async def alone(self, kind: str, identifier: str) -> AsyncIterator[None]:
-        """Hold the lock that serialises updates of one resource, among all gateways."""
-        shared = self._fresh.shared
-        async with (
-            self._locks.setdefault((kind, identifier), asyncio.Lock()),
-            nullcontext() if shared is None else shared.exclusive(kind, identifier),
-        ):
+    async def _holding(self, patients: Collection[bytes]) -> AsyncIterator[None]:
+        database = self._writes.store.database
+        async with AsyncExitStack() as stack:
+            for patient in sorted(patients):
+                await stack.enter_async_context(self._locks.setdefault(patient, asyncio.Lock()))
+            numbers = {database.lookup("writes.lock", one)[0] % SHARED_LOCKS for one in patients}
+            for number in sorted(numbers) if self._is_shared else ():
+                await stack.enter_async_context(database.exclusive(f"writes-{number}", LOCK_TIMEOUT_S))
             yield
 
-    async def current(
-        self, asker: FhirRequester, kind: str, identifier: str, version: str | None
-    ) -> CurrentVersion:
-        """Return a resource's current version, checking that it is `version` and that this institution wrote it.
+    async def _commit(self, requester: FhirRequester, steps: Sequence[Step]) -> list[WriteResult]:
+        has_subject = any(one.record and not one.is_shared for one in steps)
+        changes = [
+            (step, change) for step in steps for change in _changes(requester, step, has_subject=has_subject)
+        ]
+        key = hashlib.sha256(b"".join(change.record or new_id() for _, change in changes)).digest()
+        if changes:
+            accepted = await self._take(requester, key, changes)
+            await self._place(steps, changes, accepted)
+        request_facts.report(patients=_patients(steps) - {NEW_PATIENTS})
 
-        Raises:
-            Refused: `gateway.not_found`, `gateway.stale` or `corrections.not_yours`.
-        """
-        before = await self._fresh.newest(asker, kind, identifier)
-        if before is None:
-            raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
-        if version is not None and version != before.entry.version:
-            raise HttpError("gateway.stale", f"version {before.entry.version} is the newest", STALE)
-        if before.entry.record and before.entry.author != self._fresh.institution:
-            raise HttpError("corrections.not_yours", "", KINDS["corrections.not_yours"])
-        return before
+        def finish() -> tuple[WriteEffects, list[WriteResult]]:
+            effects = _Effects(requester, key, self._writes.clock_ms())
+            current = {step: self._current(step, effects.add(step)) for step in steps if step.same_as is None}
+            results = [_result(requester, step, current[step.same_as or step]) for step in steps]
+            return WriteEffects(effects.versions, effects.names, effects.moves), results
 
-    async def replace(
-        self, asker: FhirRequester, brought: IncomingResource, before: CurrentVersion
-    ) -> WriteResult:
-        """Record a resource as the successor of `before`, unless its content is unchanged."""
-        entry = before.entry
-        if entry.record and _content(brought.value) == _content(decode(entry.original)):
-            return WriteResult(200, before)
-        condition = Condition(is_update=True, record=entry.record)
-        address = f"{brought.address}/{brought.kind}/{entry.id}"
-        change = Change(address, brought.raw, record=new_id(), condition=condition)
-        key = idempotency_key(asker, "PUT", address, entry.record.hex(), brought.raw)
-        return WriteResult(200, await self.bring(asker, key, change, brought, entry))
+        effects, results = await asyncio.to_thread(finish)
+        if any(effects):
+            await self._writes.save(effects)
+        return results
 
-    async def bring(
-        self,
-        asker: FhirRequester,
-        key: bytes,
-        change: Change,
-        brought: IncomingResource,
-        before: Entry | None = None,
-    ) -> CurrentVersion:
-        """Queue one change durably, and return the new version."""
-        taken = await self.take(asker, key, change)
-        (record,) = taken
-        kept = None if record is None else await self._road.find(record)
-        if record is None or kept is None:
-            told_ = f"{brought.kind}: it names no patient, and records are kept in patients' charts"
-            raise as_http_error(Refused("bundle.no_patient", told_))
-        return await self._fresh.note(asker, kept.patient, record, brought.kind, brought.raw, key, before)
-
-    async def take(self, asker: FhirRequester, key: bytes, *changes: Change) -> tuple[bytes | None, ...]:
-        """Queue changes as one batch, and return their record ids."""
-        source = f"FHIR {(asker.application or asker.session.identity).hex()}"
+    async def _take(
+        self, requester: FhirRequester, key: bytes, changes: Sequence[tuple[Step, Change]]
+    ) -> AcceptedBatch:
+        source = f"FHIR {requester.sender.hex()}"
+        batch = IngestionBatch(key, source, tuple(change for _, change in changes), requester.session)
         try:
-            accepted = await self._road.take(IngestionBatch(key, source, changes, asker.session))
+            accepted = await self._writes.queue.take(batch)
+        except BundleRefused as refusal:
+            places = {f"entry[{index}]": step.request.index for index, (step, _) in enumerate(changes)}
+            places[""] = changes[0][0].request.index if len(changes) == 1 else None
+            problems = [
+                replace(one, place="" if (index := places.get(one.place)) is None else f"entry[{index}]")
+                for one in refusal.problems
+            ]
+            raise as_http_error(refuse(problems) if problems else refusal) from None
         except Refused as refusal:
             raise as_http_error(refusal) from None
+        if accepted.standing is QueuedBatchStatus.REFUSED:
+            raise HttpError(accepted.code, "the ledger has rejected this request before", INVALID)
+        if not any(accepted.records) and any(step.record for step, _ in changes):
+            told = f"{changes[0][0].kind}: it names no patient, and records are kept in patients' charts"
+            raise as_http_error(Refused("bundle.no_patient", told))
         request_facts.report(patients=accepted.patients, records=filter(None, accepted.records))
-        return accepted.records
+        return accepted
 
-    async def identifier(self, kind: str, record: bytes) -> str:
-        """Return an accepted resource's FHIR id: its record id, or the account id for a Patient."""
-        kept = await self._road.find(record) if kind == "Patient" else None
-        return record.hex() if kept is None else kept.patient.hex()
+    async def _place(
+        self, steps: Sequence[Step], changes: Sequence[tuple[Step, Change]], accepted: AcceptedBatch
+    ) -> None:
+        """Note in which chart the pipeline has put each resource whose patient was not known."""
+        for (step, change), record in zip(changes, accepted.records, strict=True):
+            if change.resource is not None and record is None:
+                step.record, step.before, step.status, step.warning = b"", None, 204, NOT_STORED
+        for step in sorted((one for one in steps if one.record), key=lambda one: one.kind != "Patient"):
+            if step.patient is None and step.subject is not None:
+                step.patient = (step.subject.same_as or step.subject).patient
+            if step.patient is None and (kept := await self._writes.queue.find(step.record)) is not None:
+                step.patient = kept.patient
 
-    async def existing(self, asker: FhirRequester, brought: IncomingResource) -> CurrentVersion | None:
-        """Return the resource in the patient's chart that matches `If-None-Exist`, or None."""
-        if not brought.unless:
-            return None
-        query = parse(brought.kind, parse_qsl(brought.unless.partition("?")[2] or brought.unless))
-        for patient in _about(brought):
-            chart = await self._charts.open(asker, patient)
-            page = await asyncio.to_thread(search, [chart], query)
-            if page.total > 1:
-                raise HttpError("gateway.stale", f"If-None-Exist finds {page.total} resources", STALE)
-            if page.matches:
-                return CurrentVersion(patient, page.matches[0])
-        return None
-
-
-def parse_condition(request: Mapping[str, Any]) -> Condition | None:
-    """Parse a request's condition. Raises Refused `gateway.bad_request`."""
-    try:
-        return condition_of(request)
-    except ValueError as error:
-        raise Refused("gateway.bad_request", str(error)) from None
+    def _current(self, step: Step, version: AcceptedVersion | None) -> CurrentVersion | None:
+        return (
+            step.before
+            if version is None
+            else CurrentVersion(version.patient, self._writes.entry_of(version), version)
+        )
 
 
-def idempotency_key(asker: FhirRequester, *said: str | bytes) -> bytes:
-    """Return the idempotency key for a request by this person and application."""
-    digest = hashlib.sha256(asker.session.identity + (asker.application or bytes(16)))
-    for one in said:
-        part = one if isinstance(one, bytes) else one.encode("utf-8", "surrogatepass")
-        digest.update(len(part).to_bytes(8, "big") + part)
+class _Effects:
+    """Collects the versions and names of one accepted request."""
+
+    def __init__(self, requester: FhirRequester, batch: bytes, now_ms: int) -> None:
+        self._requester = requester
+        self._batch = batch
+        self._now_ms = now_ms
+        self.versions: list[AcceptedVersion] = []
+        self.names: list[NamedResource] = []
+        self.moves: list[Move] = []
+
+    def add(self, step: Step) -> AcceptedVersion | None:
+        """Add a step, and return the version that it has written, if any."""
+        before, version = step.before, None
+        if before is not None and (step.deletes or (step.moves and not before.entry.deleted)):
+            empty = encode({"resourceType": step.kind})
+            version = self._version(
+                step, before.patient, before.entry.id, before.entry.record, empty, deleted=True
+            )
+        patient = step.patient if step.record or before is None else before.patient
+        if patient is None or step.request.method == "DELETE":
+            return version
+        if step.record:
+            served = encode(served_form(step))
+            version = self._version(
+                step, patient, step.id, step.record, step.raw, b"" if served == step.raw else served
+            )
+        if before is not None and step.moves:
+            self.moves.append(
+                Move(before.entry.id, self._named(Name(step.kind, OWN_ID, before.entry.id), step, patient))
+            )
+        self.names += [self._named(name, step, patient) for name in self._new_names(step)]
+        if step.record:
+            self.names += [
+                NamedResource(name, self._requester.sender, patient, patient.hex(), at_ms=self._now_ms)
+                for name in step.names
+            ]
+        return version
+
+    def _new_names(self, step: Step) -> Iterator[Name]:
+        is_matched = step.request.method == "POST" and step.status == 200
+        if not step.record and not is_matched and (step.is_named or not step.own_id):
+            return
+        if step.own_id:
+            yield Name(step.kind, OWN_ID, step.own_id)
+        if "://" in step.request.full_url:
+            yield Name(step.kind, FULL_URL, reference_names.normalise_reference(step.request.full_url))
+        names = identifier_names(step.kind, step.value)
+        if is_matched and step.before is not None:  # The body was ignored.
+            stored = identifier_names(step.kind, step.before.entry.resource)
+            names = [one for one in names if one in stored]
+        yield from names
+
+    def _named(self, name: Name, step: Step, patient: bytes) -> NamedResource:
+        return NamedResource(name, self._requester.sender, patient, step.id, step.address, self._now_ms)
+
+    def _version(
+        self,
+        step: Step,
+        patient: bytes,
+        identifier: str,
+        record: bytes,
+        original: bytes,
+        served: bytes = b"",
+        *,
+        deleted: bool = False,
+    ) -> AcceptedVersion:
+        version = AcceptedVersion(
+            patient=patient,
+            kind=step.kind,
+            id=identifier,
+            number=step.number,
+            record=record,
+            original=original,
+            served=served,
+            address=step.address,
+            writer=self._requester.session.identity,
+            sender=self._requester.sender,
+            batch=self._batch,
+            accepted_ms=self._now_ms,
+            deleted=deleted,
+        )
+        self.versions.append(version)
+        return version
+
+
+def _changes(requester: FhirRequester, step: Step, *, has_subject: bool) -> Iterator[Change]:
+    """Yield a step's changes. A move withdraws the record from the first chart, where it was entered in error.
+
+    `has_subject` means that the batch has a patient's record, by which the pipeline places the shared resources.
+    """
+    before = step.before
+    if before is not None and (step.deletes or (step.moves and not before.entry.deleted)):
+        yield Change(
+            f"{sender_base(requester.sender)}/{step.kind}/{before.entry.id}",
+            None,
+            is_error=step.moves,
+            condition=Condition(record=before.entry.record),
+            patient=f"Patient/{before.patient.hex()}",
+        )
+    if step.record:
+        replaced = b"" if before is None or step.moves else before.entry.record
+        condition = Condition(is_update=True, record=replaced) if replaced or step.own_id else None
+        is_placed = step.is_shared and (bool(replaced) or not has_subject)
+        patient = f"Patient/{step.patient.hex()}" if is_placed and step.patient is not None else ""
+        yield Change(step.address, step.raw, record=step.record, condition=condition, patient=patient)
+
+
+def _result(requester: FhirRequester, step: Step, current: CurrentVersion | None) -> WriteResult:
+    if current is None:
+        return WriteResult(step.status, warning=step.warning)
+    # A patch's result contains what others wrote, and so does an unchanged resource's `meta`.
+    is_visible = current.is_visible_to(requester) and (
+        step.request.method != "PATCH" or step.before is None or step.before.is_visible_to(requester)
+    )
+    return WriteResult(
+        step.status, current.entry, is_visible and requester.scopes.may("r", step.kind), step.warning
+    )
+
+
+def _patients(steps: Sequence[Step]) -> set[bytes]:
+    earlier = {one.before.patient for one in steps if one.before is not None}
+    return earlier | {one.patient or NEW_PATIENTS for one in steps}
+
+
+def _digest(requester: FhirRequester, requests: Sequence[WriteRequest]) -> bytes:
+    """Return a hash of who sends which bytes."""
+    digest = hashlib.sha256(requester.session.identity + requester.sender)
+    for one in requests:
+        head = encode([one.method, one.kind, one.id, one.full_url, len(one.raw)])
+        digest.update(head + (one.condition or "").encode("utf-8", "surrogatepass") + b"\0" + one.raw)
     return digest.digest()
-
-
-def require_type(value: Mapping[str, Any], kind: str) -> None:
-    """Raise Refused `gateway.bad_request` if a resource's type differs from the type in the URL."""
-    if value.get("resourceType") != kind:
-        raise Refused("gateway.bad_request", f"the body must be a resource of type {kind}")
-
-
-def require_own(asker: FhirRequester, brought: IncomingResource) -> None:
-    """Raise Refused `gateway.denied` if a single-patient token is used to write about another patient."""
-    if asker.patient is None:
-        return
-    named = [f"Patient/{brought.value.get('id')}"] if brought.kind == "Patient" else _named(brought)
-    if any(name.rpartition("Patient/")[2] != asker.patient.hex() for name in named):
-        raise Refused("gateway.denied")
-
-
-def _named(brought: IncomingResource) -> tuple[str, ...]:
-    """Return a resource's patient references."""
-    return check(Resource(brought.raw, "", value=brought.value)).about
-
-
-def _about(brought: IncomingResource) -> list[bytes]:
-    """Return the ledger ids among a resource's patient references."""
-    found = []
-    for name in _named(brought):
-        kind, _, identifier = name.rpartition("/")
-        if kind.endswith("Patient") and len(identifier) == 32:
-            try:
-                found.append(bytes.fromhex(identifier))
-            except ValueError:
-                continue
-    return found
-
-
-def _content(value: Any) -> dict[str, Any]:
-    """Return what makes a version differ from another. Security labels count, because they decide who may read it."""
-    meta = value.get("meta")
-    labels = meta.get("security") if isinstance(meta, Mapping) else None
-    return {**{name: part for name, part in value.items() if name not in _OWN}, "meta": labels or None}

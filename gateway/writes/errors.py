@@ -18,11 +18,15 @@ MALFORMED: Final = ErrorStatus(400, "structure")
 INVALID: Final = ErrorStatus(422, "processing")
 TOO_LARGE: Final = ErrorStatus(413, "too-long")
 STALE: Final = ErrorStatus(412, "conflict")
+CONFLICT: Final = ErrorStatus(409, "conflict")
 FULL: Final = ErrorStatus(507, "no-store")
 
 KINDS: Final[Mapping[str, ErrorStatus]] = {
     **dict.fromkeys(
-        ("bundle.duplicate_key", "bundle.empty", "bundle.not_json", "bundle.not_utf8", "bundle.too_deep"),
+        (
+            *("bundle.duplicate_key", "bundle.empty", "bundle.not_json", "bundle.not_utf8", "bundle.not_xml"),
+            "bundle.too_deep",
+        ),
         MALFORMED,
     ),
     **dict.fromkeys(
@@ -46,10 +50,16 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "records.enrolment_suspended": ErrorStatus(503, "transient"),
     "receiving.unusable": ErrorStatus(503, "transient"),
 }
+_ABOUT_A_PERSON: Final = ("bundle.another_patient", "bundle.person_differs", "bundle.person_unclear")
+"""The details of these errors name accounts, which the sender may not be allowed to learn."""
 REMEDIES: Final[Mapping[str, str]] = {
     "bundle.invalid_resource": "Correct the element that the message names.",
-    "bundle.malformed": "Correct the entry that the message names: each has a request (POST or PUT) and a resource.",
-    "bundle.no_patient": "Reference the patient by id, as in `Patient/5b0c…`, or include the Patient resource.",
+    "bundle.malformed": "Correct the entry that the message names: each has a request and a resource.",
+    "bundle.no_patient": "Reference the patient, or send the resource in a transaction with a patient's records.",
+    "receiving.unknown_patient": "Send the Patient first or in the same transaction, or correct the reference.",
+    **dict.fromkeys(
+        _ABOUT_A_PERSON, "Check the patient's record number, name, birth date and sex against the chart."
+    ),
 }
 """Replacements for catalogue remedies that refer to file imports."""
 _REASONS: Final[Mapping[str, str]] = {
@@ -66,9 +76,19 @@ def as_http_error(refusal: Refused) -> Refused:
         return refusal
     problems = refusal.problems if isinstance(refusal, BundleRefused) else ()
     if not problems:
-        return HttpError(refusal.code, refusal.detail, kind, remedy=REMEDIES.get(refusal.code, ""))
+        detail = "" if refusal.code in _ABOUT_A_PERSON else refusal.detail
+        return HttpError(refusal.code, detail, kind, remedy=REMEDIES.get(refusal.code, ""))
     places = tuple(_place(one) for one in problems)
     return HttpError(refusal.code, "", kind, places, REMEDIES.get(refusal.code, ""))
+
+
+def several_match(path: str = "") -> HttpError:
+    """Return the error for a condition that is not selective enough. `path` is that of a conditional reference."""
+    places = [ElementProblem(path, "matches several resources")] if path else []
+    remedy = "Add search parameters, so that at most one resource matches."
+    return HttpError(
+        "gateway.stale", "several resources match", ErrorStatus(412, "multiple-matches"), places, remedy
+    )
 
 
 def _place(problem: Problem) -> ElementProblem:

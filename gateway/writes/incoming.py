@@ -1,6 +1,6 @@
-"""Read the body and headers of a write request, with a size limit and strict JSON parsing.
+"""Read the body and headers of a write request, with size limits and strict parsing.
 
-The original bytes are kept, because records are stored exactly as received.
+JSON is kept as it was received, because records are stored that way. XML is converted to JSON.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from aiohttp import hdrs, web
 
 from consilium.formats.fhir.strict_json import BYTE_ORDER_MARK, read_json
 from consilium.gateway.rest.outcomes import HttpError
-from consilium.gateway.rest.responses import JSON
+from consilium.gateway.rest.responses import JSON, JSON_TYPES, XML_TYPES, json_of_xml, require_utf8
 from consilium.gateway.writes.errors import TOO_LARGE
 from consilium.ingest.validation.bundle import JSON_DEPTH_MAX, LIMITS
 from consilium.ledger.errors import Refused
@@ -20,6 +20,9 @@ from consilium.ledger.errors import Refused
 BODY_BYTES_MAX: Final = 16 * 1024 * 1024
 HEAVY_BYTES: Final = 64 * 1024
 """Larger bodies are parsed in a worker thread."""
+VALUES_MIN: Final = 10_000
+BYTES_PER_VALUE_MIN: Final = 8
+"""Beyond VALUES_MIN, a body may have one value for this many bytes. That bounds memory by a multiple of its size."""
 VERSION_CHARS_MAX: Final = 64
 PATCH: Final = "application/json-patch+json"
 MERGES: Final = ("application/merge-patch+json", "application/json", JSON)
@@ -30,6 +33,7 @@ async def body(request: web.Request, *media_types: str) -> bytes:
     if request.content_type not in media_types:
         told = f"Content-Type: {request.content_type[:100]}; expected {media_types[0]}"
         raise Refused("gateway.unsupported_media", told)
+    require_utf8(request)
     if (request.content_length or 0) > BODY_BYTES_MAX:
         raise _too_long()
     parts, size = [], 0
@@ -47,7 +51,9 @@ def _too_long() -> HttpError:
 
 async def resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
     """Return the original bytes and parsed value of the body's resource. Raises Refused `bundle.*`, `gateway.*`."""
-    raw = await body(request, JSON, "application/json")
+    raw = await body(request, *JSON_TYPES, *XML_TYPES)
+    if request.content_type in XML_TYPES:
+        raw = await json_of_xml(raw)
     value = await parsed(raw)
     if not isinstance(value, dict):
         raise Refused("gateway.bad_request", "the body is not a JSON object")
@@ -56,17 +62,18 @@ async def resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
 
 async def parsed(raw: bytes) -> Any:
     """Parse strict JSON. Raises Refused `bundle.*` with the position of the error."""
+    values_max = min(LIMITS.values_max, VALUES_MIN + len(raw) // BYTES_PER_VALUE_MIN)
     if len(raw) < HEAVY_BYTES:
-        return read_json(raw, JSON_DEPTH_MAX, LIMITS.values_max)
-    return await asyncio.to_thread(read_json, raw, JSON_DEPTH_MAX, LIMITS.values_max)
+        return read_json(raw, JSON_DEPTH_MAX, values_max)
+    return await asyncio.to_thread(read_json, raw, JSON_DEPTH_MAX, values_max)
 
 
-def preferred_return(request: web.Request) -> str:
-    """Return the `Prefer: return` value: `minimal`, `representation` (the default) or `OperationOutcome`."""
+def preferred_return(request: web.Request, default: str) -> str:
+    """Return the `Prefer: return` value: `minimal`, `representation` or `OperationOutcome`."""
     told = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
     found = [one.partition("=")[2].strip(' "') for one in told if one.strip().startswith("return")]
     known = ("minimal", "representation", "OperationOutcome")
-    return next((one for one in known if one in found), "representation")
+    return next((one for one in known if one in found), default)
 
 
 def expected_version(request: web.Request) -> str | None:

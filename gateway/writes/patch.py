@@ -55,6 +55,13 @@ def patched(value: Any, steps: Any, *, merges: bool = False) -> bytes:
     return _sound(made, value["resourceType"])
 
 
+def reads_content(steps: Any) -> bool:
+    """Return whether a JSON Patch has an operation whose success or error could reveal the resource's values."""
+    return isinstance(steps, list) and any(
+        isinstance(one, dict) and one.get("op") in ("test", "copy", "move") for one in steps
+    )
+
+
 def _sound(made: Any, kind: str) -> bytes:
     """Encode a patched resource, checking that its type is unchanged and its size is within the limit."""
     if not isinstance(made, dict) or made.get("resourceType") != kind:

@@ -1,176 +1,304 @@
-"""Read-your-writes: serve accepted resources to their writer until they appear in a chart.
+"""Combine open charts with the accepted writes that have not reached them yet.
 
-They are cached in memory, and recovered from the ingestion queue after a restart. If several gateways serve the
-institution, the database takes the place of that cache.
+A writer reads and finds their own writes immediately, at any gateway and also without a quorum. Version numbers count
+everybody's accepted writes.
 """
 
 from __future__ import annotations
 
-import contextlib
-from collections import OrderedDict
-from collections.abc import Callable
-from dataclasses import dataclass
+import asyncio
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
-from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
+from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
-from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.writes.shared_writes import AcceptedWrite, SharedWrites
+from consilium.gateway.writes.store import (
+    OWN_ID,
+    AcceptedVersion,
+    Move,
+    Name,
+    NamedResource,
+    WriteEffects,
+    WriteStore,
+)
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 
-FRESH_BYTES_MAX: Final = 64 * 1024 * 1024
-RECORD_CHARS: Final = 32
+LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
+_NOT_OPENED: Final = frozenset({"gateway.denied", "gateway.unreachable"})
+"""A new patient has no chart until their first records are on the ledger."""
 
 
 @dataclass(frozen=True, slots=True)
 class CurrentVersion:
-    """A resource's current version and its patient. `delivery` is its batch key, or None if it came from a chart."""
+    """A resource's newest version, which may be a deletion. `accepted` is set if no chart has it yet."""
 
     patient: bytes
     entry: Entry
-    delivery: bytes | None = None
+    accepted: AcceptedVersion | None = None
+
+    def is_visible_to(self, requester: FhirRequester) -> bool:
+        """Return whether the requester may see the content. Until it is recorded, only its writer may."""
+        return self.accepted is None or self.accepted.writer == requester.session.identity
 
 
 class PendingWrites:
-    """A cache of the accepted writes that are not yet in a chart."""
+    """Implements `Charts` with the requester's accepted writes added, and finds a resource's newest version."""
 
     def __init__(
         self,
-        road: IngestionQueue,
+        store: WriteStore,
+        queue: IngestionQueue,
         charts: Charts,
         chain_id: bytes,
         institution: bytes,
         clock_ms: Callable[[], int],
-        shared: SharedWrites | None = None,
     ) -> None:
-        self.shared = shared
-        self._road = road
-        self._charts = charts
+        self.store: Final = store
+        self.queue: Final = queue
+        self.charts: Final = charts
+        self.institution: Final = institution
+        self.clock_ms: Final = clock_ms
+        self._database = store.database
         self._chain_id = chain_id
-        self.institution = institution
-        self._clock_ms = clock_ms
-        self._known: OrderedDict[tuple[bytes, str, str], CurrentVersion] = OrderedDict()
-        self._bytes = 0
+        self._unsaved: list[tuple[WriteEffects, asyncio.Future[None]]] = []
+        self._saving: asyncio.Task[None] | None = None
 
-    async def note(
-        self,
-        asker: FhirRequester,
-        patient: bytes,
-        record: bytes,
-        kind: str,
-        raw: bytes,
-        delivery: bytes,
-        before: Entry | None = None,
-    ) -> CurrentVersion:
-        """Cache an accepted resource. `before` is the version that it replaces."""
-        first = record if before is None or not before.record else bytes.fromhex(before.id)
-        number = 1 if before is None or not before.record else int(before.version) + 1
-        write = AcceptedWrite(patient, record, first, number, kind, raw, self._clock_ms(), delivery)
-        found = self._version_of(write)
-        if self.shared is not None:
-            await self.shared.put(asker.session.identity, found.entry.id, write)
-            return found
-        self._forget((asker.session.identity, kind, found.entry.id))
-        self._known[asker.session.identity, kind, found.entry.id] = found
-        self._bytes += len(raw)
-        while self._bytes > FRESH_BYTES_MAX:
-            self._forget(next(iter(self._known)))
+    # --- charts -------------------------------------------------------------------------------------------------------
+
+    async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
+        """Open a chart with the requester's accepted writes. Raises the same errors as `Charts.open`."""
+        try:
+            chart = await self.charts.open(requester, patient)
+        except Refused as refusal:
+            if refusal.code not in _NOT_OPENED or requester.patient not in (None, patient):
+                raise
+            is_incomplete = refusal.code == "gateway.unreachable"
+            empty = OpenChart(
+                patient, [placeholder_patient(patient)], self.clock_ms(), is_incomplete=is_incomplete
+            )
+            chart = await self.with_writes(requester, empty)
+            if chart is empty:
+                raise
+            return chart
+        return await self.with_writes(requester, chart)
+
+    async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+        """Open several charts with the requester's accepted writes. Denied patients are omitted."""
+        opened = {one.patient: one for one in await self.charts.open_many(requester, patients)}
+        found = []
+        for patient in dict.fromkeys(one for one in patients if requester.patient in (None, one)):
+            empty = OpenChart(patient, [placeholder_patient(patient)], self.clock_ms())
+            if (chart := await self.with_writes(requester, opened.get(patient, empty))) is not empty:
+                found.append(chart)
         return found
 
-    async def read(self, asker: FhirRequester, kind: str, identifier: str) -> Entry | None:
-        """Return the requester's own recent version of a resource, or None."""
-        found = await self.find(asker, kind, identifier)
-        if found is None:
+    def opened(self, requester: FhirRequester) -> list[OpenChart]:
+        """Return the requester's cached charts as they are. `with_writes` completes them."""
+        return self.charts.opened(requester)
+
+    async def with_writes(self, requester: FhirRequester, chart: OpenChart) -> OpenChart:
+        """Return a chart with the requester's accepted writes, or the same chart if it lacks none."""
+        accepted = await self._database.query(self.store.versions_in, chart.patient)
+        missing = await self._missing(
+            chart, [one for one in accepted if one.writer == requester.session.identity]
+        )
+        if not missing:
+            return chart
+        key = ("accepted", requester.session.identity)
+        known = chart.index.get(key)
+        if known is None or known[0] != missing:
+            known = chart.index[key] = (missing, await asyncio.to_thread(self._combined, chart, missing))
+        combined: OpenChart = known[1]
+        return combined
+
+    def _combined(self, chart: OpenChart, missing: Sequence[AcceptedVersion]) -> OpenChart:
+        current = {(one.type, one.id): one for one in chart}
+        older = dict(chart.older)
+        for one in sorted(missing, key=lambda one: (one.accepted_ms, one.number)):
+            key, entry = (one.kind, one.id), self.entry_of(one)
+            before = current.pop(key, None)
+            earlier = [*([before] if before is not None and before.record else []), *older.get(key, ())]
+            older[key] = [entry, *earlier] if entry.deleted else earlier
+            if not entry.deleted:
+                current[key] = entry
+        return OpenChart(
+            chart.patient, list(current.values()), chart.until_ms, older, is_incomplete=chart.is_incomplete
+        )
+
+    # --- single resources ---------------------------------------------------------------------------------------------
+
+    async def versions(self, requester: FhirRequester, kind: str, identifier: str) -> list[Entry]:
+        """Return the versions of a resource that came through the queue, newest first. Others yield an empty list."""
+        patient = await self.patient_of(requester, kind, identifier)
+        if patient is None:
+            return []
+        chart = await self.open(requester, patient)
+        request_facts.report(patients=[patient])
+        return await self._versions_in(requester, chart, kind, identifier)
+
+    async def own_newest(self, requester: FhirRequester, kind: str, identifier: str) -> Entry | None:
+        """Return the requester's version of a resource if it is the newest and is still queued. This opens no chart."""
+        found = await self._queued(kind, identifier)
+        if (
+            found is None
+            or not found.is_visible_to(requester)
+            or requester.patient not in (None, found.patient)
+        ):
             return None
         request_facts.report(patients=[found.patient])
         return found.entry
 
-    async def find(self, asker: FhirRequester, kind: str, identifier: str) -> CurrentVersion | None:
-        """Return the requester's recent write, from the chart once it is anchored, or None if there is none."""
-        key = (asker.session.identity, kind, identifier)
-        known = self._known.get(key)
-        if self.shared is not None and (write := await self.shared.find(*key)) is not None:
-            known = self._version_of(write)
-        if known is None:
-            known = await self._from_queue(asker, kind, identifier)
-            if known is None or known.delivery is None:
-                return known
-        if asker.patient not in (None, known.patient):
+    async def patient_of(self, requester: FhirRequester, kind: str, identifier: str) -> bytes | None:
+        """Return the patient of a resource that the requester has open or that came through the queue, or None."""
+        if not LEDGER_ID.fullmatch(identifier):
             return None
-        taken = await self._road.standing(known.delivery or b"")
-        if taken is not None and taken.standing is QueuedBatchStatus.REFUSED:
-            self._forget(key)
-            return None
-        if taken is None or taken.standing is QueuedBatchStatus.ANCHORED:
-            with contextlib.suppress(Refused):
-                chart = await self._charts.open(asker, known.patient)
-                if (entry := _of_record(chart, known.entry.record)) is not None:
-                    self._forget(key)
-                    return CurrentVersion(known.patient, entry)
-        return known
+        found = next(
+            (one.patient for one in self.charts.opened(requester) if one.versions(kind, identifier)), None
+        )
+        if kind == "Patient":
+            return found or bytes.fromhex(identifier)
+        if found is None:
+            accepted = await self._database.query(self.store.versions_of, kind, identifier)
+            found = accepted[0].patient if accepted else None
+        if found is None and (kept := await self.queue.find(bytes.fromhex(identifier))) is not None:
+            found = kept.patient
+        return found if requester.patient in (None, found) else None
 
-    async def newest(self, asker: FhirRequester, kind: str, identifier: str) -> CurrentVersion | None:
-        """Return the current version that the requester may read, from pending writes or open charts, or None."""
-        if (fresh := await self.find(asker, kind, identifier)) is not None:
-            return fresh
-        charts: list[OpenChart] = []
-        if kind == "Patient" and len(identifier) == RECORD_CHARS:
-            with contextlib.suppress(ValueError):
-                charts = [await self._charts.open(asker, bytes.fromhex(identifier))]
-        elif asker.patient is not None:
-            charts = [await self._charts.open(asker, asker.patient)]
-        charts = charts or await opened_anywhere(self._charts, asker, containing(kind, identifier))
-        for chart in charts:
-            if (entry := chart.find(kind, identifier)) is not None:
-                return CurrentVersion(chart.patient, entry)
+    async def newest(
+        self, requester: FhirRequester, patient: bytes, kind: str, identifier: str
+    ) -> CurrentVersion | None:
+        """Return a resource's newest version by any writer, or None. Raises the same errors as `Charts.open`."""
+        if requester.patient not in (None, patient):
+            raise Refused("gateway.denied")
+        if (queued := await self._queued(kind, identifier)) is not None:
+            return queued
+        accepted = await self._database.query(self.store.versions_of, kind, identifier)
+        try:
+            chart = await self.charts.open(requester, patient)
+        except Refused as refusal:
+            if refusal.code not in _NOT_OPENED or not accepted:
+                raise
+            chart = OpenChart(patient, (), 0)
+        if missing := await self._missing(chart, accepted):
+            return CurrentVersion(patient, self.entry_of(missing[0]), missing[0])
+        found = await self._versions_in(requester, chart, kind, identifier)
+        return CurrentVersion(patient, found[0]) if found else None
+
+    async def _queued(self, kind: str, identifier: str) -> CurrentVersion | None:
+        accepted = await self._database.query(self.store.versions_of, kind, identifier)
+        if accepted and await self._status(accepted[0].batch) is QueuedBatchStatus.PENDING:
+            return CurrentVersion(accepted[0].patient, self.entry_of(accepted[0]), accepted[0])
         return None
 
-    async def _from_queue(self, asker: FhirRequester, kind: str, identifier: str) -> CurrentVersion | None:
-        """Look up a record in the ingestion queue, for writes from before a restart or in a chart that is not open."""
-        if len(identifier) != RECORD_CHARS or kind == "Patient":
-            return None
-        if any(chart.find(kind, identifier) is not None for chart in self._charts.opened(asker)):
-            return None
-        try:
-            record = bytes.fromhex(identifier)
-        except ValueError:
-            return None
-        kept = await self._road.find(record)
-        if kept is None or asker.patient not in (None, kept.patient):
-            return None
-        if kept.resource is not None:
-            if kept.recorder != asker.session.identity:
-                return None
-            return await self.note(asker, kept.patient, record, kind, kept.resource, kept.taken.key)
-        chart = await self._charts.open(asker, kept.patient)
-        entry = _of_record(chart, kept.record)
-        return None if entry is None or entry.type != kind else CurrentVersion(kept.patient, entry)
+    async def _versions_in(
+        self, requester: FhirRequester, chart: OpenChart, kind: str, identifier: str
+    ) -> list[Entry]:
+        """Return a resource's versions, also if the pipeline found it to be a duplicate of another resource."""
+        found = chart.versions(kind, identifier)
+        entry = None if found else await self._recorded_as(chart, bytes.fromhex(identifier))
+        if entry is None or entry.type != kind:
+            return found
+        await self.save(WriteEffects(moves=[_merge(requester.sender, chart.patient, identifier, entry)]))
+        return chart.versions(kind, entry.id)
 
-    def _version_of(self, write: AcceptedWrite) -> CurrentVersion:
+    def entry_of(self, version: AcceptedVersion) -> Entry:
+        """Return an accepted version as its chart will serve it."""
         record = ChartRecord(
-            write.record,
+            version.record,
             self.institution,
-            write.accepted_ms,
-            write.raw,
-            write.kind,
-            first=write.first,
-            number=write.number,
+            version.accepted_ms,
+            version.served or version.original,
+            version.kind,
+            first=bytes.fromhex(version.id),
+            number=version.number,
         )
-        arranged = assemble_chart(self._chain_id, write.patient, self.institution, [record])
-        entry = next(one for one in arranged.entries if one.record == write.record)
-        return CurrentVersion(write.patient, entry, write.delivery)
+        assembled = assemble_chart(self._chain_id, version.patient, self.institution, [record])
+        entry = next(one for one in assembled.entries if one.record == version.record)
+        return replace(entry, original=version.original, deleted=version.deleted)
 
-    def _forget(self, key: tuple[bytes, str, str]) -> None:
-        gone = self._known.pop(key, None)
-        if gone is not None:
-            self._bytes -= len(gone.entry.original)
+    async def _missing(self, chart: OpenChart, accepted: Sequence[AcceptedVersion]) -> list[AcceptedVersion]:
+        """Return the accepted versions that a chart lacks, except for those that the ledger has rejected."""
+        missing, moves = [], []
+        statuses: dict[bytes, QueuedBatchStatus] = {}
+        duplicates: set[bytes] = chart.index.setdefault("duplicates", set())
+        for one in accepted:
+            known = chart.versions(one.kind, one.id)
+            is_recorded = (
+                known and known[0].author == self.institution and int(known[0].version) >= one.number
+            )
+            if is_recorded or one.record in duplicates:
+                continue
+            if one.batch not in statuses:
+                statuses[one.batch] = await self._status(one.batch)
+            is_anchored = statuses[one.batch] is QueuedBatchStatus.ANCHORED
+            if is_anchored and not one.deleted and (entry := await self._recorded_as(chart, one.record)):
+                duplicates.add(one.record)
+                if one.kind != "Patient" and entry.id != one.id:
+                    moves.append(_merge(one.sender, one.patient, one.id, entry))
+            elif statuses[one.batch] is not QueuedBatchStatus.REFUSED:
+                missing.append(one)
+        if moves:
+            await self.save(WriteEffects(moves=moves))
+        return missing
+
+    async def _recorded_as(self, chart: OpenChart, record: bytes) -> Entry | None:
+        """Return the version in a chart that stands for an accepted record, which may have been a duplicate."""
+        kept = await self.queue.find(record)
+        return None if kept is None else _by_record(chart).get(kept.record)
+
+    async def _status(self, batch: bytes) -> QueuedBatchStatus:
+        found = await self.queue.standing(batch)
+        return QueuedBatchStatus.ANCHORED if found is None else found.standing
+
+    # --- storing ------------------------------------------------------------------------------------------------------
+
+    async def save(self, effects: WriteEffects) -> None:
+        """Store a request's effects durably. Concurrent requests share one commit."""
+        saved: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._unsaved.append((effects, saved))
+        if self._saving is None:
+            self._saving = asyncio.create_task(self._save_all(), name="gateway.writes")
+        await asyncio.shield(saved)
+
+    async def _save_all(self) -> None:
+        try:
+            while self._unsaved:
+                group, self._unsaved = self._unsaved, []
+                try:
+                    await self._database.run(self.store.save, [effects for effects, _ in group])
+                except Exception as error:  # noqa: BLE001 (each request raises it)
+                    for _, saved in group:
+                        saved.set_exception(error)
+                else:
+                    for _, saved in group:
+                        saved.set_result(None)
+        finally:
+            self._saving = None
+
+    async def sweep(self) -> None:
+        """Delete the expired versions that are on the ledger or were rejected, and keep the others for longer."""
+        now_ms = self.clock_ms()
+        while expired := await self._database.query(self.store.expired, now_ms):
+            statuses = {batch: await self._status(batch) for batch in {one.batch for one in expired}}
+            pending = [one for one in expired if statuses[one.batch] is QueuedBatchStatus.PENDING]
+            done = [one for one in expired if statuses[one.batch] is not QueuedBatchStatus.PENDING]
+            await self._database.run(self.store.sweep, done, pending, now_ms)
 
 
-def _of_record(chart: OpenChart, record: bytes) -> Entry | None:
-    """Return the current version of the resource to which a record belongs."""
-    older = (one for versions in chart.older.values() for one in versions)
-    found = next((one for one in (*chart.entries, *older) if one.record == record), None)
-    return None if found is None else chart.find(found.type, found.id) or found
+def _merge(sender: bytes, patient: bytes, assigned: str, entry: Entry) -> Move:
+    """Let a sender keep the id that it was given for a resource that the chart already had."""
+    return Move(assigned, NamedResource(Name(entry.type, OWN_ID, assigned), sender, patient, entry.id))
+
+
+def _by_record(chart: OpenChart) -> dict[bytes, Entry]:
+    """Return every version in a chart by its ledger id."""
+    found: dict[bytes, Entry] | None = chart.index.get("records")
+    if found is None:
+        older = (one for versions in chart.older.values() for one in versions)
+        found = chart.index["records"] = {one.record: one for one in (*chart.entries, *older)}
+    return found

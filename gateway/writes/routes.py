@@ -1,17 +1,18 @@
-"""HTTP routes for writes. A 200 or 201 response means that the record is on disk and will reach the ledger shortly.
+"""HTTP routes for writes. A 2xx response means that the change is on disk and will reach the ledger shortly.
 
-    POST   [type]                 create; supports If-None-Exist
-    PUT    [type]/[id]            update; supports If-Match
-    PATCH  [type]/[id]            update by JSON Patch or merge patch
-    POST   [base]                 transaction or batch
-    GET    [type]/[id]/$anchor    the record's ledger status and block height, and whether it is durable
+    POST   [type]                        create; supports If-None-Exist
+    PUT    [type]/[id], [type]?[search]  update or create; supports If-Match
+    PATCH  [type]/[id], [type]?[search]  update by JSON Patch or merge patch
+    DELETE [type]/[id], [type]?[search]  delete
+    POST   [base]                        transaction or batch
+    GET    [type]/[id]/$anchor           the record's ledger status and block height, and whether it is durable
 
 Source: FHIR R4 http.html.
 """
 
 from __future__ import annotations
 
-import re
+from dataclasses import replace
 from typing import Any, Final
 
 from aiohttp import hdrs, web
@@ -19,127 +20,160 @@ from aiohttp import hdrs, web
 from consilium.client.operations.records.durability import durability_of
 from consilium.client.rpc.durability import DURABLE
 from consilium.formats.fhir import definitions
-from consilium.gateway.charts.chart import Charts, Entry
+from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
 from consilium.gateway.rest.bundles import raw as encoded
-from consilium.gateway.rest.outcomes import outcome_of
-from consilium.gateway.rest.responses import PRIVATE, decode, encode, fhir_response, http_date
+from consilium.gateway.rest.responses import PRIVATE, decode, encode, fhir_response, format_of, http_date
+from consilium.gateway.rest.senders import SENDER
 from consilium.gateway.writes import incoming
-from consilium.gateway.writes.bundles import Bundles
-from consilium.gateway.writes.changes import IncomingResource, ResourceWriter, WriteResult, require_own
+from consilium.gateway.writes.bundles import BundleProcessor
+from consilium.gateway.writes.changes import ResourceWriter
 from consilium.gateway.writes.errors import as_http_error
-from consilium.gateway.writes.patch import patched
-from consilium.gateway.writes.pending_writes import PendingWrites
-from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
-from consilium.ingest.validation.references import ABOUT
+from consilium.gateway.writes.requests import (
+    NOT_HERE,
+    SCOPE_LETTERS,
+    WRITTEN,
+    WriteRequest,
+    WriteResult,
+    result_outcome,
+)
+from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.ingest.queue.api import QueuedBatchStatus
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
-NOT_HERE: Final = frozenset(
-    {"AuditEvent", "Bundle", "Consent", "Group", "List", "OperationOutcome", "Parameters", "Subscription"}
-)
-"""Types that are not chart records, or that have their own routes."""
-WRITTEN: Final = sorted(definitions.resource_types() - NOT_HERE)
 _TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(NOT_HERE))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
-_LOCAL_REFERENCE: Final = re.compile(rb'"(?:reference|url)":"urn:(?:uuid|oid):')
 
 SERVED: Final = DeclaredCapabilities(
-    interactions={**dict.fromkeys(WRITTEN, ("create", "update", "patch")), "": ("transaction", "batch")},
+    interactions={
+        **dict.fromkeys(WRITTEN, ("create", "update", "patch", "delete")),
+        "Patient": ("create", "update", "patch"),
+        "": ("transaction", "batch"),
+    },
     operations={name: {"anchor": "urn:consilium:operation:anchor"} for name in WRITTEN},
-    details={name: {"conditionalCreate": True} for name in WRITTEN},
+    details={
+        name: {
+            "versioning": "versioned-update",
+            "updateCreate": True,
+            "conditionalCreate": True,
+            "conditionalUpdate": True,
+            "conditionalDelete": "not-supported" if name == "Patient" else "single",
+            "referencePolicy": ["literal", "logical"],
+        }
+        for name in WRITTEN
+    },
+    patch_formats=(incoming.PATCH, incoming.MERGES[0]),
 )
 
 
-def routes(
-    askers: TokenResolver, charts: Charts, road: IngestionQueue, fresh: PendingWrites
-) -> list[web.RouteDef]:
+def routes(tokens: TokenResolver, ids: SenderIds, writer: ResourceWriter) -> list[web.RouteDef]:
     """Return the write routes. Register them after the type-specific routes."""
-    writer = _Writer(askers, road, fresh, ResourceWriter(road, charts, fresh))
+    handler = _WriteHandler(tokens, ids, writer)
     return [
-        web.post(ROOT, writer.bundle),
-        web.post(f"{ROOT}/{_TYPE}", writer.create),
-        web.put(f"{ROOT}/{_TYPE}/{ID}", writer.update),
-        web.patch(f"{ROOT}/{_TYPE}/{ID}", writer.patch),
-        web.get(f"{ROOT}/{_TYPE}/{ID}/$anchor", writer.anchor),
+        web.post(ROOT, handler.bundle),
+        web.post(f"{ROOT}/{_TYPE}", handler.write),
+        *(
+            web.route(method, path, handler.write)
+            for method in (hdrs.METH_PUT, hdrs.METH_PATCH, hdrs.METH_DELETE)
+            for path in (f"{ROOT}/{_TYPE}", f"{ROOT}/{_TYPE}/{ID}")
+        ),
+        web.get(f"{ROOT}/{_TYPE}/{ID}/$anchor", handler.anchor),
     ]
 
 
-class _Writer:
-    def __init__(
-        self, askers: TokenResolver, road: IngestionQueue, fresh: PendingWrites, changing: ResourceWriter
-    ) -> None:
-        self._askers = askers
-        self._road = road
-        self._fresh = fresh
-        self._changing = changing
-        self._bundles = Bundles(changing)
+class _WriteHandler:
+    def __init__(self, tokens: TokenResolver, ids: SenderIds, writer: ResourceWriter) -> None:
+        self._tokens = tokens
+        self._ids = ids
+        self._writer = writer
 
-    async def create(self, request: web.Request) -> web.StreamResponse:
-        asker, kind = await self._who(request, "c")
-        brought = await self._brought(request, kind)
-        return await _answered(request, await self._changing.create(asker, brought))
-
-    async def update(self, request: web.Request) -> web.StreamResponse:
-        asker, kind = await self._who(request, "u")
-        brought, version = await self._brought(request, kind), incoming.expected_version(request)
-        return await _answered(
-            request, await self._changing.update(asker, brought, request.match_info["id"], version)
-        )
-
-    async def patch(self, request: web.Request) -> web.StreamResponse:
-        asker, kind = await self._who(request, "u")
-        identifier, version = request.match_info["id"], incoming.expected_version(request)
-        steps = await _strict(await incoming.body(request, incoming.PATCH, *incoming.MERGES))
-        async with self._changing.alone(kind, identifier):
-            before = await self._changing.current(asker, kind, identifier, version)
-            raw = patched(_patch_target(before.entry), steps, merges=request.content_type in incoming.MERGES)
-            brought = IncomingResource(kind, raw, await _strict(raw), base_of(request))
-            require_own(asker, brought)
-            return await _answered(request, await self._changing.replace(asker, brought, before))
+    async def write(self, request: web.Request) -> web.StreamResponse:
+        requester = await self._authenticate(request)
+        if request.method != hdrs.METH_DELETE:  # Do not read a body that the token may not send.
+            require_scope(requester, SCOPE_LETTERS[request.method], request.match_info["type"])
+        format_of(request)  # Refuse an unsupported response format before anything is stored.
+        try:
+            parsed = await _parse(request)
+        except Refused as refusal:
+            raise as_http_error(refusal) from None
+        (result,) = await self._writer.write(requester, [parsed], base_of(request))
+        request[SENDER] = requester  # The write may have given the sender its first own id.
+        return await self._respond(request, requester, result)
 
     async def bundle(self, request: web.Request) -> web.StreamResponse:
-        asker = await authenticate_request(request, self._askers)
-        raw, value = await _resource(request)
-        return await fhir_response(request, await self._bundles.take(asker, raw, value, base_of(request)))
+        requester = await authenticate_request(request, self._tokens)
+        format_of(request)
+        try:
+            raw, value = await incoming.resource(request)
+        except Refused as refusal:
+            raise as_http_error(refusal) from None
+        prefer = incoming.preferred_return(request, "minimal")
+        response = await BundleProcessor(self._writer, requester, base_of(request), prefer).process(
+            raw, value
+        )
+        request[SENDER] = requester
+        return await fhir_response(request, response)
 
     async def anchor(self, request: web.Request) -> web.StreamResponse:
         """Report whether the current version is on the ledger, at which height, and whether it is durable."""
-        asker, kind = await self._who(request, "r")
-        identifier = request.match_info["id"]
-        newest = await self._fresh.newest(asker, kind, identifier)
-        if newest is None:
+        requester, writes = await self._authenticate(request), self._ids.writes
+        kind, identifier = request.match_info["type"], request.match_info["id"]
+        require_scope(requester, "r", kind)
+        await opened_anywhere(writes.charts, requester, containing(kind, identifier))
+        patient = await writes.patient_of(requester, kind, identifier) or requester.patient
+        newest = None if patient is None else await writes.newest(requester, patient, kind, identifier)
+        if newest is None or not newest.is_visible_to(requester):
             raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
-        kept = await self._road.find(newest.entry.record)
-        standing = QueuedBatchStatus.ANCHORED if kept is None else kept.taken.standing
-        said: list[dict[str, Any]] = [
-            {"name": "standing", "valueCode": standing.value},
+        if newest.accepted is not None:
+            batch = await writes.queue.standing(newest.accepted.batch)
+        else:
+            batch = kept.taken if (kept := await writes.queue.find(newest.entry.record)) else None
+        status = QueuedBatchStatus.ANCHORED if batch is None else batch.standing
+        parameters: list[dict[str, Any]] = [
+            {"name": "standing", "valueCode": status.value},
             {"name": "record", "valueString": newest.entry.record.hex()},
         ]
-        if kept is not None and kept.taken.height is not None:
-            said.append({"name": "height", "valuePositiveInt": kept.taken.height})
-        said += await _durability(asker, newest.entry.record)
-        return await fhir_response(request, {"resourceType": "Parameters", "parameter": said})
+        if batch is not None and batch.height is not None:
+            parameters.append({"name": "height", "valuePositiveInt": batch.height})
+        parameters += await _durability(requester, newest.entry.record)
+        return await fhir_response(request, {"resourceType": "Parameters", "parameter": parameters})
 
-    async def _who(self, request: web.Request, interaction: str) -> tuple[FhirRequester, str]:
+    async def _authenticate(self, request: web.Request) -> FhirRequester:
         kind = request.match_info["type"]
-        asker = await authenticate_request(request, self._askers)
+        requester = await authenticate_request(request, self._tokens)
         if kind not in definitions.resource_types():
             raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
-        require_scope(asker, interaction, kind)
-        return asker, kind
+        return requester
 
-    async def _brought(self, request: web.Request, kind: str) -> IncomingResource:
-        raw, value = await _resource(request)
-        return IncomingResource(kind, raw, value, base_of(request), request.headers.get("If-None-Exist", ""))
+    async def _respond(
+        self, request: web.Request, requester: FhirRequester, result: WriteResult
+    ) -> web.StreamResponse:
+        """Build a response according to the Prefer header. A token that may not read gets no resource."""
+        entry, headers = result.entry, dict[str, str]()
+        if entry is not None:
+            headers[hdrs.ETAG] = f'W/"{entry.version}"'
+        if entry is not None and not entry.deleted:
+            link = encode({"location": f"{entry.type}/{entry.id}/_history/{entry.version}"})
+            location = decode(await self._ids.with_own_ids(requester, link, request.path_qs))["location"]
+            headers[hdrs.LOCATION] = f"{base_of(request)}/{location}"
+            if entry.recorded_ms:
+                headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)
+        prefer = incoming.preferred_return(request, "representation")
+        if prefer == "minimal" or (result.status == 204 and prefer == "representation"):
+            return web.Response(status=result.status, headers={**headers, **PRIVATE})
+        if prefer == "representation" and entry is not None and result.is_readable:
+            return await fhir_response(request, encoded(entry), status=result.status, headers=headers)
+        status = 200 if result.status == 204 else result.status
+        return await fhir_response(request, result_outcome(result), status=status, headers=headers)
 
 
-async def _durability(asker: FhirRequester, record: bytes) -> list[dict[str, Any]]:
+async def _durability(requester: FhirRequester, record: bytes) -> list[dict[str, Any]]:
     """Return the parameters that say whether a record is durable. It is not, if the node cannot tell."""
     try:
-        (found,) = await durability_of(asker.session.rpc, [record])
+        (found,) = await durability_of(requester.session.rpc, [record])
     except Refused as refusal:
         if not is_transient_error(refusal):
             raise
@@ -151,48 +185,22 @@ async def _durability(asker: FhirRequester, record: bytes) -> list[dict[str, Any
     ]
 
 
-def _patch_target(entry: Entry) -> Any:
-    """Return the author's resource, without the references that meant something only in an imported file.
-
-    Elements with such a reference, and those that name the patient, are taken as the endpoint serves them.
-    """
-    resource = decode(entry.original)
-    for name, value in resource.items():
-        if name != "meta" and (name in ABOUT or _LOCAL_REFERENCE.search(encode(value))):
-            resource[name] = decode(encode(entry.resource[name]))  # A copy, because the chart is shared.
-    return resource
-
-
-async def _resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
-    try:
-        return await incoming.resource(request)
-    except Refused as refusal:
-        raise as_http_error(refusal) from None
-
-
-async def _strict(raw: bytes) -> Any:
-    try:
-        return await incoming.parsed(raw)
-    except Refused as refusal:
-        raise as_http_error(refusal) from None
-
-
-async def _answered(request: web.Request, done: WriteResult) -> web.StreamResponse:
-    """Build a write's response according to the Prefer header."""
-    entry, base = done.entry, base_of(request)
-    headers: dict[str, str] = {
-        hdrs.ETAG: f'W/"{entry.version}"',
-        hdrs.LOCATION: f"{base}/{entry.type}/{entry.id}/_history/{entry.version}",
-        hdrs.LAST_MODIFIED: http_date(entry.recorded_ms),
-    }
-    wish = incoming.preferred_return(request)
-    if wish == "minimal":
-        return web.Response(status=done.status, headers={**headers, **PRIVATE})
-    if wish == "representation":
-        return await fhir_response(request, encoded(entry), status=done.status, headers=headers)
-    told_ = outcome_of(
-        "information",
-        "informational",
-        "The resource was saved and will be on the ledger shortly. Use $anchor to check.",
-    )
-    return await fhir_response(request, told_, status=done.status, headers=headers)
+async def _parse(request: web.Request) -> WriteRequest:
+    method, identifier = request.method, request.match_info.get("id", "")
+    if method == hdrs.METH_POST:
+        # Some clients put the condition of a create in the URL. Ignoring it would create duplicates.
+        is_search = any(name == "_id" or not name.startswith("_") for name in request.query)
+        condition = request.headers.get("If-None-Exist") or (
+            request.rel_url.raw_query_string if is_search else None
+        )
+    else:
+        condition = None if identifier else request.rel_url.raw_query_string or None
+    version = None if method == hdrs.METH_POST else incoming.expected_version(request)
+    parsed = WriteRequest(method, request.match_info["type"], identifier, condition, version)
+    if method == hdrs.METH_DELETE:
+        return parsed
+    if method == hdrs.METH_PATCH:
+        patch = await incoming.parsed(await incoming.body(request, incoming.PATCH, *incoming.MERGES))
+        return replace(parsed, patch=patch, merges=request.content_type in incoming.MERGES)
+    raw, value = await incoming.resource(request)
+    return replace(parsed, raw=raw, value=value)

@@ -19,6 +19,7 @@ from consilium.gateway.rest.addresses import ID, ROOT, base_of, patient_of, self
 from consilium.gateway.rest.bundles import bundle_entry, searchset
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response
+from consilium.gateway.rest.senders import SENDER, SENDERS, charts_of
 from consilium.ledger.errors import Refused
 
 SERVED: Final = DeclaredCapabilities(
@@ -38,7 +39,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         asked = await read_parameters(request, {"profile"})
         if asked.one("profile") not in (None, *_SUMMARY_PROFILES):
             raise Refused("gateway.bad_request", f"the only supported profile is {PROFILES}Bundle-uv-ips")
-        chart = await parts.charts.open(asker, patient_of(request.match_info["id"]))
+        chart = await charts_of(request, parts.charts).open(asker, patient_of(request.match_info["id"]))
         made = await asyncio.to_thread(
             summarize,
             chart,
@@ -55,9 +56,11 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         patient = (asked.one("patient") or "").removeprefix("Patient/")
         if not patient:
             raise Refused("gateway.bad_request", "`patient` is missing: give the id of a Patient")
+        if SENDER in request:
+            patient = await request.app[SENDERS].chart_id(asker, "Patient", patient)
         types, on_demand, base = asked.listed("type"), asked.flag("on-demand"), base_of(request)
         start, end = asked.time("start"), asked.time("end")
-        chart = await parts.charts.open(asker, patient_of(patient))
+        chart = await charts_of(request, parts.charts).open(asker, patient_of(patient))
         found = [] if on_demand else documents(chart, types, start, end)
         entries: list[dict[str, Any]] = [bundle_entry(one, base) for one in found]
         if has_summary(types, on_demand) and asker.scopes.may("r", "Patient"):

@@ -24,7 +24,7 @@ from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
-from consilium.gateway.rest.reads import PendingWriteReader
+from consilium.gateway.rest.senders import SENDERS, SenderView
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ledger.errors import Refused
 
@@ -142,7 +142,7 @@ Parts = Callable[[FakeAskers, FakeCharts], Iterable[web.RouteDef]]
 
 @asynccontextmanager
 async def served(
-    charts: FakeCharts, parts: Parts = lambda askers, charts: (), fresh: PendingWriteReader | None = None
+    charts: FakeCharts, parts: Parts = lambda askers, charts: (), senders: SenderView | None = None
 ) -> AsyncIterator[FhirEndpoint]:
     """The endpoint on a port of this machine."""
     askers = FakeAskers()
@@ -150,8 +150,11 @@ async def served(
     async def health() -> dict[str, Any]:
         return {"healthy": True}
 
-    routes = [*parts(askers, charts), *routes_of(askers, charts, health, fresh=fresh)]
-    runner = web.AppRunner(application(routes, origins=["https://app.example"]), access_log=None)
+    routes = [*parts(askers, charts), *routes_of(askers, charts, health)]
+    app = application(routes, origins=["https://app.example"])
+    if senders is not None:
+        app[SENDERS] = senders
+    runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     try:
         site = web.TCPSite(runner, "127.0.0.1", 0)

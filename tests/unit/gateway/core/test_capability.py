@@ -17,7 +17,6 @@ from consilium.gateway.core.capability import statement
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.responses import decode, encode
 from consilium.gateway.writes import routes as writing
-from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.validation.structure import check_resource
 from tests.unit.gateway.endpoints import (
     HOSPITAL,
@@ -60,8 +59,7 @@ def app(database) -> web.Application:
     lists = BulkOperations(Hospital(database), charts, HOSPITAL, lambda: RECORDED_MS)
     decisions = deciding.routes(askers, Drafts(database), AccountingCache())
     news = subscriptions_of(database, askers, charts)
-    road: Any = None
-    written = writing.routes(askers, charts, road, PendingWrites(road, charts, HOSPITAL, HOSPITAL, lambda: 0))
+    written = writing.routes(askers, None, None)
     return application(
         routes_of(askers, charts, health, news, decisions, lists.routes(askers, charts), written)
     )

@@ -22,7 +22,8 @@ def granted(asked: str, allowed: str = STANDARD_SCOPE, purposes=("TREAT",)) -> s
         ("patient/*.rs", "patient/Observation.rs", "patient/Observation.rs"),
         ("patient/*.crs", "patient/*.cruds", "patient/*.crs"),
         ("patient/Consent.cruds", "patient/*.cruds", "patient/Consent.crds"),
-        ("patient/Observation.cud", "patient/*.cruds", "patient/Observation.cu"),
+        ("patient/Observation.cud", "patient/*.cruds", "patient/Observation.cud"),
+        ("patient/Patient.cud", "patient/*.cruds", "patient/Patient.cu"),
         ("user/Observation.rs", "patient/*.rs", ""),
         ("patient/Observation.s", "patient/Observation.r", ""),
         ("openid profile fhirUser need-patient-banner", "openid fhirUser", "openid fhirUser"),
@@ -34,7 +35,7 @@ def granted(asked: str, allowed: str = STANDARD_SCOPE, purposes=("TREAT",)) -> s
             "openid user/*.rs patient/*.rs",
             "openid user/*.rs patient/*.rs",
         ),
-        ("patient/Observation.write", "patient/*.cruds", "patient/Observation.cu"),
+        ("patient/Observation.write", "patient/*.cruds", "patient/Observation.cud"),
     ],
 )
 def test_scopes_are_cut(asked: str, allowed: str, given_: str) -> None:

@@ -1,79 +1,29 @@
-"""Writing over HTTP: what is answered, and what bad input gets. The road is the real one, and nothing records."""
+"""Writing over HTTP: the responses, and what bad input gets. The queue is the real one, and nothing records."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
-from pathlib import Path
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from consilium.config.loader import load_config
-from consilium.database import open_database
 from consilium.gateway.charts.assembly import ORIGIN, ChartRecord
 from consilium.gateway.core import request_facts
 from consilium.gateway.smart import scopes
-from consilium.gateway.writes import incoming, routes
-from consilium.gateway.writes.pending_writes import PendingWrites
-from consilium.ingest.queue import wiring
-from consilium.ingest.queue.pipeline import IngestionPipeline
+from consilium.gateway.writes import incoming
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import empty_network
-from tests.unit.gateway.endpoints import FakeCharts, FhirEndpoint, chart_of, served
+from tests.unit.gateway.endpoints import FakeCharts, chart_of
+from tests.unit.gateway.writes.desk import FHIR, PATCH, Desk, open_desk
 
 pytestmark = pytest.mark.integration
 
-FHIR = {"Content-Type": "application/fhir+json"}
-PATCH = {"Content-Type": "application/json-patch+json"}
-
-
-@dataclass
-class Desk:
-    endpoint: FhirEndpoint
-    road: IngestionPipeline
-    who: str
-
-    @property
-    def patient(self) -> bytes:
-        return bytes.fromhex(self.who)
-
-    def pulse(self, beats: Any = 61, **more: Any) -> dict[str, Any]:
-        code = {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]}
-        value = {"resourceType": "Observation", "status": "final", "code": code, "valueInteger": beats}
-        return {**value, "subject": {"reference": f"Patient/{self.who}"}, **more}
-
-    async def send(
-        self, method: str, path: str, body: Any, status: int, headers: dict[str, str] | None = None
-    ) -> tuple[Any, Any]:
-        data = body if isinstance(body, bytes) else json.dumps(body).encode()
-        answer, raw = await self.endpoint.ask(method, path, {**FHIR, **(headers or {})}, data)
-        assert answer.status == status, f"{answer.status} {raw[:2_000]!r}"
-        return answer.headers, json.loads(raw) if raw else None
-
 
 @pytest.fixture
-async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
-    path = tmp_path / "consilium.toml"
-    path.write_text("")
-    config = load_config(path, {})
-    config.data_dir.mkdir()
-    async with empty_network() as care:
-        database = open_database(config, care.north.wallet)
-        road = await wiring.open_pipeline(config, database, care.north, ())
-        await care.admit_petra()
-        patient = care.petra.identity
-        charts = FakeCharts([chart_of(patient=patient)])
-        fresh = PendingWrites(
-            road, charts, care.north.chain_id, care.north.identity, lambda: 1_700_000_000_000
-        )
-        parts = lambda askers, charts: routes.routes(askers, charts, road, fresh)  # noqa: E731
-        async with served(charts, parts, fresh) as endpoint:
-            endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
-            yield Desk(endpoint, road, patient.hex())
-        database.close()
+async def desk(tmp_path):
+    async with open_desk(tmp_path, lambda patient: FakeCharts([chart_of(patient=patient)])) as one:
+        yield one
 
 
 async def test_what_was_created_is_read_at_once(desk: Desk) -> None:
@@ -121,7 +71,7 @@ async def test_an_update_needs_the_newest_version(desk: Desk) -> None:
     assert told["issue"][0]["code"] == "conflict"
     headers, _ = await desk.send("PUT", place, changed, 200)
     assert headers["ETag"] == 'W/"2"', "the same content is no new version"
-    await desk.send("PUT", "Observation/unheard-of", desk.pulse(id="unheard-of"), 404)
+    await desk.send("PUT", "Observation/unheard-of", desk.pulse(id="unheard-of"), 412, {"If-Match": 'W/"1"'})
     await desk.send("PUT", place, desk.pulse(id="another"), 400)
 
 
@@ -319,7 +269,7 @@ async def test_what_another_institution_wrote_only_that_one_corrects(desk: Desk)
     wish = {"If-None-Exist": "identifier=urn:lab|7"}
     _, found = await desk.send("POST", "Observation", theirs, 200, wish)
     assert found["id"] == place.partition("/")[2]
-    await desk.send("POST", "Observation", theirs, 400, {"If-None-Exist": "code=8867-4"})
+    await desk.send("POST", "Observation", theirs, 400, {"If-None-Exist": "colour=red"})
     entry = {
         "resource": theirs,
         "request": {"method": "POST", "url": "Observation", "ifNoneExist": "identifier=urn:lab|7"},

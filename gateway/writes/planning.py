@@ -1,0 +1,392 @@
+"""Decide what a request's writes do, without storing anything.
+
+Source: FHIR R4 http.html#create, #ccreate, #update, #upsert, #cupdate, #concurrency, #patch, #delete, #trules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from consilium.client.session import new_id
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.outcomes import HttpError
+from consilium.gateway.rest.responses import decode, encode
+from consilium.gateway.writes import incoming
+from consilium.gateway.writes.errors import CONFLICT, KINDS, STALE, several_match
+from consilium.gateway.writes.patch import patched, reads_content
+from consilium.gateway.writes.pending_writes import CurrentVersion
+from consilium.gateway.writes.references import links_in
+from consilium.gateway.writes.requests import WriteRequest
+from consilium.gateway.writes.resolution import ReferenceResolver, served_form
+from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.gateway.writes.steps import Step, authors_meta, has_same_content, located_at
+from consilium.gateway.writes.store import OWN_ID, Name
+from consilium.gateway.writes.targets import TargetFinder, parse_condition
+from consilium.gateway.writes.validation import require_valid
+from consilium.ingest.matching.fingerprints import Stage, stage_of, time_ms
+from consilium.ingest.readers import reference_names
+from consilium.ingest.validation.demographics import SALT_BYTES, read_traits, something_agrees
+from consilium.ingest.validation.sender_addresses import FIRST_VERSION, sender_base
+from consilium.ledger.errors import Refused
+
+REPEATS_MAX: Final = 8
+"""An identical create is recognised as a retry until its resource has been changed or deleted this many times."""
+STEPS_AT_ONCE: Final = 64
+"""Other requests get a turn after this many steps."""
+_RESULTS: Final = ("DiagnosticReport", "Observation")
+NOTHING_MATCHED: Final = (
+    "Nothing was deleted, because no resource matched. If the resource did not come through this endpoint, add "
+    "`patient` to the search."
+)
+
+
+class WritePlanner:
+    """Plans one request. `digest` identifies the request's bytes, and `base` is the endpoint's URL."""
+
+    def __init__(
+        self,
+        ids: SenderIds,
+        finder: TargetFinder,
+        requester: FhirRequester,
+        requests: Sequence[WriteRequest],
+        digest: bytes,
+        base: str,
+    ) -> None:
+        self._ids = ids
+        self._writes = ids.writes
+        self._finder = finder
+        self._requester = requester
+        self._digest = digest
+        self._base = base
+        self._steps = [Step(one, one.raw, one.value) for one in requests]
+        self._references = ReferenceResolver(finder, requester, base, self._steps)
+        self._creating: dict[tuple[str, str, object], Step] = {}
+        self._owners: set[bytes | Step] = set()
+        """The patients that the request writes about. A patient without an account is the step that creates them."""
+        self._is_retry: bool | None = None
+
+    async def plan(self) -> list[Step]:
+        """Return the decided steps, in the request's order. Raises Refused with an HTTP status."""
+        steps = self._steps
+        await self._load_names(steps)
+        others = [one for one in steps if one.kind != "Patient"]
+        await _for_each([one for one in steps if one.kind == "Patient"], self._plan_patient)
+        await _for_each(others, self._plan_subject)
+        self._owners = {one.patient or one.subject or one for one in steps if _has_owner(one)}
+        await _for_each(others, self._plan_record)
+        self._require_distinct()
+        await _for_each(steps, self._references.resolve_others)
+        await asyncio.to_thread(self._finish)
+        return steps
+
+    async def _load_names(self, steps: Sequence[Step]) -> None:
+        names = await asyncio.to_thread(self._references.names_used, steps)
+        names |= {Name(one.kind, OWN_ID, one.request.id) for one in steps if one.request.id}
+        if names:
+            store = self._writes.store
+            self._references.known |= await store.database.query(store.named, names, self._requester.sender)
+
+    # --- patients -----------------------------------------------------------------------------------------------------
+
+    async def _plan_patient(self, step: Step) -> None:
+        requester, request = self._requester, step.request
+        await self._find(step)
+        if step.before is not None and step.same_as is None:
+            is_open = any(one.patient == step.before.patient for one in self._writes.opened(requester))
+            step.is_account_known = bool(request.id) or await self._finder.knows(
+                requester, "Patient", step.id
+            )
+            if not step.is_account_known and requester.patient is None:
+                _require_evidence(
+                    step, step.before, is_searchable=is_open and requester.scopes.may("s", "Patient")
+                )
+        if request.method == "PATCH":
+            await self._apply_patch(step)
+        if step.same_as is None and (step.before is None or request.method != "POST"):
+            accounts = await self._finder.accounts_of(step.value)
+            if requester.patient is not None and (
+                accounts - {requester.patient} or not (step.before or accounts)
+            ):
+                raise Refused("gateway.denied")
+            if step.before is None and len(accounts) == 1:
+                step.before = await self._finder.person(requester, next(iter(accounts)))
+            elif step.before is not None and step.before.patient not in accounts:
+                step.is_account_known = True  # No record number would lead the pipeline to the account.
+            step.record = new_id()
+        step.patient = None if step.before is None else step.before.patient
+        if step.record and step.before is not None and step.before.entry.author != self._writes.institution:
+            step.before = None  # The institution's own Patient starts its own history.
+        self._references.add_patient(step)
+
+    # --- other resources ----------------------------------------------------------------------------------------------
+
+    async def _plan_subject(self, step: Step) -> None:
+        if step.request.method in ("PATCH", "DELETE"):
+            await self._find(step)
+            if step.request.method == "DELETE":
+                step.patient = None if step.before is None else step.before.patient
+                return
+            await self._apply_patch(step)
+        is_resolved = await self._references.resolve_subject(step)
+        if (
+            self._requester.patient is not None
+            and not step.is_shared
+            and step.patient != self._requester.patient
+        ):
+            raise Refused("gateway.denied")
+        if not is_resolved and step.request.method != "POST":
+            raise Refused("receiving.unknown_patient", f"{step.kind} refers to a patient who is not known")
+
+    async def _plan_record(self, step: Step) -> None:
+        request = step.request
+        if request.method == "DELETE":
+            return
+        if step.is_shared:
+            await self._place_shared(step)
+        if request.method != "PATCH":
+            await self._find(step)
+        if (before := step.before) is not None and request.method != "POST":
+            if step.is_shared and _names_a_patient(before.entry.resource):
+                raise Refused(
+                    "bundle.no_patient", "the update no longer names a patient; delete the resource instead"
+                )
+            if request.method == "PUT" and request.version is None and _is_late(step, before):
+                told = "a later or final version is already recorded; send If-Match to replace it anyway"
+                raise HttpError("gateway.stale", told, CONFLICT)
+        if step.is_shared and before is not None:
+            step.patient = before.patient
+        if request.method == "POST" and request.condition is None:
+            await self._plan_create(step)
+        elif step.same_as is None and (step.before is None or request.method != "POST"):
+            step.record = new_id()
+
+    async def _place_shared(self, step: Step) -> None:
+        """Give a resource without a subject the request's only patient, or else the only one that it refers to."""
+        owners = self._owners
+        if len(owners) != 1 and not any(link.is_subject for link in step.links):
+            await self._references.resolve_others(step)
+            targets = [one for one in step.targets.values() if not (isinstance(one, Step) and one.is_shared)]
+            owners = {one.patient for one in targets if one.patient} or owners
+        if len(owners) == 1:
+            (owner,) = owners
+            step.patient, step.subject = (None, owner) if isinstance(owner, Step) else (owner, None)
+        if step.patient is not None and self._requester.patient not in (None, step.patient):
+            raise Refused("gateway.denied")
+
+    async def _plan_create(self, step: Step) -> None:
+        """Derive the record's id from the request, so that a retry finds the resource instead of repeating it."""
+        requester, database = self._requester, self._writes.store.database
+        for repeat in range(REPEATS_MAX):
+            record = database.lookup("writes.record", self._digest, step.request.index or 0, repeat)
+            kept = None if self._is_retry is False else await self._writes.queue.find(record)
+            if self._is_retry is None:
+                self._is_retry = kept is not None
+            earlier = kept and await self._writes.newest(requester, kept.patient, step.kind, record.hex())
+            if not earlier:
+                step.record = record
+                return
+            if earlier.entry.version == "1":
+                step.before, step.patient = earlier, earlier.patient
+                return
+        step.record = new_id()
+
+    # --- finding the target -------------------------------------------------------------------------------------------
+
+    async def _find(self, step: Step) -> None:
+        """Find the resource that a step means, set its status, and check `If-Match` and the author."""
+        request = step.request
+        if request.id:
+            await self._find_by_id(step, request.id)
+        elif request.condition is not None:
+            await self._find_by_condition(step, request.condition)
+        before = step.before
+        exists = step.same_as is not None or (before is not None and not before.entry.deleted)
+        if request.version is not None and (before is None or before.entry.version != request.version):
+            told = (
+                "the resource does not exist"
+                if before is None
+                else f"version {before.entry.version} is the newest"
+            )
+            raise HttpError("gateway.stale", told, STALE)
+        if request.method == "PATCH" and not exists:
+            raise Refused("gateway.deleted" if before else "gateway.not_found", f"no such {step.kind} exists")
+        if request.method != "POST" and before is not None and not self._is_own(before):
+            raise HttpError("corrections.not_yours", "", KINDS["corrections.not_yours"])
+        if request.method == "DELETE":
+            step.status, step.warning = (
+                (200, NOTHING_MATCHED) if request.condition and not exists else (204, "")
+            )
+        elif not exists:
+            step.status = 201
+
+    def _is_own(self, version: CurrentVersion) -> bool:
+        """Return whether the institution may change a resource. Each institution may describe the patient."""
+        is_person = (version.entry.type, version.entry.id) == ("Patient", version.patient.hex())
+        return is_person or version.entry.author == self._writes.institution
+
+    async def _find_by_id(self, step: Step, identifier: str) -> None:
+        named = self._references.known.get(Name(step.kind, OWN_ID, identifier), [])
+        if step.is_shared and len(self._steps) > 1:  # Each chart has its own copy.
+            named = [one for one in named if one.patient == step.patient]
+        step.before = await self._finder.by_id(self._requester, step.kind, identifier, named)
+        step.is_named = bool(named)
+        if named or step.before is None:
+            step.own_id = identifier
+
+    async def _find_by_condition(self, step: Step, condition: str) -> None:
+        request, requester = step.request, self._requester
+        found = await self._finder.matching(requester, step.kind, condition, step.patient, self._base)
+        if step.is_shared and len(self._steps) > 1:
+            found = [one for one in found if one.patient == step.patient]
+        own = [one for one in found if self._is_own(one)]
+        found = own or (found if request.method == "POST" else [])
+        if len(found) > 1:
+            raise several_match()
+        step.before = found[0] if found else None
+        if step.before is None and request.method in ("POST", "PUT"):
+            key = (step.kind, str(sorted(parse_condition(condition))), step.is_shared and step.patient)
+            first = self._creating.setdefault(key, step)
+            if first is not step and request.method == "PUT":
+                raise Refused(
+                    "gateway.bad_request", "another entry of the transaction has the same condition"
+                )
+            step.same_as = None if first is step else first
+        if request.method == "PUT" and "id" in step.value:
+            await self._check_id(step, step.value["id"])
+
+    async def _check_id(self, step: Step, identifier: str) -> None:
+        """Apply the id in the body of a conditional update. A sender may give its id to another source's resource."""
+        requester, matched = self._requester, step.before
+        self._references.known[Name(step.kind, OWN_ID, identifier)] = await self._finder.own(
+            requester, step.kind, identifier
+        )
+        await self._find_by_id(step, identifier)
+        named, step.before = step.before, matched or step.before
+        if matched is None:
+            if named is not None and not named.entry.deleted:
+                raise HttpError(
+                    "gateway.stale", "a resource with this id exists, but does not match", CONFLICT
+                )
+        elif (
+            named.entry.id != matched.entry.id
+            if named is not None
+            else await self._finder.knows(requester, step.kind, matched.entry.id)
+        ):
+            raise Refused(
+                "gateway.bad_request", "the resource's id differs from that of the matching resource"
+            )
+
+    async def _apply_patch(self, step: Step) -> None:
+        """Apply a patch to the current version as the sender sees it."""
+        requester, request, before = self._requester, step.request, step.before
+        if before is None:
+            return
+        if reads_content(request.patch) and not (
+            requester.scopes.may("r", step.kind) and before.is_visible_to(requester)
+        ):
+            raise Refused("gateway.out_of_scope", f"{step.kind}.r, which `test`, `copy` and `move` need")
+        target = dict(
+            decode(await self._ids.with_own_ids(requester, encode(before.entry.resource), request.id))
+        )
+        step.value = await incoming.parsed(patched(target, request.patch, merges=request.merges))
+        if step.value.get("id") != target["id"]:
+            raise Refused("gateway.bad_request", "a patch cannot change the resource's id")
+        await require_valid([replace(request, raw=encode(step.value), value=step.value)])
+        meta = authors_meta(step.value)
+        step.value = {
+            name: part for name, part in {**step.value, "meta": meta}.items() if name != "meta" or meta
+        }
+        step.raw = encode(step.value)
+        await self._load_names([step])
+
+    def _require_distinct(self) -> None:
+        seen: set[tuple[str, str]] = set()
+        for step in self._steps:
+            if step.request.method == "POST":
+                continue
+            names = {(step.kind, one) for one in (step.own_id, step.before and step.before.entry.id) if one}
+            with located_at(step.request):
+                if not names.isdisjoint(seen):
+                    raise Refused("gateway.bad_request", "a transaction cannot change one resource twice")
+            seen |= names
+
+    # --- the records --------------------------------------------------------------------------------------------------
+
+    def _finish(self) -> None:
+        """Drop the updates that change nothing, and give the others their address and their stored form."""
+        own = sender_base(self._requester.sender)
+        for step in self._steps:
+            before = step.before
+            if step.record and before and before.entry.record and not before.entry.deleted and not step.moves:
+                original = decode(before.entry.original)
+                is_same = has_same_content(served_form(step), before.entry.resource, original)
+                step.record = b"" if is_same or has_same_content(step.value, original) else step.record
+        for step in (one for one in self._steps if one.record):
+            name = step.id if step.is_account_known else step.own_id or step.record.hex()
+            if step.before is not None and not step.moves and not step.own_id and step.kind != "Patient":
+                name = step.id
+            is_local = step.request.method == "POST" and reference_names.is_urn(step.request.full_url)
+            step.address = (
+                step.request.full_url
+                if is_local and not step.is_account_known
+                else f"{own}/{step.kind}/{name}"
+            )
+        for step in (one for one in self._steps if one.record):
+            stored = self._references.stored_form(step)
+            if step.moves:
+                stored = _with_first_version(stored, step.number)
+            if stored is not step.value:
+                step.raw = encode(stored)
+
+
+async def _for_each(steps: Sequence[Step], plan: Callable[[Step], Awaitable[None]]) -> None:
+    for number, step in enumerate(steps, 1):
+        with located_at(step.request):
+            await plan(step)
+        if number % STEPS_AT_ONCE == 0:
+            await asyncio.sleep(0)
+
+
+def _names_a_patient(resource: Mapping[str, Any]) -> bool:
+    return any(link.is_subject and link.text.startswith("Patient/") for link in links_in(resource))
+
+
+def _has_owner(step: Step) -> bool:
+    """Return whether a step says which patient it writes about."""
+    if step.request.method == "DELETE" or step.is_shared or step.same_as is not None:
+        return False
+    return step.kind == "Patient" or step.patient is not None or step.subject is not None
+
+
+def _is_late(step: Step, current: CurrentVersion) -> bool:
+    """Return whether an update is older than the current version by its sender's time or status."""
+    new, old = step.value, current.entry.resource
+    new_ms, old_ms = time_ms(new.get("issued")), time_ms(old.get("issued"))
+    if current.entry.deleted or not (step.own_id or step.request.condition):
+        return False
+    if (stage_of(new) is Stage.PRELIMINARY) != (stage_of(old) is Stage.PRELIMINARY):
+        return stage_of(new) is Stage.PRELIMINARY and step.kind in _RESULTS and not 0 < old_ms < new_ms
+    return 0 < new_ms < old_ms
+
+
+def _require_evidence(step: Step, matched: CurrentVersion, *, is_searchable: bool) -> None:
+    """Keep a conditional request from turning a record number alone into an account id, which `$match` forbids.
+
+    The pipeline checks the demographics of an update.
+    """
+    if step.request.method == "PATCH" and not is_searchable:
+        raise Refused("gateway.not_found", "no such Patient exists")
+    if step.request.method == "POST":
+        salt = secrets.token_bytes(SALT_BYTES)
+        if not something_agrees(read_traits(matched.entry.resource, salt), read_traits(step.value, salt)):
+            raise Refused("bundle.person_differs")
+
+
+def _with_first_version(resource: Mapping[str, Any], number: int) -> dict[str, Any]:
+    meta = authors_meta(resource)
+    extensions = [*meta.get("extension", ()), {"url": FIRST_VERSION, "valuePositiveInt": number}]
+    return {**resource, "meta": {**meta, "extension": extensions}}

@@ -1,0 +1,81 @@
+"""Find and rewrite the references in a resource, without changing the original value."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from consilium.formats.fhir.definitions import types
+from consilium.ingest.validation.references import ABOUT
+
+
+class FoundLink(NamedTuple):
+    """A reference and its path.
+
+    `text` is the literal reference. For a logical reference to the patient, it is `?system|value`. `is_subject`
+    means that the element says whom the resource is about. `is_url` marks an attachment's URL.
+    """
+
+    text: str
+    path: str
+    is_subject: bool = False
+    is_url: bool = False
+
+
+def links_in(resource: Mapping[str, Any]) -> list[FoundLink]:
+    """Return the references of a valid resource, including those of its contained resources."""
+    found: list[FoundLink] = []
+    rewritten(resource, found.append)
+    return found
+
+
+def rewritten(resource: Mapping[str, Any], replacement: Callable[[FoundLink], str | None]) -> Any:
+    """Return a resource with each reference replaced, or the same object if `replacement` changes none."""
+    return _walk(resource, str(resource.get("resourceType")), replacement, is_subject=False)
+
+
+def _walk(value: Any, path: str, replacement: Callable[[FoundLink], str | None], *, is_subject: bool) -> Any:
+    if isinstance(value, list):
+        items = [
+            _walk(one, f"{path}[{index}]", replacement, is_subject=is_subject)
+            for index, one in enumerate(value)
+        ]
+        return items if any(new is not old for new, old in zip(items, value, strict=True)) else value
+    if value.get("resourceType") == "Bundle":  # Its references resolve inside it.
+        return value
+    changed = {}
+    for name, part in value.items():
+        if isinstance(part, dict | list) and name != "meta" and _has_objects(part):
+            new = _walk(part, f"{path}.{name}", replacement, is_subject=_is_subject(value, name))
+            if new is not part:
+                changed[name] = new
+    link = _link(value, path, is_subject=is_subject)
+    if link is not None and (text := replacement(link)) not in (None, link.text):
+        changed["url" if link.is_url else "reference"] = text
+    return {**value, **changed} if changed else value
+
+
+def _has_objects(part: dict[str, Any] | list[Any]) -> bool:
+    return isinstance(part, dict) or all(isinstance(one, dict) for one in part)
+
+
+def _is_subject(holder: Mapping[str, Any], name: str) -> bool:
+    definition = types().get(str(holder.get("resourceType"))) if name in ABOUT else None
+    element = None if definition is None else definition.members.get(name)
+    return element is not None and "Patient" in (element.targets or {"Patient"})
+
+
+def _link(value: Mapping[str, Any], path: str, *, is_subject: bool) -> FoundLink | None:
+    reference, identifier, url = (value.get(name) for name in ("reference", "identifier", "url"))
+    if isinstance(reference, str):
+        return None if reference.startswith("#") else FoundLink(reference, path, is_subject)
+    is_patient = is_subject and str(value.get("type", "Patient")).endswith("Patient")
+    if is_patient and isinstance(identifier, dict) and "value" in identifier:
+        return FoundLink(f"?{identifier.get('system', '')}|{identifier['value']}", path, is_subject=True)
+    if (
+        isinstance(url, str)
+        and url.startswith(("urn:uuid:", "urn:oid:", "Binary/"))
+        and "xtension[" not in path
+    ):
+        return FoundLink(url, path, is_url=True)
+    return None

@@ -1,0 +1,67 @@
+"""A write interaction, whether it arrived as an HTTP request or as an entry of a Bundle, and its result."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from consilium.formats.fhir import definitions
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.rest.outcomes import outcome_of
+
+NOT_HERE: Final = frozenset(
+    {"AuditEvent", "Bundle", "Consent", "Group", "List", "OperationOutcome", "Parameters", "Subscription"}
+)
+"""Types that are not chart records, or that have their own routes."""
+WRITTEN: Final = sorted(definitions.resource_types() - NOT_HERE)
+SCOPE_LETTERS: Final[Mapping[str, str]] = {"POST": "c", "PUT": "u", "PATCH": "u", "DELETE": "d"}
+
+
+@dataclass(frozen=True, slots=True)
+class WriteRequest:
+    """A create, update, patch or delete.
+
+    Attributes:
+        id: The id in the URL, which may be the sender's own.
+        condition: The query of a conditional request or of `If-None-Exist`, or None.
+        version: The version in `If-Match`, or None.
+        raw: The resource as JSON, exactly as it was received.
+        patch: The parsed patch. An object is a merge patch if `merges` is set.
+        index: The entry's position in a transaction, or None for a request of its own.
+    """
+
+    method: str
+    kind: str
+    id: str = ""
+    condition: str | None = None
+    version: str | None = None
+    raw: bytes = b""
+    value: Mapping[str, Any] = field(default_factory=dict)
+    patch: Any = None
+    merges: bool = False
+    full_url: str = ""
+    index: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class WriteResult:
+    """An HTTP status and the resource's current version, if it has one.
+
+    `is_readable` says whether the response may contain the resource, and `warning` explains why nothing changed.
+    """
+
+    status: int
+    entry: Entry | None = None
+    is_readable: bool = False
+    warning: str = ""
+
+
+def result_outcome(result: WriteResult) -> dict[str, Any]:
+    """Return the OperationOutcome that describes a successful write."""
+    if result.warning:
+        return outcome_of("warning", "not-found", result.warning)
+    if result.entry is None or result.entry.deleted:
+        return outcome_of("information", "informational", "The resource has been deleted, or does not exist.")
+    told = "The resource was saved and will be on the ledger shortly. Use $anchor to check."
+    return outcome_of("information", "informational", told)

@@ -1,0 +1,68 @@
+"""Check a write's form, scope and resource before anything is looked up."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from consilium.formats.fhir.values import parts
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.authentication import require_scope
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
+from consilium.gateway.writes.errors import as_http_error
+from consilium.gateway.writes.incoming import HEAVY_BYTES
+from consilium.gateway.writes.requests import SCOPE_LETTERS, WriteRequest
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import check
+from consilium.ingest.validation.problems import PROBLEMS_MAX, Problem, refuse
+from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION
+from consilium.ledger.errors import Refused
+
+_ID: Final = re.compile(r"[A-Za-z0-9.-]{1,64}")
+NOT_ALLOWED: Final = ErrorStatus(405, "not-supported")
+
+
+def require_well_formed(requester: FhirRequester, request: WriteRequest) -> None:
+    """Check the token's scope, and that the URL and the body agree. Raises Refused `gateway.*`."""
+    method, kind = request.method, request.kind
+    if (method, kind) == ("DELETE", "Patient"):
+        raise HttpError("gateway.bad_request", "a Patient cannot be deleted; request an erasure", NOT_ALLOWED)
+    require_scope(requester, SCOPE_LETTERS[method], kind)
+    if method != "POST" and not request.id and request.condition is None:
+        raise Refused("gateway.bad_request", f"{method} needs an id or search parameters in its URL")
+    identifier = request.id or (request.value.get("id", "") if method == "PUT" else "")
+    if not isinstance(identifier, str) or (identifier and not _ID.fullmatch(identifier)):
+        raise Refused("gateway.bad_request", "an id has 1 to 64 letters, digits, hyphens and dots")
+    if method in ("POST", "PUT") and request.value.get("resourceType") != kind:
+        raise Refused("gateway.bad_request", f"the body must be a resource of type {kind}")
+    if method == "PUT" and request.id and request.value.get("id") != request.id:
+        raise Refused("gateway.bad_request", f"the resource id must match the id in the URL, {request.id}")
+
+
+async def require_valid(requests: Sequence[WriteRequest]) -> None:
+    """Validate the requests' resources. Raises Refused `bundle.*` with the path of each invalid element."""
+    try:
+        is_heavy = sum(len(one.raw) for one in requests) >= HEAVY_BYTES
+        problems = await asyncio.to_thread(_problems, requests) if is_heavy else _problems(requests)
+        if problems:
+            raise refuse(problems)
+    except Refused as refusal:
+        raise as_http_error(refusal) from None
+
+
+def _problems(requests: Sequence[WriteRequest]) -> list[Problem]:
+    problems: list[Problem] = []
+    for request in (one for one in requests if one.raw):
+        place = "" if request.index is None else f"entry[{request.index}]"
+        checked = check(Resource(request.raw, place, value=request.value))
+        problems += checked.faults
+        meta = {} if checked.faults else request.value.get("meta", {})
+        is_tagged = any(DELETED.items() <= one.items() for one in parts(meta.get("tag")))
+        if is_tagged or any(one.get("url") == FIRST_VERSION for one in parts(meta.get("extension"))):
+            reason = "has a tag or extension that only the endpoint may set"
+            problems.append(checked.problem("bundle.invalid_resource", f"{request.kind}.meta", reason))
+        if len(problems) >= PROBLEMS_MAX:
+            break
+    return problems
