@@ -7,6 +7,7 @@ ends, and after COPY_MS at the latest, because revocations do not reach exported
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -52,8 +53,21 @@ class ExportPolicy:
 
     async def of(self, chart: OpenChart) -> list[ExportableEntry]:
         """Return a chart's exportable entries with its Patient, or an empty list if no record is exportable."""
+        found = await self._exportable(chart)
+        if not any(one.entry.record for one in found):
+            return []
+        if not any((one.entry.type, one.entry.id) == ("Patient", chart.patient.hex()) for one in found):
+            found.insert(0, ExportableEntry(placeholder_patient(chart.patient), 0))
+        return found
+
+    async def deletions(self, chart: OpenChart) -> list[ExportableEntry]:
+        """Return the final versions of a chart's deleted resources, if the requester may export them."""
+        newest = [chart.versions(*place)[:1] for place in chart.older]
+        return await self._exportable(one for some in newest for one in some if one.deleted)
+
+    async def _exportable(self, entries: Iterable[Entry]) -> list[ExportableEntry]:
         found = []
-        for entry in chart:
+        for entry in entries:
             if entry.decision is None:
                 found.append(ExportableEntry(entry, entry.recorded_ms))
             elif self._copies_others:
@@ -62,10 +76,6 @@ class ExportPolicy:
                     found.append(
                         ExportableEntry(entry, max(entry.recorded_ms, known.granted_ms), known.until_ms)
                     )
-        if not any(one.entry.record for one in found):
-            return []
-        if not any((one.entry.type, one.entry.id) == ("Patient", chart.patient.hex()) for one in found):
-            found.insert(0, ExportableEntry(placeholder_patient(chart.patient), 0))
         return found
 
     async def _consented(self, decision: tuple[bytes, int]) -> dict[bytes, _Consented]:

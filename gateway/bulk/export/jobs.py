@@ -25,9 +25,10 @@ import structlog
 from consilium.database import Database, errors
 from consilium.formats.fhir import definitions
 from consilium.gateway.bulk.export.copies import ExportableEntry, ExportPolicy
+from consilium.gateway.bulk.export.deletions import DeletionTracker
 from consilium.gateway.bulk.export.store import KEPT_MS, Export, ExportRequest, ExportStore
 from consilium.gateway.bulk.export.tables import format_of
-from consilium.gateway.bulk.export.writing import Files
+from consilium.gateway.bulk.export.writing import DELETED, Files
 from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, open_readable_charts
 from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.core.requester import FhirRequester
@@ -50,6 +51,7 @@ class _Run:
     id: str
     asker: FhirRequester
     order: ExportRequest
+    begun_ms: int
     others_of: set[bytes] = field(default_factory=set)
     others_until_ms: int | None = None
     others_ended: bool = False
@@ -89,7 +91,7 @@ class Exports:
             ends_ms=now_ms + KEPT_MS,
         )
         await self._database.run(self._store.add, export, order)
-        self._start(_Run(export.run, asker, order))
+        self._start(_Run(export.run, asker, order, export.begun_ms))
         return export
 
     async def find(self, asker: FhirRequester, identifier: str) -> Export:
@@ -100,15 +102,22 @@ class Exports:
         await self._save_evictions()
         await self._database.run(self._store.expire)
         found = await self._database.query(self._store.find, identifier)
-        if found is None or found.requester != asker.whose:
+        is_too_narrow = found is not None and asker.patient is not None and found.reach != self._reach(asker)
+        if found is None or found.requester != asker.whose or is_too_narrow:
             raise Refused("gateway.not_found", "the export does not exist or has expired")
         self._stored_others |= found.has_others
         is_running_here = any(run.id == found.run for run in self._runs)
         may_restart = found.is_abandoned and not is_running_here and found.reach == self._reach(asker)
         if may_restart and (restarted := await self._database.run(self._store.restart, identifier)):
             found, order = restarted
-            self._start(_Run(found.run, asker, order))
+            self._start(_Run(found.run, asker, order, found.begun_ms))
         return found
+
+    def may_fetch(self, asker: FhirRequester, export: Export, name: str) -> bool:
+        """Return whether a token may read a file. The list of deletions may name any type that the export could."""
+        if name == DELETED:
+            return export.reach == self._reach(asker)
+        return asker.scopes.may("r", export.files[name].type)
 
     async def read(self, export: Export, name: str, offset: int) -> bytes:
         """Return the next bytes of a file, or nothing if it has been deleted."""
@@ -224,6 +233,8 @@ class Exports:
         database, store = self._database, self._store
         files, copies = Files(format_of(run.order.format)), ExportPolicy(run.asker, self._clock_ms())
         processed, is_incomplete = 0, False
+        tracker = DeletionTracker(database, run.asker, run.begun_ms, run.order.since_ms)
+        unopened = dict.fromkeys(one for one in run.order.patients if run.asker.patient in (None, one))
         async for some in open_readable_charts(self._charts, run.asker, run.order.patients):
             # Register the charts before any await, so that no revocation is missed.
             others_of = [chart.patient for chart in some if _note_others(run, chart)]
@@ -234,13 +245,23 @@ class Exports:
                 await database.run(
                     store.append, run.id, await asyncio.to_thread(files.add, taken, chart.patient)
                 )
+                unopened.pop(chart.patient, None)
+                deleted = await tracker.update(chart.patient, chart, taken, await copies.deletions(chart))
+                await self._append_deleted(run, files, chart.patient, deleted)
             is_incomplete |= any(chart.is_incomplete for chart in some)
             processed += OPENED_AT_ONCE
+        for patient in unopened:
+            await self._append_deleted(run, files, patient, await tracker.update(patient, None, (), ()))
         await database.run(store.append, run.id, await asyncio.to_thread(files.close))
         self._stored_others |= bool(run.others_of)
         await database.run(
             store.finish, run.id, files.listed, others_ended=run.others_ended, is_incomplete=is_incomplete
         )
+
+    async def _append_deleted(self, run: _Run, files: Files, patient: bytes, references: list[str]) -> None:
+        if references:
+            chunks = await asyncio.to_thread(files.add_deleted, references, patient)
+            await self._database.run(self._store.append, run.id, chunks)
 
 
 def _note_others(run: _Run, chart: OpenChart) -> bool:

@@ -1,4 +1,4 @@
-"""The tables of bulk exports. Exports last an hour, so no backup contains them."""
+"""The tables of bulk exports. Exports last an hour, so no backup contains their jobs or files."""
 
 from __future__ import annotations
 
@@ -43,6 +43,13 @@ DISCARDED: Final = SCHEMA.table(
     backed_up=False,
 )
 """The runs whose chunks are no longer served. They are deleted a few at a time, to keep transactions short."""
+EXPORTED: Final = SCHEMA.table(
+    "exported",
+    sa.Column("requester", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+"""The resources of each patient that each requester has exported, so that a later export can report their removal."""
 
 
 def delete_job(transaction: DatabaseTransaction, identifier: str, run: str) -> None:

@@ -5,19 +5,22 @@ They are separate because the latter must be deleted when the first of their acc
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from io import BytesIO
 from typing import Final, NamedTuple
 
 from consilium.gateway.bulk.export.copies import ExportableEntry
 from consilium.gateway.bulk.export.tables import Format, Table
+from consilium.gateway.rest.responses import encode
 from consilium.ledger.errors import Refused
 
 EXPORT_BYTES_MAX: Final = 8 * 1024 * 1024 * 1024
 CHUNK_BYTES_MAX: Final = 256 * 1024
 OTHERS: Final = "others"
 """The part of a file name that marks other institutions' records."""
+DELETED: Final = "deleted.ndjson"
+"""The name of the file that lists the resources to remove. It is NDJSON in every export."""
 
 
 @dataclass(slots=True)
@@ -55,6 +58,21 @@ class Files:
         for copy in copies:
             self._add(copy, patient)
         return self._drain(None if self._format.is_buffered else patient)
+
+    def add_deleted(self, references: Sequence[str], patient: bytes) -> list[Chunk]:
+        """Append a transaction that deletes some of a patient's resources, and return its chunks."""
+        if not references:
+            return []
+        entries = [{"request": {"method": "DELETE", "url": one}} for one in references]
+        line = encode({"resourceType": "Bundle", "type": "transaction", "entry": entries}) + b"\n"
+        file = self.listed.setdefault(DELETED, File("Bundle", others=False))
+        chunks = [
+            Chunk(DELETED, False, file.size_bytes + start, patient, line[start : start + CHUNK_BYTES_MAX])
+            for start in range(0, len(line), CHUNK_BYTES_MAX)
+        ]
+        file.count += 1
+        file.size_bytes += len(line)
+        return chunks
 
     def close(self) -> list[Chunk]:
         """Finish all files, and return their last chunks."""

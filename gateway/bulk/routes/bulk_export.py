@@ -14,6 +14,7 @@ from consilium.client.operations.charts.accounting_export import instant
 from consilium.gateway.bulk.export.jobs import Exports
 from consilium.gateway.bulk.export.store import Export, ExportRequest
 from consilium.gateway.bulk.export.tables import NDJSON, format_of
+from consilium.gateway.bulk.export.writing import DELETED
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID, patients_on
 from consilium.gateway.bulk.wards.list_store import PatientListStore
@@ -81,7 +82,8 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
         )
 
     async def fetch(request: web.Request) -> web.StreamResponse:
-        export, name = await find(request), request.match_info["file"]
+        asker, name = await parts.asker(request, "r", "Group"), request.match_info["file"]
+        export = await exports.find(asker, request.match_info["export"])
         if export.done_ms is None or export.error is not None:
             raise Refused("gateway.not_found", "the export has no files yet")
         if name == NOTES:
@@ -91,7 +93,12 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
             return web.Response(body=lines, content_type=NDJSON.media_type, headers=PRIVATE)
         if (file := export.files.get(name)) is None:
             raise Refused("gateway.not_found", "the export file does not exist or has expired")
-        return FileDownload(request, file.size_bytes, export.format, partial(exports.read, export, name))
+        if not exports.may_fetch(asker, export, name):
+            raise Refused(
+                "gateway.out_of_scope", "this token may read less than the one that started the export"
+            )
+        media_type = NDJSON.media_type if name == DELETED else export.format
+        return FileDownload(request, file.size_bytes, media_type, partial(exports.read, export, name))
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await exports.remove(await find(request))
@@ -112,17 +119,18 @@ def _address(request: web.Request, export: Export) -> str:
 
 
 def _manifest(export: Export, address: str) -> dict[str, Any]:
-    output = []
+    output: list[dict[str, Any]] = []
+    deleted: list[dict[str, Any]] = []
     for name, file in sorted(export.files.items()):
         told: dict[str, Any] = {"type": file.type, "url": f"{address}/{name}", "count": file.count}
         if file.delete_by_ms is not None:
             told["extension"] = {"deleteBy": instant(file.delete_by_ms)}
-        output.append(told)
+        (deleted if name == DELETED else output).append(told)
     return {
         "transactionTime": instant(export.begun_ms),
         "request": export.request,
         "requiresAccessToken": True,
         "output": output,
-        "deleted": [],
+        "deleted": deleted,
         "error": [{"type": "OperationOutcome", "url": f"{address}/{NOTES}"}],
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -141,6 +142,32 @@ async def notes(made, manifest: dict) -> list[dict]:
 
 def names(manifest: dict) -> dict[str, int]:
     return {one["url"].rpartition("/")[2]: one["count"] for one in manifest["output"]}
+
+
+async def test_a_deletion_is_listed_whatever_the_filter_and_only_for_the_same_reach(exports_of):
+    deleted, retracted, kept = (an_entry(a_result(number)) for number in (1, 2, 3))
+    charts = FakeCharts(a_chart(deleted, retracted, kept))
+    made = await exports_of(charts)
+    _, first = await exported(made)
+    assert first["deleted"] == []
+    made.clock.now_ms += 10
+    chart = charts.charts[ADA] = a_chart(a_result(2, status="entered-in-error"), kept)
+    chart.older = {("Observation", "o1"): [replace(deleted, deleted=True, version="2"), deleted]}
+    for _ in range(2):
+        address, second = await exported(made, _since=first["transactionTime"], _type="Patient")
+        (bundle,) = await fetched(made, {"output": second["deleted"]}, "deleted.ndjson")
+        assert [one["request"] for one in bundle["entry"]] == [
+            {"method": "DELETE", "url": f"Observation/{one}"} for one in ("o1", "o2")
+        ]
+        made.clock.now_ms += 10
+    assert (await exported(made, _since=second["transactionTime"]))[1]["deleted"] == []
+
+    whole, wide = (await exported(made))[0], made.askers.one
+    for narrower, status in (({"scopes": Only("Group", "Patient")}, 403), ({"patient": BEN}, 404)):
+        made.askers.one = replace(wide, **narrower)
+        for file in (f"{address}/deleted.ndjson", f"{whole}/Observation.ndjson"):
+            async with made.client.get(file) as answer:
+                assert answer.status == status
 
 
 async def test_charts_go_out_as_files_and_are_deleted(exports_of):

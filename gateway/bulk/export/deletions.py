@@ -1,0 +1,124 @@
+"""Find the resources that a requester must remove from their copies: Bulk Data's `deleted`.
+
+The store remembers which resources each requester has exported. One that is later deleted, moved, erased or restricted
+is listed in the same way, so the list does not reveal the reason.
+
+Source: HL7 FHIR Bulk Data Access 2.0.0, Export, "Response - Complete Status".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from consilium.client.operations.network.history import records_of
+from consilium.database import Database
+from consilium.formats.fhir.values import parts
+from consilium.gateway.bulk.export.copies import ExportableEntry
+from consilium.gateway.bulk.export.schema import EXPORTED
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.prediction import LedgerAccessPredictor
+from consilium.gateway.charts.successors import successors
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.shared import rows
+
+IN_ERROR: Final = "entered-in-error"
+
+
+class _Copy(NamedTuple):
+    """An exported version, and the start of the export that first found the resource gone, or 0."""
+
+    record: bytes
+    gone_ms: int = 0
+
+
+class DeletionTracker:
+    """Tracks the resources of one export, which began at `begun_ms` and covers the changes from `since_ms`."""
+
+    def __init__(self, database: Database, requester: FhirRequester, begun_ms: int, since_ms: int) -> None:
+        self._database = database
+        self._requester = requester
+        self._begun_ms = begun_ms
+        self._since_ms = since_ms
+        identity, purpose, application = requester.whose
+        self._key = database.lookup(
+            "exports.requester", identity, purpose, application or b"", requester.client
+        )
+
+    async def update(
+        self,
+        patient: bytes,
+        chart: OpenChart | None,
+        exported: Sequence[ExportableEntry],
+        deletions: Sequence[ExportableEntry],
+    ) -> list[str]:
+        """Remember a patient's exported resources, and return the references of those to remove.
+
+        `chart` is None if it did not open. `deletions` are the deletions in it that the requester may export.
+        """
+        copies = await self._database.query(self._read, patient)
+        new = {_reference(one.entry): _Copy(one.entry.record) for one in exported if one.entry.record}
+        earlier = {name: one for name, one in copies.items() if name not in new}
+        gone = await self._gone(
+            patient, chart, {name: one for name, one in earlier.items() if not one.gone_ms}
+        )
+        changed = new | {name: _Copy(earlier[name].record, self._begun_ms) for name in gone}
+        if any(copies.get(name) != one for name, one in changed.items()):
+            await self._database.run(self._save, patient, changed)
+        names = {*gone, *(name for name, one in earlier.items() if one.gone_ms > self._since_ms)}
+        if self._since_ms:
+            names |= {_reference(one.entry) for one in deletions if one.since_ms >= self._since_ms}
+        return sorted(one for one in names if self._requester.scopes.may("r", one.partition("/")[0]))
+
+    async def _gone(self, patient: bytes, chart: OpenChart | None, copies: Mapping[str, _Copy]) -> list[str]:
+        """Return the copies that are gone, or that were retracted by a version that this export leaves out."""
+        gone, absent = [], {}
+        for name, copy in copies.items():
+            kind, _, identifier = name.partition("/")
+            newest = next(iter(chart.versions(kind, identifier)), None) if chart else None
+            if newest is None:
+                absent[name] = copy.record
+            elif newest.deleted or (newest.record != copy.record and _is_retracted(newest.resource)):
+                gone.append(name)
+        if not absent:
+            return gone
+        # An outage or an ended consent also keeps a resource out of the chart, so the ledger decides.
+        rpc = self._requester.session.rpc
+        current = successors(await records_of(rpc, patient), absent.values())
+        readable = await LedgerAccessPredictor(rpc).readable(
+            self._requester, list(filter(None, current.values()))
+        )
+        awaited = readable - {one.record for one in chart or ()}
+        return gone + [
+            name for name, record in absent.items() if record in current and current[record] not in awaited
+        ]
+
+    def _read(self, patient: bytes) -> dict[str, _Copy]:
+        is_own = (
+            EXPORTED.c.requester == self._key,
+            EXPORTED.c.patient == self._database.patient_ref(patient),
+        )
+        with self._database.read() as transaction:
+            row = rows.first(transaction, EXPORTED, *is_own)
+            return {} if row is None else transaction.unpack(row.value, dict[str, _Copy])
+
+    def _save(self, patient: bytes, changed: Mapping[str, _Copy]) -> None:
+        ref = self._database.patient_ref(patient)
+        with self._database.write() as transaction:
+            value = transaction.pack(ref, {**self._read(patient), **changed})
+            transaction.upsert(EXPORTED, {"requester": self._key, "patient": ref, "value": value})
+
+
+def _reference(entry: Entry) -> str:
+    return f"{entry.type}/{entry.id}"
+
+
+def _is_retracted(resource: Mapping[str, Any]) -> bool:
+    codings = [
+        one for status in parts(resource.get("verificationStatus")) for one in parts(status.get("coding"))
+    ]
+    return IN_ERROR in (
+        resource.get("status"),
+        resource.get("lifecycleStatus"),
+        *(one.get("code") for one in codings),
+    )
