@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from consilium.node.custody.resharing.report import RepairReport
 from consilium.node.metrics.descriptions import SERIES
 from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import MeshMetrics
@@ -42,5 +43,6 @@ def _everything() -> Metrics:
     metrics.backups(lambda: (0, 0))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
+    metrics.repair(RepairReport()._asdict)
     metrics.beside(lambda: 0, lambda: 0)
     return metrics
