@@ -4,30 +4,42 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+from contextlib import closing
 
 import pytest
 
 from consilium import sdk
 from consilium.cli.node.repair import outstanding
-from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields, envelope_digest
 from consilium.client.operations.records.records import Payload
+from consilium.client.rpc.results import Released
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.records import records, sharings
+from consilium.node.custody.custodian import Custodian
+from consilium.node.custody.receipt_custodian import ReceiptCustodian
+from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
+from consilium.storage.kv import MemoryKV
+from consilium.storage.leveldb import LevelKV
+from consilium.storage.releases import ReleaseJournal
+from consilium.storage.shares import ShareVault
+from consilium.storage.vault.disk import Vault
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.founded_network import command
+from tests.web.conftest import client, node_program, run_node, web_packages  # noqa: F401
 
 pytestmark = pytest.mark.cluster
 
+PASSPHRASE = "a sentence of several words"
 PATIENT = Retry(first_s=0.25, within_s=120)
 
 
 async def wait_repaired(cluster: LocalCluster) -> None:
     await cluster.wait_level()
     height, attempts = await cluster.height(0), PATIENT.schedule()
-    while any(left := [outstanding(await client.status(), height) for client in cluster.clients]):
+    while any(left := [outstanding(await node.status(), height) for node in cluster.clients]):
         assert await attempts.pause(), (left, [cluster.log(index) for index in range(4)])
 
 
@@ -39,8 +51,33 @@ async def lose_disk(cluster: LocalCluster, index: int) -> None:
     await cluster.restart(index)
 
 
+async def release_without_a_node(cluster: LocalCluster, index: int, asked: sdk.access.Asked) -> Released:
+    """Release from a stopped node's stores, as a custodian that reads the ledger through receipts."""
+    data, wallet = cluster.nodes[index].path / "data", cluster.institution(index)
+    chain_id = cluster.genesis.chain_id
+    with closing(LevelKV(data / "shares")) as share_disk, closing(LevelKV(data / "vault")) as vault_disk:
+        shares, vault = ShareVault(share_disk), Vault(vault_disk, envelope_digest)
+
+        def build(ledger) -> Custodian:
+            return Custodian(
+                wallet=wallet,
+                chain_id=chain_id,
+                ledger=ledger,
+                shares=shares,
+                received=shares,
+                envelopes=vault,
+                journal=ReleaseJournal(MemoryKV()),
+                staleness_max_ms=60_000,
+                clock_ms=wall_ms,
+            )
+
+        custodian = ReceiptCustodian(cluster.genesis, cluster.clients[:index], wallet.identity, build)
+        signature = wallet.signing.sign(sdk.access.release_digest(chain_id, asked.transaction, 0))
+        return await custodian.release(asked.transaction, 0, signature)
+
+
 @pytest.mark.timeout(400)
-async def test_a_conditional_consent_works_after_every_original_custodian_has_gone() -> None:
+async def test_a_conditional_consent_works_after_every_original_custodian_has_gone(client) -> None:  # noqa: F811
     settings = {"custodian": {"repair": True, "repair_delay_ms": 6_000}}
     async with LocalCluster(4, settings=settings) as cluster:
         ids = [cluster.institution(index).identity for index in range(4)]
@@ -66,7 +103,7 @@ async def test_a_conditional_consent_works_after_every_original_custodian_has_go
             Payload(kind.encode(), HeaderFields(kind, "1", "text/plain"))
             for kind in ("Observation", "Condition")
         ]
-        await sdk.records.import_records(cluster.session(0), wallet.identity, payloads)
+        imported = await sdk.records.import_records(cluster.session(0), wallet.identity, payloads)
         permit = Provision(0, "permit", [ids[3]], ["TREAT"], [general], 0, sdk.consent.FOREVER, True)
         await sdk.consent.grant_provisions(patient, [permit], conditions=[Condition(0, ["Observation"])])
 
@@ -97,10 +134,23 @@ async def test_a_conditional_consent_works_after_every_original_custodian_has_go
         await cluster.wait_level()
         history = await patient.state(sharings.SHARINGS, general, records.epoch_bytes(1))
         assert ((await epoch()).point, history.former) == (point, ids[:1])
-        asked = await sdk.access.request(cluster.session(3), "TREAT", compartments=[general])
+        asked = await sdk.access.request(cluster.session(3), "TREAT", record_ids=imported.records[:1])
+        await cluster.wait_level()
         await cluster.kill(3)
         opened = await sdk.access.fetch(cluster.session(1, cluster.institution(3)), asked)
         assert [one.payload for one in opened] == [b"Observation"]
+        assert len((await release_without_a_node(cluster, 3, asked)).envelopes) == 1
+        browser = {
+            "genesis": cluster.genesis_path.read_text("utf-8"),
+            "nodes": [one.urls[0] for one in cluster.clients[:3]],
+            "passphrase": PASSPHRASE,
+            "file": wallet.sealed(PASSPHRASE).hex(),
+        }
+        named = [one.hex() for one in imported.records]
+        assert await asyncio.to_thread(client, "payloads", records=named, **browser) == [
+            "Observation",
+            "Condition",
+        ]
 
         verdict, _ = await sdk.erasure.request(patient, "consent-withdrawn", compartment=general)
         await cluster.restart(3)
@@ -110,6 +160,8 @@ async def test_a_conditional_consent_works_after_every_original_custodian_has_go
         certificate = await sdk.erasure.certificate(patient, verdict.erasure)
         key = sdk.erasure_certificate.verify_certificate(certificate, cluster.genesis).keys[1]
         assert (key.former, key.destroyed) == ((ids[0],), True)
+        keys = await asyncio.to_thread(client, "erasedKeys", erasure=verdict.erasure.hex(), **browser)
+        assert (keys[1]["former"], keys[1]["isDestroyed"]) == ([ids[0].hex()], True)
         await wait_repaired(cluster)
-        counts = await asyncio.gather(*(client.status() for client in cluster.clients))
+        counts = await asyncio.gather(*(node.status() for node in cluster.clients))
         assert [one["custodian"]["compartments"] for one in counts] == [0, 8, 8, 8]

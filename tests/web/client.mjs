@@ -205,6 +205,18 @@ const acts = {
     for await (const piece of file.pieces) hash.update(piece);
     return { bytes: file.bytes, sha256: hash.digest("hex") };
   },
+  async payloads({ records, ...where }) {
+    const { fetchRecords, request } = await client("reading");
+    const session = await sessionOf(where);
+    const { opened } = await fetchRecords(session, await request(session, { records }));
+    return opened.map((one) => Buffer.from(one.payload).toString());
+  },
+  async erasedKeys({ erasure, ...where }) {
+    const { readGenesis } = await import(new URL("../../web/receipt.js", import.meta.url));
+    const [{ erasureCertificate }, { verifyCertificate }] = [await client("erasure"), await client("erasure-certificate")];
+    const session = await sessionOf(where);
+    return (await verifyCertificate(await erasureCertificate(session, erasure), await readGenesis(where.genesis))).keys;
+  },
   async prefer({ changes, ...where }) {
     const { preferences, setPreferences } = await client("preferences");
     const session = await sessionOf(where);
