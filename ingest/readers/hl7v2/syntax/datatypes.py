@@ -135,7 +135,8 @@ def wording(segment: Segment, field: int, repetition: int = 1) -> str:
 def is_coded(segment: Segment, field: int, repetition: int = 1) -> bool:
     """Return whether a text field holds a code and its name, instead of text with an unescaped caret."""
     code, name = (segment.peek(field, one, repetition) for one in (1, 2))
-    return " " not in code and name[:1].isalpha()
+    is_word = code.isalpha() and not code.isupper()
+    return " " not in code and not is_word and name[:1].isalpha()
 
 
 def notes_of(*segments: Segment | None) -> list[Json]:

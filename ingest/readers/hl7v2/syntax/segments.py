@@ -23,6 +23,11 @@ COMPONENTS_MAX: Final = 32
 SPLIT_SEGMENTS_MAX: Final = 8
 """The number of segments whose fields stay in memory. A list of fields is ten times the size of a short segment."""
 _DELETED: Final = '""'
+_POWER: Final = re.compile(
+    r"(?<=[\s<>=xX\u00d7*(]10)\^(?=-?[0-9]{1,2}(?![0-9.A-Z]))|(?<=\^10)\^(?=[0-9]{1,2}[ /])"
+)
+"""The unescaped caret of a power of ten, as in `>10^5 CFU/mL`. No component after a text starts that way."""
+_WITH_POWERS: Final = frozenset({"OBX", "OBR", "RXO", "RXE", "RXD", "RXA", "RXC"})
 _ALL: Final = -1
 _FIELD_BITS: Final = 16
 
@@ -231,8 +236,12 @@ class Segment:
         cache = self.conventions.fields
         fields = cache.get(self)
         if fields is None:
-            separator = self.conventions.delimiters.field
-            fields = self.source().replace(f"\rADD{separator}", "").split(separator)
+            delimiters = self.conventions.delimiters
+            separator = delimiters.field
+            text = self.source().replace(f"\rADD{separator}", "")
+            if self.name in _WITH_POWERS and "10^" in text and delimiters.component == "^":
+                text = _POWER.sub(lambda _: f"{delimiters.escape}S{delimiters.escape}", text)
+            fields = text.split(separator)
             if self.name in ("MSH", "BHS", "FHS"):
                 fields[1:2] = ["", ""]  # The first two fields are the delimiters.
             if self._rejoined is not None:

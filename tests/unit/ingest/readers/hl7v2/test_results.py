@@ -101,6 +101,18 @@ def test_an_ampersand_in_a_name_stays():
     assert found.one("Observation")["valueCodeableConcept"]["text"] == "Group A & Rh positive"
 
 
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [
+        ("G3^>10^5 CFU/mL^L", ">10^5 CFU/mL"),
+        ("G3^10^5 CFU/mL^99LAB", "10^5 CFU/mL"),
+        ("G3^Grade 10^99LAB", "Grade 10"),
+    ],
+)
+def test_a_power_of_ten_in_a_name_stays(written, expected):
+    assert results(obr(), obx("CWE", written)).one("Observation")["valueCodeableConcept"]["text"] == expected
+
+
 def test_repeated_values_become_components():
     components = results(obr(), obx("NM", "60~120", {6: "mg/L"})).one("Observation")["component"]
     assert [one["valueQuantity"] for one in components] == [amount(60), amount(120)]
