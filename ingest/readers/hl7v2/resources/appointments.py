@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Final
 
+from consilium.formats.dates import parse_datetime
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.resources.timing import TIME_UNITS
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
@@ -89,7 +90,7 @@ def _times(sch: Segment, details: Sequence[Segment]) -> Json:
         )
     if end is None and minutes:
         try:
-            end = (datetime.fromisoformat(start) + timedelta(minutes=minutes)).isoformat()
+            end = (parse_datetime(start) + timedelta(minutes=minutes)).isoformat()
         except (ValueError, OverflowError):
             end = None
     return without_empty(start=start, end=end, _end=None if end else UNKNOWN, minutesDuration=minutes)
