@@ -14,7 +14,7 @@ from typing import Final, Protocol
 import structlog
 
 from consilium.contracts.access import consent
-from consilium.contracts.erasure.erasure_types import ERASURES, AttestErasure, Erased
+from consilium.contracts.erasure.erasure_types import CARRIED, ERASURES, AttestErasure, Erased
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import (
     records,
@@ -26,13 +26,14 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.node.mempool.submitter import OperationSubmitter
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.vault.anchors import BEFORE_ALL, AnchorIndex
-from consilium.storage.vault.port import EnvelopeStore
+from consilium.storage.vault.port import EnvelopeStore, Undeleted
 
 EVENTS_PAGE: Final = 1_000
 INDEX_PAGE: Final = 1_000
@@ -107,6 +108,7 @@ class Eraser:
         self._rounds = 0
         self._failures = 0
         self._problem = ""
+        self._undeleted: Undeleted | None = None
 
     # ---- destroying
 
@@ -235,8 +237,10 @@ class Eraser:
     def settle(self) -> list[bytes]:
         """Scrub deleted data from disk, and return the erasures to attest, or none if the scrub is incomplete.
 
+        An object that the store refuses to delete holds back only the erasures that cover it.
         Raises Refused `vault.unavailable`.
         """
+        self._undeleted = None
         if self._rounds % SHARES_ROUNDS == 0:
             self._sweep_shares()
         owed = self._owed.some()
@@ -247,12 +251,41 @@ class Eraser:
         self._clear_beside()
         self._erase_patients(owed)
         clean = self._shares.scrub()  # Scrub shares first, because a remote vault may be unavailable.
-        if not self._vault.scrub() or not clean:
-            return []
-        self._scrubbed = erased
+        try:
+            if not self._vault.scrub() or not clean:
+                return []
+            self._scrubbed = erased
+        except Undeleted as undeleted:
+            if not clean:
+                raise
+            self._undeleted = undeleted
+            owed = [one for one in owed if not self._covers_any(one, undeleted.digests)]
         done = [one for one in owed if not self._is_missing(one)]
         self._owed.strike(done)
         return [one for one in owed if one not in done]
+
+    def _covers_any(self, erasure: bytes, digests: frozenset[bytes]) -> bool:
+        """Return whether an erasure may cover one of these envelopes."""
+        known = ERASURES.get(self._chain.state, erasure)
+        if known is None:
+            return True
+        if known.records is None:
+            beside = self._beside(known.patient) if known.compartment is None else ()
+            # The event of an earlier erasure of single records names envelopes that the state no longer has.
+            earlier = (one for told in self._carried(known.patient) for one in told.envelopes)
+            if known.compartment is None and not digests.isdisjoint(earlier):
+                return True
+            return not digests.isdisjoint([*self._covered(known.patient), *beside])
+        for told in self._carried(known.patient):
+            if told.erasure == erasure:
+                return not digests.isdisjoint(told.envelopes)
+        # The event precedes the chain's base snapshot, so only the index can rule an envelope out.
+        return any(self._index.record_of(digest) in (None, *known.records) for digest in digests)
+
+    def _carried(self, patient: bytes) -> Iterator[Erased]:
+        for event in self._events(patient):
+            if event.kind == CARRIED.name:
+                yield codec.decode(event.data, Erased, EVENT_BYTES_MAX)
 
     def _erase_patients(self, erasures: Sequence[bytes]) -> None:
         for known in (ERASURES.get(self._chain.state, one) for one in erasures):
@@ -268,7 +301,10 @@ class Eraser:
         """Run until cancelled. Only a local fault ends the task."""
         while True:
             await self.round()
-            await asyncio.sleep(BACKOFF.delay_s(self._failures + 1))
+            erased, due_s = self._erased, monotonic_s() + BACKOFF.delay_s(self._failures + 1)
+            await asyncio.sleep(BACKOFF.first_s)
+            while monotonic_s() < due_s and erased == self._erased:  # noqa: ASYNC110 - another thread erases
+                await asyncio.sleep(BACKOFF.first_s)
 
     async def round(self) -> None:
         """Scrub deleted data, and attest the completed erasures."""
@@ -277,12 +313,12 @@ class Eraser:
         except Refused as refusal:
             if refusal.code not in WAITING:
                 raise
-            if str(refusal) != self._problem:
-                _log.warning(refusal.code, reason=refusal.detail, unattested=self.unattested)
-            self._problem = str(refusal)
-            self._failures += 1
+            self._note_problem(refusal)
             return
-        self._problem, self._failures = "", 0
+        if self._undeleted is None:
+            self._problem, self._failures = "", 0
+        else:
+            self._note_problem(self._undeleted)
         if self._submitter is None:
             return
         for erasure in ready:
@@ -293,6 +329,12 @@ class Eraser:
             else:
                 _log.warning("erasure.not_attested", erasure=erasure.hex(), code=code)
                 return
+
+    def _note_problem(self, refusal: Refused) -> None:
+        if str(refusal) != self._problem:
+            _log.warning(refusal.code, reason=refusal.detail, unattested=self.unattested)
+        self._problem = str(refusal)
+        self._failures += 1
 
 
 def recall_erasures(chain: ChainStore, eraser: Eraser) -> None:

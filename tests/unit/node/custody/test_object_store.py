@@ -6,14 +6,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.client.crypto.envelope import envelope_hasher
 from consilium.storage.vault import object_client
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from consilium.storage.vault.s3 import S3Vault
 from tests.s3_mock import Store, s3_mock
-from tests.unit.node.custody.test_eraser import of_record, rounds
-from tests.unit.node.custody.test_replication import Chain, Node, sealed
+from tests.unit.node.custody.test_eraser import of_patient, of_record, rounds
+from tests.unit.node.custody.test_replication import ERASURE, Chain, Node, sealed
 
 pytestmark = pytest.mark.integration
 
@@ -71,3 +72,22 @@ async def test_nothing_is_attested_before_the_store_has_deleted_it(
         await author.eraser.round()
     assert [one.name for one in author.submitter.submitted] == ["erasure.attest"]
     assert store.objects == {}
+
+
+@pytest.mark.parametrize("whole", [False, True])
+async def test_a_locked_object_delays_only_its_own_erasure(
+    store: Store, chain: Chain, author: Node, whole: bool
+) -> None:
+    author.put(sealed(1))
+    store.dialect.locked = set(store.names())
+    author.put(sealed(2))
+    for number in (1, 2):
+        chain.anchor(number, sealed(number))
+    await rounds(author)
+    chain.erase(replace(of_record(2, sealed(2)), erasure=b"2" * 16))
+    chain.erase(of_patient() if whole else of_record(1, sealed(1)))
+    await rounds(author)
+    await author.eraser.round()
+    assert author.owed.some() == [ERASURE]
+    assert (len(author.submitter.submitted), len(store.names())) == (1, 1)
+    assert "not deleted" in author.eraser.problem
