@@ -319,6 +319,8 @@ def summary(value: Mapping[str, Any]) -> str:
         condition = f"healthy, but {reason}" if reason else "healthy"
         if value.get("ending", {}).get("searching"):
             condition += "; still scanning for credentials that expire soon"
+    if value.get("replication", {}).get("overdue"):
+        condition += f"; {value['replication']['note']}"
     if waiting := value.get("review", {}).get("open"):
         condition += f"; open review items: {waiting}"
     if stuck := value.get("pending_writes", {}).get("stuck"):

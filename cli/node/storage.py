@@ -88,10 +88,12 @@ def resync(
     """Reset a stopped node's damaged chain store, so that it catches up from its peers when it starts.
 
     The whole chain is checked first, and an undamaged one is kept. A damaged store is renamed, not deleted.
-    Encrypted records, key shares and an intact vote log are kept.
+    Encrypted records, key shares and an intact vote log are kept. If the vault or the share store is absent, an empty
+    one is created, which the other custodians refill.
     """
     from consilium.node.stores.disk import (
         renew_stores,
+        replace_lost_stores,
         request_staging,
     )
 
@@ -106,11 +108,13 @@ def resync(
         if refusal.code != "store.sound":
             raise
         sound = f"{refusal.detail}. {refusal.entry.remedy}"  # not a failure: the node can start as it is
+    created = replace_lost_stores(config)
     if snapshot:
         request_staging(config)  # an undamaged chain stays in use until the snapshot arrives
+    said = f"{folder}: ready to synchronise; set aside: {', '.join(aside) or 'nothing'}"
     return Answer(
-        {"folder": str(folder), "set_aside": aside, "sound": bool(sound)},
-        sound or f"{folder}: ready to synchronise; set aside: {', '.join(aside) or 'nothing'}",
+        {"folder": str(folder), "set_aside": aside, "sound": bool(sound), "created": created},
+        f"{said}; created empty: {', '.join(created)}" if created else sound or said,
     )
 
 

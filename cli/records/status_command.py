@@ -32,9 +32,7 @@ app = group()
 @unsigned
 async def status(
     session: Session,
-    records: Annotated[
-        list[bytes] | None, argument("[RECORD]...", "The records' ids.", parser=identifier("a record's id"))
-    ] = None,
+    records: Annotated[list[str] | None, argument("[RECORD]...", "The records' ids.")] = None,
     patient: Annotated[bytes | None, variant(options.Patient, "Show all records of this patient.")] = None,
     wait_s: Annotated[
         int | None, option("--wait SECONDS", "Wait until all are durable, and fail after this time.", min=0)
@@ -46,7 +44,7 @@ async def status(
     """
     if bool(records) == (patient is not None):
         raise typer.BadParameter("give either the records' ids or --patient")
-    asked = list(records or ())
+    asked = list(map(identifier("a record's id"), records or ()))
     if patient is not None:
         await require_known(session.rpc, patient)
         asked = [line.record for line in await records_of(session.rpc, patient) if line.visible]

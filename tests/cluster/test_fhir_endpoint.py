@@ -150,7 +150,9 @@ async def test_without_the_network_a_clinic_has_its_own_records() -> None:
             assert [one["resource"]["resourceType"] for one in found["entry"][:-1]] == [
                 "Patient",
                 "Condition",
+                "OperationOutcome",
             ]
+            assert found["entry"][-2]["resource"]["issue"][0]["code"] == "incomplete"
             cluster.heal()
             async with asyncio.timeout(60):
                 while (await endpoint.get(asked))["total"] < 11:  # noqa: ASYNC110

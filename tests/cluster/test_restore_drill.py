@@ -161,6 +161,8 @@ async def test_a_lost_institution_is_restored_with_one_command(
             newcomer = written["entry"][0]["response"]["location"].split("/")[1]
             lost = written["entry"][1]["response"]["location"].split("/")[1]
             await anchored(endpoint, f"Observation/{lost}")
+            durable = ("records", "status", lost, "--node", west, "--wait", "120")
+            await command(*durable)
         await asyncio.to_thread(network.kill, "west")
         await command(
             "gateway", "clients", "remove", "stolen"
@@ -186,10 +188,10 @@ async def test_a_lost_institution_is_restored_with_one_command(
         async with endpoint_at(west, doctor.identity, environment) as endpoint:
             assert await fhir_answers(endpoint, patient, subscription) == resources
             assert await record_pulse(endpoint, taker, patient, 90) > last_event
-            status, listed = await consilium("backup", "missing", str(west))
-            missing = {one["record"]: one for one in listed["missing"]}
-            assert (status, missing[lost]["lacks"]) == (1, ["envelope", "key share"])
-            assert {one["patient"] for one in missing.values()} == {newcomer}
+            # The other custodians supply the envelope and the key share that the backup lacks.
+            await command(*durable)
+            _, listed = await consilium("backup", "missing", str(west))
+            assert lost not in {one["record"] for one in listed["missing"]}
             again = await send(endpoint, "POST", "", chart(2), 200)
             assert again["entry"][0]["response"]["location"].split("/")[1] == newcomer
         await command("database", "check", west)
