@@ -653,6 +653,14 @@ class GatewaySection(Section, frozen=True):
             max_length=64, description='Web origins whose pages may call it, such as "https://app.example".'
         ),
     ] = []
+    reviewers: Annotated[
+        list[Annotated[str, Meta(pattern="^[0-9a-fA-F]{32}$")]],
+        Meta(
+            max_length=1_024,
+            description="The ids of the practitioners who may use the review queue in the portal. They see received "
+            "content without a patient's consent (docs/guides/operators/review.md).",
+        ),
+    ] = []
     hook_networks: Annotated[
         list[Host],
         Meta(

@@ -28,6 +28,7 @@ from consilium.gateway.charts.chart import Charts
 from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.gateway.consent import routes as deciding
 from consilium.gateway.consent.accounting import AccountingCache
+from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
@@ -36,6 +37,7 @@ from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.metrics import add_metrics
 from consilium.gateway.rest.senders import SENDERS
+from consilium.gateway.review.routes import ReviewRoutes
 from consilium.gateway.search import routes as searching
 from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
 from consilium.gateway.shared.upkeep import periodically
@@ -156,6 +158,7 @@ async def serve(
     )
     exports = stores.bulk.exports
     charts.followers += [exports, accountings]
+    trail = own.audit.trail if own.audit else None
     subscriptions = await asyncio.to_thread(
         Subscriptions,
         database,
@@ -169,7 +172,13 @@ async def serve(
         base=own.url,
         networks=settings.hook_networks,
         is_tried=smart is None,
+        audit=trail,
     )
+    review = None
+    if smart is not None:
+        review = await asyncio.to_thread(
+            ReviewRoutes, smart.at_portal, settings.reviewers, session, database, own.road, trail
+        )
     health = partial(_health, session.rpc, charts, database)
     routes = routes_of(
         askers,
@@ -180,6 +189,7 @@ async def serve(
         deciding.routes(askers, stores.proposals, accountings, stores.shared_accountings),
         StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
         desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
+        review.routes() if review else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
         stores.bulk.routes(askers, stores.charts),
         writing.routes(askers, stores.senders, stores.writer),
@@ -202,7 +212,7 @@ async def serve(
     )
     app[searching.CURSORS] = stores.cursors
     app[SENDERS] = stores.senders
-    add_metrics(app, health, *([own.audit.metrics] if own.audit else []))
+    add_metrics(app, health, BacklogMetrics(database), *([own.audit.metrics] if own.audit else []))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     watch = RevocationWatcher(session.rpc, session.chain_id, charts)

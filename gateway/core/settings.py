@@ -32,5 +32,9 @@ class Settings(Protocol):
         """The private networks to which webhooks may be delivered."""
 
     @property
+    def reviewers(self) -> list[str]:
+        """The ids of the practitioners who may use the review queue."""
+
+    @property
     def memory_bytes(self) -> int:
         """The memory limit for all cached charts."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -9,16 +10,20 @@ from aiohttp import hdrs, web
 from prometheus_client import CollectorRegistry, Counter, Gauge, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
+from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.runtime.process_metrics import add_process_metrics
 
 
 def add_metrics(
-    app: web.Application, health: Callable[[], Awaitable[dict[str, Any]]], *others: CollectorRegistry
+    app: web.Application,
+    health: Callable[[], Awaitable[dict[str, Any]]],
+    backlog: BacklogMetrics,
+    *others: CollectorRegistry,
 ) -> None:
-    """Count the application's responses, and serve these counts with the figures of `health` and `others`."""
+    """Count the application's responses, and serve these counts with the figures of the other arguments."""
     registry = CollectorRegistry()
     add_process_metrics(registry)
-    for other in others:
+    for other in (backlog.registry, *others):
         registry.register(other)
     responses = Counter(
         "consilium_gateway_responses", "HTTP responses, by status code.", ["status"], registry=registry
@@ -33,7 +38,7 @@ def add_metrics(
         responses.labels(str(response.status)).inc()
 
     async def scrape(request: web.Request) -> web.StreamResponse:
-        figures = await health()
+        figures, _ = await asyncio.gather(health(), backlog.refresh())
         for name, gauge in gauges.items():
             gauge.set(figures[name])
         return web.Response(body=generate_latest(registry), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})

@@ -13,7 +13,7 @@ import { addTexts } from "./parts/language.js";
 /**
  * @typedef {"patient" | "staff" | "everybody"} Who
  * @typedef {{name: string, element: string, load: () => Promise<unknown>, isOwn?: boolean, isHidden?: boolean, isOffline?: boolean,
- *   group?: string, isFor?: (session: import("../client/session.js").Session) => Promise<boolean>}} Listed `isHidden`: not in the
+ *   group?: string, isFor?: (session: import("../client/session.js").Session, shift?: import("./shift/shift.js").Shift) => Promise<boolean>}} Listed `isHidden`: not in the
  *   navigation, other pages lead there. `isOwn`: about who is logged in, also where they speak for others. `isOffline`: opens without
  *   a node, then with no session. `isFor`: whether somebody gets it at all. `group`: the menu entry that the page shares with others (menu.ts)
  * @typedef {{pages: Listed[], texts?: Record<string, Record<string, any>>}} Area `texts` are left out where they are among the shell's
@@ -39,12 +39,13 @@ const EMERGENCY = { everybody: () => import("./emergency/index.js") };
 
 /**
  * The pages for somebody, with their words at hand. Without a session those of all applications: nobody says yet which run.
- * @param {Who} who @param {import("../client/session.js").Session | null} [session] @returns {Promise<Listed[]>}
+ * @param {Who} who @param {import("../client/session.js").Session | null} [session]
+ * @param {import("./shift/shift.js").Shift} [shift] @returns {Promise<Listed[]>}
  */
-export async function pagesFor(who, session = null) {
+export async function pagesFor(who, session = null, shift = undefined) {
   const bringing = applications.filter(({ areas }) => areas[who]);
   const runs = session && bringing.length ? await running(session) : null;
-  const own = [OWN, EMERGENCY].flatMap((one) => (one[who] ? [pagesOf(one[who], session)] : []));
+  const own = [OWN, EMERGENCY].flatMap((one) => (one[who] ? [pagesOf(one[who], session, shift)] : []));
   const theirs = bringing.filter(({ name }) => !runs || runs.has(name)).map(async ({ name, areas }) => {
     try {
       const pages = await pagesOf(areas[who], session);
@@ -59,11 +60,11 @@ export async function pagesFor(who, session = null) {
   return [...new Map((await Promise.all([...own, ...theirs])).flat().map((page) => [page.name, page])).values()];
 }
 
-/** @param {() => Promise<Area>} area @param {import("../client/session.js").Session | null} session */
-async function pagesOf(area, session) {
+/** @param {() => Promise<Area>} area @param {import("../client/session.js").Session | null} session @param {import("./shift/shift.js").Shift} [shift] */
+async function pagesOf(area, session, shift) {
   const { pages, texts } = await area();
   if (texts) addTexts(texts);
-  const areFor = await Promise.all(pages.map(({ isFor }) => !isFor || !session || isFor(session)));
+  const areFor = await Promise.all(pages.map(({ isFor }) => !isFor || !session || isFor(session, shift)));
   return pages.filter((_, i) => areFor[i]);
 }
 

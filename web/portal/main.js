@@ -94,7 +94,7 @@ class Portal extends Part {
   /** @param {import("./shift/shift.js").Shift} shift */
   async work(shift) {
     await import("./place.js");
-    this.pages = (await Promise.all([pagesFor("staff", shift.session), pagesFor("everybody", shift.session)])).flat();
+    this.pages = (await Promise.all([pagesFor("staff", shift.session, shift), pagesFor("everybody", shift.session)])).flat();
     [this.shift, this.session, this.isPatient] = [shift, shift.session, false];
     this.#stir();
     this.#begin();

@@ -70,6 +70,10 @@ export default {
   "glass.again": "Mit jemand anderem neu beginnen",
   "glass.waits": "Sie haben unterschrieben. Die Akte öffnet sich, sobald die andere Person es getan hat.",
 
+  "queue.nav": "Prüfliste",
+  "queue.title": "Prüfliste",
+  "queue.lead": "Nachrichten und Befunde, die Ihre Einrichtung erhalten hat und die nicht vollständig in einer Akte stehen.",
+
   "handover.nav": "Übergabe",
   "handover.title": "Übergabe",
   "handover.lead": "Schreiben Sie auf, was die nächste Schicht wissen muss. Übergaben bleiben in Ihrer Einrichtung und werden nach drei Tagen gelöscht.",

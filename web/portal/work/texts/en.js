@@ -70,6 +70,10 @@ export default {
   "glass.again": "Begin again with another colleague",
   "glass.waits": "You have signed. The chart opens as soon as your colleague has.",
 
+  "queue.nav": "Review queue",
+  "queue.title": "Review queue",
+  "queue.lead": "Messages and records that your institution has received, and that are not completely in a chart.",
+
   "handover.nav": "Hand over",
   "handover.title": "Hand over",
   "handover.lead": "Write what the next shift needs to know about each patient. Handovers stay in your institution, and are deleted after three days.",

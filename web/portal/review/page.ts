@@ -1,0 +1,41 @@
+// The review queue: `#/queue` lists the open items, `#/queue/discarded/120` a later page of others, and `#/queue/7` shows one item.
+
+import { html, nothing, type TemplateResult } from "lit";
+import { moment, t } from "../parts/language.js";
+import { Page } from "../parts/page.js";
+import { type Item, listItems, type Listing, readItem, type State, type Summary } from "./api.ts";
+import "./item.ts";
+import { word } from "./words.ts";
+
+const STATES: State[] = ["open", "resolved", "discarded"];
+
+const row = (item: Summary): TemplateResult => html`<li>
+  <a href="#/queue/${item.id}">${t("queue.heading", { id: String(item.id), kind: word("kind", item.kind) })}</a>
+  <p class="written">${item.label}</p>
+  <p class="soft written"><span lang="en">${item.message}</span> ${t("queue.since", { when: moment(item.held_ms) })}</p>
+</li>`;
+
+class QueuePage extends Page {
+  #shown: Item | Listing | undefined;
+
+  get #state(): State {
+    return STATES.find((state) => state === this.path[0]) ?? "open";
+  }
+
+  override async load(): Promise<void> {
+    const [first = "", after = "0"] = this.path;
+    this.#shown = await (/^\d+$/.test(first) ? readItem(this.shift.fhir, Number(first)) : listItems(this.shift.fhir, this.#state, after));
+  }
+
+  override view(): unknown {
+    const shown = this.#shown;
+    if (!shown) return nothing;
+    if ("id" in shown) return html`<cs-queue-item .fhir=${this.shift.fhir} .item=${shown}></cs-queue-item>`;
+    return html`<nav class="tabs" aria-label=${t("queue.states")}>${STATES.map((state) => html`
+        <a href="#/queue/${state}" aria-current=${state === this.#state ? "page" : "false"}>${t(`queue.tab.${state}`, { count: shown.open })}</a>`)}
+      </nav>
+      ${shown.items.length ? html`<ul class="rows">${shown.items.map(row)}</ul>` : html`<p>${t(`queue.none.${this.#state}`)}</p>`}
+      ${shown.next === null ? nothing : html`<div class="buttons"><a class="button second" href="#/queue/${this.#state}/${shown.next}">${t("queue.more")}</a></div>`}`;
+  }
+}
+customElements.define("cs-queue", QueuePage);
