@@ -1,4 +1,4 @@
-"""Count what has been accepted and is not in a chart yet. The counts identify nobody, so they need no key."""
+"""Count what has been accepted and is not in a chart yet. Counting needs no key."""
 
 from __future__ import annotations
 

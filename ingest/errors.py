@@ -63,13 +63,13 @@ AREAS: Final = {
             "Export it as FHIR R4 (4.0.1). Most systems have a URL or setting for each release.",
         ),
         "bundle.person_differs": CatalogueEntry(
-            "The file's medical record number belongs to a known patient, but the birth date, sex or name "
+            "The medical record number belongs to a known patient, but the birth date, sex or name "
             "does not match.",
             "Check the chart, then import the file separately. Use `--confirm-person REASON` if it is the "
             "same person, and otherwise `--patient ID` or `--patient new`.",
         ),
         "bundle.person_unclear": CatalogueEntry(
-            "The file's patient cannot be matched to an account with certainty.",
+            "The patient cannot be matched to an account with certainty.",
             "Import the file separately and specify the patient as the message describes.",
         ),
         "bundle.several_patients": CatalogueEntry(

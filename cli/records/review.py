@@ -32,7 +32,7 @@ from consilium.runtime.files import SECRET_MODE
 if TYPE_CHECKING:
     from consilium.database import Database
     from consilium.gateway.app.sidecar import SidecarConnections
-    from consilium.gateway.review.desk import ReviewDesk
+    from consilium.gateway.review.service import ReviewService
     from consilium.ingest.review.items import Item
 
 LISTED_MAX: Final = 200
@@ -118,7 +118,7 @@ def show(
     from consilium.ingest.review.store import ReviewQueue
 
     with database_of(node) as database:
-        view = asyncio.run(_desk(database, "").show(number))
+        view = asyncio.run(_service(database, "").show(number))
         if original is not None:
             write_new(original, ReviewQueue(database).original(number), SECRET_MODE)
     return Answer(view, Group(*_sections(view)))
@@ -160,23 +160,23 @@ def correct(
         )
     edited = None if original is None else read_given(original, ORIGINAL_BYTES_MAX)
 
-    async def offline(desk: ReviewDesk) -> dict[str, Any]:
-        done = desk.reject(number, reason) if edited is None else desk.edit(number, edited, reason)
-        return await desk.view(await done)
+    async def offline(service: ReviewService) -> dict[str, Any]:
+        done = service.reject(number, reason) if edited is None else service.edit(number, edited, reason)
+        return await service.view(await done)
 
     async def online() -> dict[str, Any]:
         async with _connected(node) as at_node:
-            desk, session = await asyncio.to_thread(_desk, at_node.database, by), at_node.institution
+            service, session = await asyncio.to_thread(_service, at_node.database, by), at_node.institution
             if patient is None:
-                return await desk.view(await desk.confirm(number, reason, session))
-            item = await desk.assign(number, patient, reason, session)
-            return await desk.view(item) if edited is None else await offline(desk)
+                return await service.view(await service.confirm(number, reason, session))
+            item = await service.assign(number, patient, reason, session)
+            return await service.view(item) if edited is None else await offline(service)
 
     if patient is not None or confirm_merge:
         view = asyncio.run(online())
     else:
         with database_of(node) as database:
-            view = asyncio.run(offline(_desk(database, by)))
+            view = asyncio.run(offline(_service(database, by)))
     advice = f"\nRecord it with: consilium review replay {number}" if "replay" in view["actions"] else ""
     return Answer(view, _result_line(view) + advice)
 
@@ -197,9 +197,9 @@ def replay(
     async def run() -> list[dict[str, Any]]:
         async with _connected(node) as at_node:
             database, senders = at_node.database, SenderProfiles.of(at_node.database.config)
-            desk, queue = await asyncio.to_thread(lambda: (_desk(database, by), ReviewQueue(database)))
+            service, queue = await asyncio.to_thread(lambda: (_service(database, by), ReviewQueue(database)))
             replayer = await asyncio.to_thread(Replayer, queue, at_node.road, at_node.institution, senders)
-            return await _each(report, numbers, lambda number: desk.replay(number, reason, replayer))
+            return await _each(report, numbers, lambda number: service.replay(number, reason, replayer))
 
     done = asyncio.run(run())
     status = ExitStatus.REFUSED if any(one["state"] == "open" for one in done) else ExitStatus.OK
@@ -215,8 +215,8 @@ def discard(
 ) -> Answer:
     """Close items without recording them. Their originals are kept, so they can still be replayed."""
     with database_of(node) as database:
-        desk = _desk(database, by)
-        done = asyncio.run(_each(report, numbers, lambda number: desk.discard(number, reason)))
+        service = _service(database, by)
+        done = asyncio.run(_each(report, numbers, lambda number: service.discard(number, reason)))
     return Answer(done, "\n".join(map(_result_line, done)))
 
 
@@ -236,10 +236,10 @@ async def _each(
     return done
 
 
-def _desk(database: Database, by: str) -> ReviewDesk:
-    """Return the desk of the person at the terminal. A running gateway delivers its audit events."""
+def _service(database: Database, by: str) -> ReviewService:
+    """Return the service of the person at the terminal. A running gateway delivers its audit events."""
     from consilium.gateway.audit.trail import AuditTrail
-    from consilium.gateway.review.desk import ReviewDesk, Reviewer
+    from consilium.gateway.review.service import Reviewer, ReviewService
     from consilium.ingest.review.store import ReviewQueue
 
     try:
@@ -249,7 +249,7 @@ def _desk(database: Database, by: str) -> ReviewDesk:
     config, wallet, audit = database.config, database.wallet, None
     if config is not None and wallet is not None and config.telemetry.audit_address:
         audit = AuditTrail(database, wallet.identity)
-    return ReviewDesk(ReviewQueue(database), Reviewer(f"{one_line(by)}, as {user}" if by else user), audit)
+    return ReviewService(ReviewQueue(database), Reviewer(f"{one_line(by)}, as {user}" if by else user), audit)
 
 
 @asynccontextmanager

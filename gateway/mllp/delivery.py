@@ -179,7 +179,7 @@ class MessageDelivery:
 
 
 def is_retryable(refusal: Refused) -> bool:
-    """Return whether an error lies with the receiver, so that the same content may be accepted later."""
+    """Return whether the receiver caused an error, so that the same content may be accepted later."""
     return refusal.code in _RETRYABLE or is_transient_error(refusal)
 
 

@@ -60,13 +60,13 @@ class Replayer:
     """Replays items through the ingestion queue. The constructor blocks on the database."""
 
     def __init__(
-        self, queue: ReviewQueue, road: IngestionQueue, session: Session, senders: SenderProfiles
+        self, queue: ReviewQueue, ingestion: IngestionQueue, session: Session, senders: SenderProfiles
     ) -> None:
         self._queue = queue
-        self._road = road
+        self._ingestion = ingestion
         self._senders = senders
         self._messages = MessageDelivery(
-            road, RecordIds(session.wallet.root), ActiveRecordStore(queue.database), senders
+            ingestion, RecordIds(session.wallet.root), ActiveRecordStore(queue.database), senders
         )
 
     async def replay(self, item: Item) -> Replayed:
@@ -145,14 +145,14 @@ class Replayer:
         if account is not None:
             changes = await asyncio.to_thread(redirected, changes, account)
         batch = IngestionBatch(_key(item, changes), source, tuple(changes), choice=choice)
-        return await self._road.take(batch)
+        return await self._ingestion.take(batch)
 
     async def _settled(self, batches: Sequence[AcceptedBatch]) -> list[AcceptedBatch]:
         found = list(batches)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SETTLE_TIMEOUT_S):
                 for index, batch in enumerate(batches):
-                    found[index] = await self._road.settled(batch.key) or batch
+                    found[index] = await self._ingestion.settled(batch.key) or batch
         return found
 
 

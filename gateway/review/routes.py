@@ -22,8 +22,8 @@ from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.review import views
-from consilium.gateway.review.desk import ReviewDesk, Reviewer
 from consilium.gateway.review.replay import Replayer
+from consilium.gateway.review.service import Reviewer, ReviewService
 from consilium.gateway.staff.routes import ROOT, person
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
@@ -60,14 +60,14 @@ class ReviewRoutes:
         reviewers: Collection[str],
         institution: Session,
         database: Database,
-        road: IngestionQueue,
+        ingestion: IngestionQueue,
         audit: AuditTrail | None,
     ) -> None:
         self._askers = askers
         self._reviewers = frozenset(one.lower() for one in reviewers)
         self._institution = institution
         self._queue = ReviewQueue(database)
-        self._replayer = Replayer(self._queue, road, institution, SenderProfiles.of(database.config))
+        self._replayer = Replayer(self._queue, ingestion, institution, SenderProfiles.of(database.config))
         self._audit = audit
 
     def routes(self) -> list[web.RouteDef]:
@@ -85,7 +85,7 @@ class ReviewRoutes:
         return private_json_response({"is_reviewer": asker.session.identity.hex() in self._reviewers})
 
     async def _list(self, request: web.Request) -> web.Response:
-        await self._desk(request)
+        await self._service(request)
         try:
             asked = msgspec.convert(dict(request.query), PageRequest, strict=False)
         except msgspec.ValidationError as error:
@@ -101,22 +101,22 @@ class ReviewRoutes:
         )
 
     async def _show(self, request: web.Request) -> web.Response:
-        desk = await self._desk(request)
-        return private_json_response(await desk.show(int(request.match_info["number"])))
+        service = await self._service(request)
+        return private_json_response(await service.show(int(request.match_info["number"])))
 
     async def _decide(self, request: web.Request) -> web.Response:
-        desk = await self._desk(request)
+        service = await self._service(request)
         asked = await read_value(request, DecisionRequest)
         return private_json_response(
-            await desk.view(await self._act(desk, int(request.match_info["number"]), asked))
+            await service.view(await self._act(service, int(request.match_info["number"]), asked))
         )
 
-    async def _act(self, desk: ReviewDesk, number: int, asked: DecisionRequest) -> Item:
+    async def _act(self, service: ReviewService, number: int, asked: DecisionRequest) -> Item:
         match asked.action:
             case "assign":
                 if not asked.account:
                     raise Refused("gateway.bad_request", "account: expected a patient's id")
-                return await desk.assign(
+                return await service.assign(
                     number, bytes.fromhex(asked.account), asked.reason, self._institution
                 )
             case "edit":
@@ -124,21 +124,21 @@ class ReviewRoutes:
                 is_message = item.description.format == items.HL7V2
                 # A browser's text field turns every segment terminator into a line feed.
                 text = asked.original.replace("\n", "\r") if is_message else asked.original
-                return await desk.edit(number, text.encode(), asked.reason)
+                return await service.edit(number, text.encode(), asked.reason)
             case "confirm":
-                return await desk.confirm(number, asked.reason, self._institution)
+                return await service.confirm(number, asked.reason, self._institution)
             case "reject":
-                return await desk.reject(number, asked.reason)
+                return await service.reject(number, asked.reason)
             case "replay":
-                return await desk.replay(number, asked.reason, self._replayer)
+                return await service.replay(number, asked.reason, self._replayer)
             case "discard":
-                return await desk.discard(number, asked.reason)
+                return await service.discard(number, asked.reason)
 
-    async def _desk(self, request: web.Request) -> ReviewDesk:
+    async def _service(self, request: web.Request) -> ReviewService:
         """Authenticate a reviewer. The ledger does not decide these reads, so this checks for a suspension."""
         asker = await person(request, self._askers)
         who = asker.session.identity
         if who.hex() not in self._reviewers:
             raise Refused("review.not_a_reviewer")
         await CertifiedState(self._institution.rpc).judge(lambda state: identity.require(state, who))
-        return ReviewDesk(self._queue, Reviewer(asker.name or "a practitioner", who), self._audit)
+        return ReviewService(self._queue, Reviewer(asker.name or "a practitioner", who), self._audit)

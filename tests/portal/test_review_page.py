@@ -111,7 +111,9 @@ async def test_a_reviewer_and_an_operator_empty_the_queue(
 
     shown = await command("review", "show", conflict["id"], "--node", node)
     assert [one["by"] for one in shown["decisions"]] == [f"Lee ({lee.identity.hex()})"] * 2
-    await command("review", "discard", unknown["id"], "--node", node, "--reason", "Master files", "--by", "Kim")
+    await command(
+        "review", "discard", unknown["id"], "--node", node, "--reason", "Master files", "--by", "Kim"
+    )
     await command("review", "replay", partly["id"], "--node", node, status=1)
     copy = tmp_path / "copy.ndjson"
     await command("review", "show", partly["id"], "--node", node, "--original", copy)

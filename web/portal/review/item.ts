@@ -32,7 +32,7 @@ function facts(item: Item): TemplateResult {
 function problems({ details }: Item): TemplateResult | typeof nothing {
   if (!details.length) return nothing;
   return html`<h3>${t("queue.problems")}</h3><ul class="rows">${details.map((one) => html`<li>
-    <p class="written"><span class="code">${one.location}</span> <span lang="en">${one.reason}</span></p>
+    <p><span class="code">${one.location}</span> <span lang="en">${one.reason}</span></p>
     ${one.value ? html`<p class="written code">${one.value}</p>` : nothing}</li>`)}</ul>`;
 }
 

@@ -50,7 +50,7 @@ class Reviewer:
         return self.name if self.practitioner is None else f"{self.name} ({self.practitioner.hex()})"
 
 
-class ReviewDesk:
+class ReviewService:
     """One reviewer's access to the queue. Methods raise Refused `review.*` or `database.*`.
 
     Decisions are made one at a time, across all of the institution's processes.

@@ -17,9 +17,9 @@ from consilium.gateway.mllp.frames import Frame
 from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
-from consilium.gateway.review.desk import ReviewDesk, Reviewer
 from consilium.gateway.review.redirection import redirected
 from consilium.gateway.review.replay import Replayer
+from consilium.gateway.review.service import Reviewer, ReviewService
 from consilium.ingest import backlog
 from consilium.ingest.queue.api import Change
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
@@ -57,7 +57,7 @@ class Office:
         self.hospital, self.session, database = hospital, hospital.care.north, hospital.database
         self.queue = ReviewQueue(database)
         self.trail = AuditTrail(database, self.session.identity)
-        self.desk = ReviewDesk(self.queue, Reviewer("Ann", b"A" * 16), self.trail)
+        self.service = ReviewService(self.queue, Reviewer("Ann", b"A" * 16), self.trail)
         self.replayer = Replayer(self.queue, hospital.road, self.session, NO_PROFILES)
         names, store = RecordIds(self.session.wallet.root), ActiveRecordStore(database)
         self.handler = MessageHandler(hospital.road, names, store, wall_ms, lambda claim: None)
@@ -82,7 +82,7 @@ class Office:
         return [len(await records_of(self.session.rpc, one)) for one in accounts]
 
     async def replay(self, number: int = 1):
-        return await self.desk.replay(number, "", self.replayer)
+        return await self.service.replay(number, "", self.replayer)
 
 
 @pytest.fixture
@@ -98,7 +98,7 @@ async def test_a_result_under_another_patients_number_goes_where_the_reviewer_sa
     assert (await office.replay()).state is State.OPEN
     assert await office.count(nora, ines) == before
 
-    await office.desk.assign(1, ines, "The ward confirmed it", office.session)
+    await office.service.assign(1, ines, "The ward confirmed it", office.session)
     unfinished = office.queue.get(1)
     assert (await office.replayer.replay(unfinished)).is_complete  # A crash before the decision is stored.
     after = await office.count(nora, ines)
@@ -109,7 +109,7 @@ async def test_a_result_under_another_patients_number_goes_where_the_reviewer_sa
 
     assert "|W|" not in await office.send(result("9.1", person=NORA, number=2))
     assert (await office.count(ines))[0] == after[1], "the number still belongs to Nora"
-    history = (await office.desk.show(1))["decisions"]
+    history = (await office.service.show(1))["decisions"]
     assert [(one["action"], one["reason"]) for one in history] == [
         ("replay", ""),
         ("assign", "The ward confirmed it"),
@@ -126,7 +126,7 @@ async def test_a_result_under_another_patients_number_goes_where_the_reviewer_sa
 async def test_confirming_the_patient_also_admits_their_later_messages(office):
     nora = await office.admit(NORA)
     await office.send(result(person=MIXED_UP))
-    await office.desk.assign(1, nora, "She has changed her name", office.session)
+    await office.service.assign(1, nora, "She has changed her name", office.session)
     before = await office.count(nora)
     assert (await office.replay()).state is State.RESOLVED
     assert await office.count(nora) > before
@@ -137,14 +137,14 @@ async def test_an_edited_original_is_replayed_and_a_discarded_item_can_return(of
     await office.admit(NORA)
     sent = result(person=MIXED_UP)
     await office.send(sent)
-    await office.desk.edit(1, b"no message", "A slip")
+    await office.service.edit(1, b"no message", "A slip")
     assert (await office.replay()).state is State.OPEN
-    await office.desk.edit(1, result(person=INES).encode(), "The right number")
+    await office.service.edit(1, result(person=INES).encode(), "The right number")
     with pytest.raises(Refused, match=r"review\.no_reason"):
-        await office.desk.discard(1, " ")
-    await office.desk.discard(1, "By mistake")
+        await office.service.discard(1, " ")
+    await office.service.discard(1, "By mistake")
     with pytest.raises(Refused, match=r"review\.wrong_action"):
-        await office.desk.discard(1, "Again")
+        await office.service.discard(1, "Again")
     assert (await office.replay()).state is State.RESOLVED
     assert len(list(office.wallets.accounts())) == 2
     assert office.queue.original(1) == sent.encode()
@@ -155,23 +155,23 @@ async def test_a_confirmed_merge_closes_once_the_accounts_are_linked(office):
     wallet = office.wallets.of_account(nora).open(str)[0]
     for number in (1, 2):
         await office.send(message("ADT^A40", f"MRG|{INES[3]}", person=NORA, number=number))
-    shown = await office.desk.show(1)
+    shown = await office.service.show(1)
     assert (shown["merge"]["surviving"], shown["merge"]["other"]) == ([nora.hex()], [ines.hex()])
-    assert (await office.desk.reject(1, "They are sisters")).state is State.DISCARDED
+    assert (await office.service.reject(1, "They are sisters")).state is State.DISCARDED
     assert not await linking.links_of(office.session, wallet)
-    waiting = await office.desk.confirm(2, "Same card", office.session)
+    waiting = await office.service.confirm(2, "Same card", office.session)
     assert waiting.state is State.OPEN
     assert "consilium patients link --node" in waiting.decisions[-1].outcome
     await linking.link(office.session, wallet, office.wallets.of_account(ines).open(str)[0])
     await office.hospital.care.tick()
-    assert (await office.desk.confirm(2, "Linked", office.session)).state is State.RESOLVED
+    assert (await office.service.confirm(2, "Linked", office.session)).state is State.RESOLVED
 
 
 async def test_a_confirmed_change_of_number_keeps_the_account(office):
     nora = await office.admit(NORA)
     renumbered = NORA | {3: "60417^^^ELM^MR"}
     await office.send(message("ADT^A47", f"MRG|{NORA[3]}", person=renumbered))
-    await office.desk.confirm(1, "Admissions renumbered her", office.session)
+    await office.service.confirm(1, "Admissions renumbered her", office.session)
     await office.send(result(person=renumbered))
     assert list(office.wallets.accounts()) == [nora]
 
@@ -187,14 +187,14 @@ async def test_held_fhir_changes_can_go_to_another_account(office):
     )
     assert (await office.replay()).state is State.OPEN
     with pytest.raises(Refused, match=r"records\.not_a_patient"):
-        await office.desk.assign(1, office.session.identity, "No patient", office.session)
-    await office.desk.assign(1, bob, "It is Bob's", office.session)
+        await office.service.assign(1, office.session.identity, "No patient", office.session)
+    await office.service.assign(1, bob, "It is Bob's", office.session)
     assert (await office.replay()).state is State.RESOLVED
     assert await office.count(ada, bob) == [1, 2]
     office.queue.hold(
         Finding(b"2", items.IDENTITY_CONFLICT, SOURCE, "", items.CHANGES, original, accounts=[ada])
     )
-    await office.desk.assign(2, ada, "It is Ada after all", office.session)
+    await office.service.assign(2, ada, "It is Ada after all", office.session)
     assert (await office.replay(2)).state is State.RESOLVED
 
 
@@ -226,7 +226,7 @@ async def test_a_file_with_an_invalid_entry_is_held_and_completed(office, tmp_pa
     assert (await office.replay()).state is State.OPEN
     (ada,) = office.wallets.accounts()
     assert await office.count(ada) == [2]
-    await office.desk.edit(1, bundle("final"), "Corrected the status")
+    await office.service.edit(1, bundle("final"), "Corrected the status")
     assert (await office.replay()).state is State.RESOLVED
     assert await office.count(ada) == [3]
 
