@@ -38,18 +38,18 @@ async def needed_relays(
 
 
 async def further_custodians(
-    session: Session, asked: Sequence[RpcClient], heard: Mapping[EpochId, Collection[int]]
+    session: Session, asked: Sequence[RpcClient], answered: Mapping[EpochId, Collection[int]]
 ) -> list[RpcClient]:
     """Return clients that reach, through the session's node, the custodians that a caller did not name.
 
-    `heard` has the share indexes that have answered for each epoch that is still below its threshold.
+    `answered` has the share indexes that have answered for each epoch that is still below its threshold.
     """
     known = relayed(asked)
     lacking = {
         custodian: None
-        for place, epoch in (await _epochs(session, heard)).items()
+        for place, epoch in (await _epochs(session, answered)).items()
         for index, custodian in enumerate(epoch.custodians, 1)
-        if index not in heard[place] and custodian not in known
+        if index not in answered[place] and custodian not in known
     }
     entries = await session.states(identities.IDENTITIES, list(lacking)) if lacking else []
     return [

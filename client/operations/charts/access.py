@@ -433,8 +433,8 @@ async def _collect(
 
         if (found := await wait(spare)) is not None:
             return found
-        heard, lacking = await _below_threshold(known, answers)
-        clients += await routing.further_custodians(session, clients, heard)
+        indexes, lacking = await _below_threshold(known, answers)
+        clients += await routing.further_custodians(session, clients, indexes)
         further = range(len(custodians), len(clients))
         ask(further[:lacking])
         if (found := await wait(further[lacking:])) is not None:
@@ -484,10 +484,10 @@ async def _below_threshold(
     short: dict[routing.EpochId, set[int]] = {}
     most = 0
     for identifier, record in (await known.entries(list(indexes))).items():
-        heard = indexes[identifier]
-        if record is not None and (lacking := (await known.key(record)).threshold - len(heard)) > 0:
+        answered = indexes[identifier]
+        if record is not None and (lacking := (await known.key(record)).threshold - len(answered)) > 0:
             place = record.compartment, record.epoch
-            short[place], most = short.get(place, heard) & heard, max(most, lacking)
+            short[place], most = short.get(place, answered) & answered, max(most, lacking)
     return short, most
 
 

@@ -356,8 +356,8 @@ async def fetch(
     custodians = custodians or await institutions.all_nodes(session.rpc)
 
     async def further(sources: Sequence[_Source]) -> list[RpcClient]:
-        heard = {(known.compartment, known.epoch): {one.partial.index for one in sources}}
-        return await routing.further_custodians(session, custodians, heard)
+        answered = {(known.compartment, known.epoch): {one.partial.index for one in sources}}
+        return await routing.further_custodians(session, custodians, answered)
 
     attempts = reading.copy_attempts()
     while True:
