@@ -26,7 +26,6 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.node.mempool.submitter import OperationSubmitter
-from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
@@ -301,10 +300,17 @@ class Eraser:
         """Run until cancelled. Only a local fault ends the task."""
         while True:
             await self.round()
-            erased, due_s = self._erased, monotonic_s() + BACKOFF.delay_s(self._failures + 1)
-            await asyncio.sleep(BACKOFF.first_s)
-            while monotonic_s() < due_s and erased == self._erased:  # noqa: ASYNC110 - another thread erases
-                await asyncio.sleep(BACKOFF.first_s)
+            await self._pause()
+
+    async def _pause(self) -> None:
+        """Wait for the next round. A new erasure ends the longer pause that follows a failure."""
+        before, extra_s = self._erased, BACKOFF.delay_s(self._failures + 1) - BACKOFF.first_s
+
+        async def has_new() -> bool:
+            return self._erased != before
+
+        await asyncio.sleep(BACKOFF.first_s)
+        await Retry(first_s=BACKOFF.first_s, within_s=extra_s).poll(has_new)
 
     async def round(self) -> None:
         """Scrub deleted data, and attest the completed erasures."""

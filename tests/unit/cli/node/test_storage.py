@@ -28,7 +28,7 @@ def test_a_sound_chain_stays_unless_somebody_insists(tmp_path: Path) -> None:
         said: dict[str, object] = json.loads(answer.stdout)
         return said
 
-    assert resync() == {"folder": str(node.path), "set_aside": [], "sound": True}
+    assert resync() == {"folder": str(node.path), "set_aside": [], "sound": True, "created": []}
     assert [path.name for path in data.glob("chain*")] == [CHAIN_FOLDER]
     assert resync("--snapshot")["set_aside"] == []
     assert is_staging(node.config())
@@ -38,4 +38,5 @@ def test_a_sound_chain_stays_unless_somebody_insists(tmp_path: Path) -> None:
         "folder": str(node.path),
         "set_aside": [str(data / "chain.damaged-2")],
         "sound": False,
+        "created": [],
     }
