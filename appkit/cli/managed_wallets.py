@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from consilium.client import wallet as wallets
-from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import CONFIG_FILE, wallet_path
 from consilium.config.loader import Config, load_config
 from consilium.config.wallet_passphrase import is_external, wallet_passphrase
@@ -40,10 +39,10 @@ def open_managed_wallets(config: Config, passphrase: Callable[..., str]) -> Mana
     from consilium.database import open_database
     from consilium.database.managed_wallets import ManagedWallets
 
-    wallet = open_wallet(
+    secret = wallet_passphrase(
         config, lambda: passphrase(None, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
     )
-    return ManagedWallets(open_database(config, wallet))
+    return ManagedWallets(open_database(config, wallets.load(wallet_path(config), secret)))
 
 
 def external_passphrase(path: Path) -> str | None:

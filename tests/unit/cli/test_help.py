@@ -86,7 +86,8 @@ def test_the_examples_give_what_the_command_takes(name: str) -> None:
         if one.required and one.param_type_name == "option"
     ]
     for example in _examples(COMMANDS[tuple(name.split())]):
-        given = {word for word in shlex.split(example) if word.startswith("-") and word != "-"}
+        words = shlex.split(example.partition(" -- ")[0])  # `--` ends the options.
+        given = {word for word in words if word.startswith("-") and word != "-"}
         assert given <= known
         assert all(opts & given for opts in needed)
 
