@@ -1,6 +1,6 @@
 """Revoke the practitioners' keys that a copy of the database reveals.
 
-The endpoint stores the permanent key of each practitioner whom it enrolled, and everybody's session keys. A new
+The endpoint stores the permanent key of each practitioner whom it enrolled, and all session keys. A new
 permanent key derives from the institution's newest generation of keys, so it needs no storage.
 """
 

@@ -90,9 +90,12 @@ async def replace_keys(
     if is_supported:
         await store(_with_pending(wallet))
     old, new = await replace_signing_key(session, wallet, save)
-    others = [key for key in (await session.identity_of(session.identity)).keys if key != new]
-    for key in others if revoke_others else []:
-        await identity.revoke_key(session, key)
+    others = await _other_keys(session)
+    if revoke_others:
+        for key in others:
+            await identity.revoke_key(session, key)
+        if added := await _other_keys(session):
+            raise Refused("keys.unfinished", f"somebody has just added the signing key {added[0].hex()}")
     if is_supported:
         renewed = _activated(wallet)
         if (await session.identity_of(session.identity)).encryption_key != renewed.encryption_public:
@@ -103,6 +106,11 @@ async def replace_keys(
                 "wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; it still uses the old encryption key"
             )
     return Replacement(old, new, others, is_supported)
+
+
+async def _other_keys(session: Session) -> list[bytes]:
+    current = (await session.identity_of(session.identity)).keys
+    return [key for key in current if key != session.wallet.signing.public]
 
 
 async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) -> tuple[bytes, bytes]:

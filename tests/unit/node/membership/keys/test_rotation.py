@@ -23,6 +23,7 @@ from consilium.runtime.files import read_secret, write_atomically
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.memory.network import network
 from tests.unit.node.app.test_wiring import started
 
 pytestmark = pytest.mark.integration
@@ -91,6 +92,22 @@ async def test_the_encryption_keys_are_replaced_although_the_command_is_killed_a
             == new.encryption_public.hex()
             != old.encryption_public.hex()
         )
+
+
+async def test_before_protocol_version_five_only_the_signing_key_is_replaced(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(rotation, "OTHERS_S", 0.0)
+    async with network(by_first_release=True) as care:
+        held = HeldWallet(old := care.north.wallet)
+        session = Session(
+            care.rpc, care.harness.genesis, held, clock_ms=care.node.clock.now_ms, certified=True
+        )
+        done = await rotation.replace_keys(session, held, lambda before, after: after)
+        assert (done.revoked, done.has_new_encryption_keys) == (old.signing.public, False)
+        assert held.encoded().startswith(b"consilium wallet 4"), "the released program can still open it"
+        with pytest.raises(Refused, match=r"keys\.needs_upgrade"):
+            await rotation.require_supported(session)
 
 
 @pytest.mark.parametrize("written", [False, True])
