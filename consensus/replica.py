@@ -121,8 +121,10 @@ class Replica:
     @property
     def sealed_height(self) -> int:
         """The height above which this replica has sent no commit vote, according to its vote log."""
+        if self._round.promise.votes.prepared is not None:
+            return self.height
         promised = self._promised
-        if promised is None or promised.votes.prepared is None or promised.height < self.height:
+        if promised is None or promised.votes.prepared is None or promised.height <= self.height:
             return self.height - 1
         return promised.height
 

@@ -205,3 +205,12 @@ def test_whom_a_silent_replica_heard_at_its_height_is_not_taken_to_be_ahead_at_t
     assert any(isinstance(effect, SetTimer) and effect.kind is TimerKind.RESEND for effect in effects)
     effects = silent.step(Advanced(context_of(height=H + 1), False), NOW)
     assert not any(isinstance(effect, SetTimer) and effect.kind is TimerKind.RESEND for effect in effects)
+
+
+def test_a_commit_vote_raises_the_height_that_freshness_responses_report() -> None:
+    backup = replica()
+    backup.step(received(sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None)), NOW)
+    backup.step(BatchesHeld(BLOCK.hash), NOW)
+    assert (backup.phase, backup.sealed_height) == (Phase.PREPARING, H - 1)
+    backup.step(received(sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash)), NOW)
+    assert (backup.phase, backup.sealed_height) == (Phase.COMMITTING, H)
