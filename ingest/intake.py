@@ -39,6 +39,7 @@ from consilium.ingest.classification.table import Table
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
+from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
 from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import lost_records
@@ -349,6 +350,8 @@ class Intake:
                 ):
                     continue
                 await asyncio.to_thread(self._journal.finish, noted.bundle)
+            elif await may_have_lost_blocks(self._session) and not await self._is_complete(noted.bundle):
+                continue  # A recovery of the network discarded that import.
             raise Refused(
                 "records.imported_before", f"as bundle {noted.bundle.hex()} of patient {noted.patient.hex()}"
             )
@@ -390,6 +393,8 @@ class Intake:
         """
         owner = await asyncio.to_thread(self._whose.owner, file)
         patient, wallet = await self._account(owner)
+        if patient not in self._reconciled:
+            await forget_discarded(self._session, self._journal, patient)
         corrected = await self._writer.correct(patient)
         index = await self._index(patient, wallet)
         prepared = await self._classing.prepare(file.bundle, patient, index.birth_date)

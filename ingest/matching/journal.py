@@ -6,7 +6,7 @@ before it is sent, so that it can be resubmitted after a crash to learn its outc
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 import sqlalchemy as sa
@@ -239,6 +239,20 @@ class IntakeJournal:
                     for position, ids in enumerate(outdated.items(), first)
                 ]
                 transaction.upsert(CORRECTIONS, [common | row for row in rows])
+
+    def forget(self, identity: bytes, records: Collection[bytes]) -> None:
+        """Durably remove records' fingerprints, and the version replacements that they still owe."""
+        patient = self.database.patient_ref(identity)
+        with self.database.write() as transaction:
+            self._fence(transaction, patient)
+            of_patient = FINGERPRINTS.c.patient == patient
+            for row in transaction.execute(FINGERPRINTS.select().where(of_patient)).all():
+                stored = transaction.unpack(row.fingerprints, list[RecordFingerprint])
+                if (kept := [one for one in stored if one.record not in records]) != stored:
+                    update = FINGERPRINTS.update().where(of_patient, FINGERPRINTS.c.position == row.position)
+                    transaction.execute(update.values(fingerprints=transaction.pack(patient, kept)))
+            owed = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
+            transaction.execute(owed, [{"of": self._record(one)} for one in records])
 
     def corrections(self, identity: bytes) -> dict[bytes, bytes]:
         """Map each new version to the record that it must still replace, for finished imports, oldest first."""

@@ -249,6 +249,30 @@ async def test_a_run_that_was_cut_off_is_begun_again(care: MemoryNetwork, tmp_pa
     await take.take(file)
 
 
+@pytest.fixture
+async def recovered():
+    """The same network as `care`, without the blocks that a test adds to that."""
+    async with empty_network() as made:
+        yield made
+
+
+async def test_a_file_that_a_recovery_discarded_is_imported_again(care, recovered, tmp_path, monkeypatch):
+    ada, file = Wallet.create("Ada", "patient"), _checked(tmp_path, "a.json", generate_bundle(1, 5))
+    await _intake(care, tmp_path, ada).take(file)
+    status = recovered.rpc.status
+
+    async def status_after_recovery():
+        return {**await status(), "recovery": {"may_have_lost_blocks": True}}
+
+    monkeypatch.setattr(recovered.rpc, "status", status_after_recovery)
+    await _intake(recovered, tmp_path, ada).require_importable(file)
+    assert (await _intake(recovered, tmp_path, ada).take(file)).known == 0
+    assert len(await records_of(recovered.rpc, ada.identity)) == len(await records_of(care.rpc, ada.identity))
+    with pytest.raises(Refused, match=r"records\.imported_before"):
+        await _intake(recovered, tmp_path, ada).require_importable(file)
+    assert (await _intake(recovered, tmp_path, ada).take(file)).known > 0
+
+
 async def test_a_run_that_never_heard_of_its_success_is_not_repeated(
     care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
