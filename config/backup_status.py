@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded, write_atomically
 
@@ -14,6 +15,9 @@ FILE: Final = "backup.json"
 RESTORED_FILE: Final = "database.restored"
 """A marker in the data folder: the node has not yet applied the ledger's erasures to the restored database."""
 BYTES_MAX: Final = 16 * 1024 * 1024
+HOUR_MS: Final = 3_600_000
+OVERDUE_MS: Final = 26 * HOUR_MS
+"""A daily backup has two hours to finish and to be verified."""
 
 
 class BackupStatus(msgspec.Struct, frozen=True):
@@ -40,6 +44,28 @@ def read_status(data_dir: Path) -> BackupStatus:
         return msgspec.json.decode(read_bounded(data_dir / FILE, BYTES_MAX), type=BackupStatus)
     except (Refused, msgspec.DecodeError):
         return BackupStatus()
+
+
+def verified_or_configured_ms(config: Config) -> int | None:
+    """Return when the newest verified backup was taken, or else when the backup key was written.
+
+    The result is None if backups are not configured.
+    """
+    if not config.backup.target:
+        return None
+    if verified_ms := read_status(config.data_dir).verified_ms:
+        return verified_ms
+    try:
+        return (config.folder / config.backup.key_file).stat().st_mtime_ns // 1_000_000
+    except OSError:
+        return 0
+
+
+def overdue(since_ms: int | None, now_ms: int) -> str:
+    """Return a warning if no backup has been verified since `since_ms` and that is too long ago, or an empty string."""
+    if since_ms is None or now_ms - since_ms <= OVERDUE_MS:
+        return ""
+    return f"a backup is overdue: none from the last {OVERDUE_MS // HOUR_MS} hours has been verified"
 
 
 def update_status(data_dir: Path, **changes: object) -> None:

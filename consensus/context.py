@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from consilium.consensus.generations import RecoveryPlan, admits, attempt, first_view
 from consilium.consensus.limits import ReplicaConfig
 from consilium.consensus.messages import PrePrepare
 from consilium.ledger.block import BLOCK_VERSION, HEARTBEAT_MS, Block, Header, batches_root
@@ -26,7 +27,7 @@ class HeightContext:
 
     `state_root` and `receipts_root` result from executing the parent. `history_root` covers all headers up to and
     including the parent. `validators` vote at this height, and `next_validators_hash` identifies the set for the
-    next.
+    next. Only votes of `generation` count, and `recoveries` is the known lineage of recovery plans.
     """
 
     height: int
@@ -37,6 +38,17 @@ class HeightContext:
     state_root: bytes
     receipts_root: bytes
     history_root: bytes
+    generation: int = 0
+    recoveries: tuple[RecoveryPlan, ...] = ()
+
+    @property
+    def first_view(self) -> int:
+        """The view in which this height starts."""
+        return first_view(self.generation)
+
+    def admits(self, height: int, generation: int) -> bool:
+        """Return whether the known recoveries allow this generation to decide this height."""
+        return admits(self.recoveries, height, generation)
 
     @property
     def parent_lost(self) -> int:
@@ -57,7 +69,7 @@ class HeightContext:
 
     def primary(self, view: int) -> bytes:
         """The key of the primary of `view`."""
-        return primary(self.validators, self.height, view, self.parent.primary, self.parent_lost)
+        return primary(self.validators, self.height, attempt(view), self.parent.primary, self.parent_lost)
 
     def may_be_empty(self, time_ms: int) -> bool:
         """Whether a block without batches is valid at this block time."""

@@ -20,6 +20,7 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
+from consilium.consensus.generations import attempt, generation_of
 from consilium.ledger import codec, crypto
 from consilium.ledger.block import (
     Block,
@@ -82,7 +83,7 @@ class PrePrepare(codec.Wire, frozen=True, tag=1):
     """The primary's proposal of `block` for (height, view). It signs the prepare digest, so it also counts as a
     prepare vote.
 
-    `justification` is None if and only if the view is 0.
+    `justification` is None if and only if the view is the first of its generation.
     """
 
     height: codec.Uint
@@ -286,7 +287,7 @@ def _verify_pre_prepare(
     check_block_form(message.block)
     if message.block.height != message.height or message.block.header.chain_id != chain_id:
         raise PeerFault("the pre-prepare's block has another height or chain")
-    if (message.justification is None) != (message.view == 0):
+    if (message.justification is None) != (attempt(message.view) == 0):
         raise PeerFault("a pre-prepare must have a justification if and only if its view is above 0")
     digest = prepare_digest(chain_id, message.height, message.view, message.block_hash)
     _verify_vote(message.sender, digest, message.signature, validators, verify)
@@ -302,7 +303,7 @@ def _verify_pre_prepare(
 def _verify_view_change(
     message: ViewChange, chain_id: bytes, validators: ValidatorSet, verify: Verify
 ) -> None:
-    if message.view == 0:
+    if attempt(message.view) == 0:
         raise PeerFault("a view change to view 0 is not valid")
     claim = prepared_at(message.prepared)
     digest = view_change_digest(chain_id, message.height, message.view, claim_hash(claim))
@@ -315,6 +316,8 @@ def _verify_view_change(
         raise PeerFault("the view change's block has another height or chain")
     if block.hash != certificate.block_hash or certificate.view >= message.view:
         raise PeerFault("the view change's certificate is for another block, or not for an earlier view")
+    if generation_of(certificate.view) != generation_of(message.view):
+        raise PeerFault("the view change's certificate belongs to an earlier generation")
     verify_prepared_certificate(certificate, chain_id, message.height, validators, verify)
 
 
@@ -348,6 +351,8 @@ def verify_justification(
         if claim.prepared is not None:
             if claim.prepared.view >= view:
                 raise PeerFault("a claim's prepared view is not earlier than the new view")
+            if generation_of(claim.prepared.view) != generation_of(view):
+                raise PeerFault("a claim's prepared view belongs to an earlier generation")
             if highest is None or claim.prepared.view > highest.view:
                 highest = claim.prepared
     certificate = justification.certificate

@@ -12,6 +12,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from consilium.consensus.generations import first_view, generation_of
 from consilium.consensus.messages import Prepared, PreparedCertificate
 from consilium.ledger import codec
 from consilium.ledger.block import BLOCK_BYTES_MAX, CERTIFICATE_BYTES_MAX, Block
@@ -52,6 +53,10 @@ class Promise(codec.Wire, frozen=True):
     def height(self) -> int:
         return self.votes.height
 
+    @property
+    def generation(self) -> int:
+        return generation_of(self.votes.view)
+
     def proposal(self, block_hash: bytes) -> Block | None:
         """The kept block with this hash."""
         for block in self.proposals:
@@ -71,9 +76,9 @@ class Promise(codec.Wire, frozen=True):
         return Prepared(certificate, block)
 
 
-def no_promise(height: int) -> Promise:
+def no_promise(height: int, generation: int = 0) -> Promise:
     """Return an empty vote log entry for a height."""
-    return Promise(Votes(height, 0, False, None, None, None), [])
+    return Promise(Votes(height, first_view(generation), False, None, None, None), [])
 
 
 # Every vote is created through these functions. They raise on a conflicting vote, because halting is safer than

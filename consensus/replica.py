@@ -13,6 +13,7 @@ from __future__ import annotations
 from consilium.consensus import voting
 from consilium.consensus.context import HeightContext, make_block, proposal_time
 from consilium.consensus.evidence import quoted_seals, quotes
+from consilium.consensus.generations import attempt, certified_in, generation_of
 from consilium.consensus.io import (
     Advanced,
     BatchesHeld,
@@ -89,6 +90,7 @@ class Replica:
         self._timers = Timers()
         self._censored: dict[bytes, int] = {}
         self._work = False
+        self._suspended = False
         self._effects: list[Effect] = []
         self._round = open_round(context, promise, self._own_key, 0, 0)
 
@@ -112,10 +114,14 @@ class Replica:
     @property
     def votes_here(self) -> bool:
         """Whether this replica is a validator at this height and is allowed to vote."""
+        context = self._round.context
         return (
             self._key is not None
-            and self._key.public in self._round.context.validators
+            and self._key.public in context.validators
             and self.height >= self._abstain_below
+            and not self._suspended
+            and context.admits(self.height, context.generation)
+            and (self._promised is None or self._promised.generation <= context.generation)
         )
 
     @property
@@ -138,6 +144,10 @@ class Replica:
         return [*self._round.book.votes_of(key), *self._other_heights.kept_of(key)]
 
     # Inputs -------------------------------------------------------------------------------------------------------
+
+    def suspend(self) -> None:
+        """Never vote again. It takes effect immediately, so the caller can rely on `sealed_height` afterwards."""
+        self._suspended = True
 
     def step(self, event: Input, now: Now) -> list[Effect]:
         """Take one input; return what the host must do, in this order. Raises InvariantBroken only."""
@@ -189,8 +199,9 @@ class Replica:
         """Learn from a verified message of this height."""
         here = self._round
         if not isinstance(message, Decided):
-            self._effects += learn(here, message, self._own_key)
-        elif here.decided is None:
+            if generation_of(message.view) == here.context.generation:
+                self._effects += learn(here, message, self._own_key)
+        elif here.decided is None and here.context.admits(message.height, certified_in(message.certificate)):
             self._effects += compare(here, quotes(message))
             self._settle(message)
 
@@ -274,8 +285,8 @@ class Replica:
                 here.phase = Phase.AWAITING
             case Phase.AWAITING if self._is_primary:
                 return self._propose(now)
-            case Phase.AWAITING if self._censored and here.view == 0:
-                self._change_view(1)
+            case Phase.AWAITING if self._censored and attempt(here.view) == 0:
+                self._change_view(here.view + 1)
             case Phase.AWAITING:
                 return self._accept(now)
             case Phase.HOLDING if here.proposal is not None and here.holds(here.proposal.block):
@@ -298,7 +309,7 @@ class Replica:
         """As primary, re-propose the required block, or ask the host for batches if a block is due."""
         here = self._round
         given = self._mandate()
-        if here.view > 0 and given is None:
+        if attempt(here.view) > 0 and given is None:
             return False
         if given is not None and given.block is not None:
             holders = signers_of(here, given.justification.certificate)
@@ -360,7 +371,7 @@ class Replica:
     def _change_view(self, view: int) -> None:
         """Leave every view below `view`, and broadcast a view change with the highest prepared block."""
         here = self._round
-        if not self.votes_here or here.decided is not None:
+        if not self.votes_here or here.decided is not None or generation_of(view) != here.context.generation:
             return
         self._persist(promise_view_change(here.promise, view))
         here.enter(view, Phase.CHANGING)
@@ -412,6 +423,6 @@ class Replica:
 
     def _mandate(self) -> Mandate | None:
         here = self._round
-        if here.view == 0:
+        if attempt(here.view) == 0:
             return None
         return mandate(here.book.changes.at(here.view), here.context.validators.quorum)

@@ -24,8 +24,9 @@ from typing import Annotated, Final
 import msgspec
 
 from consilium.consensus.evidence import VoteKind, content, vote_digest, vote_kind
+from consilium.consensus.generations import generation_of
 from consilium.consensus.messages import PreparedCertificate, Signed, claim_hash, prepared_at
-from consilium.consensus.promise import Promise
+from consilium.consensus.promise import Promise, Votes
 from consilium.ledger import codec, crypto
 from consilium.ledger.block import (
     CERTIFICATE_BYTES_MAX,
@@ -109,9 +110,13 @@ def said_in_prepared(certificate: PreparedCertificate, height: int, place: int |
 def latest(said: Iterable[Said]) -> list[Said]:
     """The latest SAID_MAX different votes, the latest first."""
     different = dict.fromkeys(said)
-    return sorted(different, key=lambda one: (one.height, one.view, one.kind, one.content), reverse=True)[
-        :SAID_MAX
-    ]
+    ordered = sorted(different, key=lambda one: (*_position(one), one.kind, one.content), reverse=True)
+    return ordered[:SAID_MAX]
+
+
+def _position(vote: Said | Votes) -> tuple[int, int, int]:
+    """Return the generation, height and view, which is the order in which a validator votes."""
+    return generation_of(vote.view), vote.height, vote.view
 
 
 # Evaluating the responses
@@ -172,9 +177,9 @@ def covers(promise: Promise | None, said: Said) -> bool:
     if promise is None:
         return False
     votes = promise.votes
-    if (said.height, said.view) < (votes.height, votes.view):
+    if _position(said) < _position(votes):
         return True
-    if (said.height, said.view) > (votes.height, votes.view):
+    if _position(said) > _position(votes):
         return False
     match VoteKind(said.kind):
         case VoteKind.PREPARE:

@@ -105,11 +105,13 @@ class Round:
 def open_round(
     context: HeightContext, kept: Promise | None, own_key: bytes | None, failures: int, opened_ms: int
 ) -> Round:
-    """Create the state for a new height, resuming from the vote log if it has that height.
+    """Create the state for a new height, resuming from the vote log if it has that height and generation.
 
     Raises InvariantBroken if the log is inconsistent.
     """
-    promise = kept if kept is not None and kept.height == context.height else no_promise(context.height)
+    promise = no_promise(context.height, context.generation)
+    if kept is not None and (kept.generation, kept.height) == (context.generation, context.height):
+        promise = kept
     said = promise.votes
     here = Round(context, VoteBook(context.validators), promise, failures, opened_ms, view=said.view)
     for block in promise.proposals:

@@ -6,6 +6,7 @@ bytes. See docs/internals/consensus.md, "Durable before sent".
 
 from __future__ import annotations
 
+from consilium.consensus.generations import attempt
 from consilium.consensus.messages import (
     Commit,
     Prepare,
@@ -34,7 +35,7 @@ def prepare(here: Round, key: SigningKey) -> PrePrepare | Prepare:
     later views it sends a prepare, which has the same signature.
     """
     proposal = _proposal(here)
-    if proposal.own and (here.view == 0 or proposal.justification is not None):
+    if proposal.own and (attempt(here.view) == 0 or proposal.justification is not None):
         return sign_pre_prepare(key, here.context.chain_id, here.view, proposal.block, proposal.justification)
     return sign_prepare(key, here.context.chain_id, here.context.height, here.view, proposal.block.hash)
 

@@ -84,6 +84,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Give an absolute time with date and time zone, as the message shows. `consilium node status` "
             "reports whether the chain has stalled.",
         ),
+        "clock.block_time_ahead": _entry(
+            "The newest block's time is more than a minute ahead of the clock, because most validators' clocks "
+            "ran fast. Consents, sessions and credentials have expired early by that amount.",
+            "Correct the validators' clocks. Block time cannot go back, and stands still until the clocks reach "
+            "it. Until then, give absolute times instead of durations.",
+        ),
         "clock.bad_step": _entry(
             "A test network's clock can only move forward, and must stay within a hundred years of this "
             "computer's clock.",
@@ -494,6 +500,43 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Update the older of the two nodes. The node does not penalise the peer, and tries another.",
         ),
     },
+    "Recovery from a lost quorum": {
+        "recovery.corrupt": _entry(
+            "The file in which the node keeps its recovery certificates is damaged, or has a newer format.",
+            "Move the file and the folder `promise` beside it out of the data folder, and run `consilium node "
+            "resync DIR`. Peers send the certificates again.",
+        ),
+        "recovery.diverged": _entry(
+            "The other members recovered the network without this node, from a block below its last one. "
+            "Its later blocks are no longer part of the chain.",
+            "Run `consilium network lost-changes DIR`, and send the list to the other operators. Then run "
+            "`consilium node resync DIR`, and start the node.",
+        ),
+        "recovery.incomplete": _entry(
+            "A recovery starts from the highest block that any member holds, but some nodes are not connected "
+            "or have blocks that this node lacks.",
+            "Start or upgrade those nodes, and run the command again. If one cannot return, add `--without NAME`; "
+            "blocks that only it holds are then lost.",
+        ),
+        "recovery.needed": _entry(
+            "Too few validators can vote, because some have lost their vote logs or have approved a recovery.",
+            "Restore and start every node. Then run `consilium network recover DIR` at each institution.",
+        ),
+        "recovery.not_needed": _entry(
+            "No lost vote log prevents the chain from continuing.",
+            "Run `consilium doctor DIR`. If validators are only offline, start them.",
+        ),
+        "recovery.refused": _entry(
+            "The node did not carry out the recovery request, for the reason in the message.",
+            "Check `consilium node status DIR`, and run the command again on a running validator.",
+        ),
+        "recovery.unconfirmed": _entry(
+            "The network was recovered, and blocks with revocations or erasures may have been lost. Custodians "
+            "release nothing until a quorum of institutions, including their own, has confirmed.",
+            "Enter the revocations and erasures of the period in the message again. Then run `consilium network "
+            "recover DIR --confirm` at each institution.",
+        ),
+    },
     "A node's disk": {
         "backup.busy": _entry(
             "Another backup, verification or deletion is running for this node.",
@@ -533,6 +576,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The change is in effect, but it has not reached the backup target, so a restore would undo it.",
             "Start the node, and make the backup target reachable. Then check that `consilium backup status` shows no "
             "waiting changes. If you must restore before that, use --stale-journal.",
+        ),
+        "backup.overdue": _entry(
+            "Backups are configured, but none from the last 26 hours has been verified.",
+            "Run `consilium backup create DIR --verify`, and check the timer or CronJob that should run it daily.",
         ),
         "backup.unreachable": _entry(
             "The backup target cannot be read or written, or it is not the one that was set up.",
@@ -1004,6 +1051,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "credential.not_the_issuer": _entry(
             "Only the issuer of a credential revokes it.",
             "Ask the issuer.",
+        ),
+        "credential.member_lapsed": _entry(
+            "An institution that runs a validator had a licence, and no longer has a valid one. It still votes and "
+            "holds records, because only the members can suspend or remove it.",
+            "Ask its issuer to run `consilium credentials issue`. Otherwise ask the institution to run `consilium "
+            "network leave`, or propose its removal.",
         ),
         "credential.own_employee": _entry(
             "The issuer is the subject's own institution.",
@@ -2059,6 +2112,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "custody.repair_pending": _entry(
             "The node had not finished its repairs when the time limit ended.",
             "Start every member's node and wait again. `consilium doctor DIR` says what a repair is waiting for.",
+        ),
+        "custody.still_needed": _entry(
+            "The time ran out while records or managed patients still depend on the departing institution.",
+            "Keep its node running, do what the message says, and run `consilium network leave` again.",
         ),
         "custody.unconfirmed": _entry(
             "Too few of the new custodians have confirmed that they hold their shares.",

@@ -24,6 +24,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
+from tests.simulation.recovery import run_recovery  # noqa: E402
 from tests.simulation.schedule import Outcome, run_schedule  # noqa: E402
 
 REGRESSIONS = ROOT / "tests" / "simulation" / "regressions.txt"
@@ -36,8 +37,8 @@ REPLAYS_AT_ONCE = 200
 REPLAY_TIMEOUT_S = 1_200
 SHOWN_AS_FAILED_MAX = 100
 
-Task = tuple[int, int]
-"""Seed and number of validators."""
+Task = tuple[int, int, bool]
+"""The seed, the number of validators, and whether it is a recovery schedule."""
 
 
 def parse() -> argparse.Namespace:
@@ -61,6 +62,9 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--regressions", action="store_true", help="first run every schedule that once failed"
     )
+    parser.add_argument(
+        "--recovery", action="store_true", help="run schedules that lose and recover the quorum"
+    )
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--replay-every", type=int, default=50, help="run every Nth schedule twice; 0: none")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
@@ -69,7 +73,7 @@ def parse() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def regressions() -> list[Task]:
+def regressions() -> list[tuple[int, int]]:
     """Return the recorded regression schedules, in file order."""
     lines = [line.split() for line in REGRESSIONS.read_text().splitlines() if line and line[0] != "#"]
     return [(int(line[0]), int(line[1])) for line in lines]
@@ -101,7 +105,7 @@ class Summary:
     def add(self, outcome: Outcome, replay_every: int, alone: bool) -> None:
         """Add one schedule's outcome."""
         if replay_every and self.schedules % replay_every == 0:
-            self.again[outcome.seed, outcome.nodes] = outcome.trace
+            self.again[outcome.seed, outcome.nodes, outcome.recovery] = outcome.trace
         self.schedules += 1
         self.heights.append(outcome.heights)
         self.stalled_at_founding += outcome.stalled_at_founding
@@ -158,8 +162,14 @@ class Summary:
         }
 
 
+def run(task: Task, story: bool = False) -> Outcome:
+    seed, nodes, recovery = task
+    outcome: Outcome = (run_recovery if recovery else run_schedule)(seed, nodes, story)
+    return outcome
+
+
 def several(tasks: list[Task]) -> list[Outcome]:
-    outcomes = [run_schedule(*task) for task in tasks]
+    outcomes = [run(task) for task in tasks]
     gc.collect()  # Garbage collection is off while a schedule runs.
     return outcomes
 
@@ -212,7 +222,7 @@ def replay(tasks: list[Task], traces: dict[Task, str], jobs: int) -> list[Task]:
         ]
         for process, part in zip(processes, parts[start : start + jobs], strict=True):
             if process.stdin is not None:
-                process.stdin.write("".join(f"{seed} {nodes}\n" for seed, nodes in part))
+                process.stdin.write("".join(f"{seed} {nodes} {recovery}\n" for seed, nodes, recovery in part))
                 process.stdin.close()
         for process, part in zip(processes, parts[start : start + jobs], strict=True):
             printed = process.stdout.read().split() if process.stdout is not None else []
@@ -227,10 +237,10 @@ def main() -> int:
     if arguments.traces:
         return traces()
     first, _, last = arguments.seeds.partition("..")
-    named = regressions() if arguments.regressions else []
+    named = [(*one, False) for one in regressions()] if arguments.regressions else []
     seeds = range(int(first), int(last or first) + 1) if arguments.minutes is None else count(int(first))
     if arguments.verbose:
-        return show([(seed, nodes) for seed in seeds for nodes in arguments.nodes])
+        return show([(seed, nodes, arguments.recovery) for seed in seeds for nodes in arguments.nodes])
     started = time.monotonic()
     summary = Summary()
     if arguments.regressions:
@@ -238,13 +248,13 @@ def main() -> int:
             summary.add(outcome, arguments.replay_every, alone=False)
     if not arguments.regressions or arguments.minutes is not None:
         deadline = None if arguments.minutes is None else started + arguments.minutes * 60
-        tasks = ((seed, nodes) for seed in seeds for nodes in arguments.nodes)
+        tasks = ((seed, nodes, arguments.recovery) for seed in seeds for nodes in arguments.nodes)
         alone = isinstance(seeds, range) and len(seeds) * len(arguments.nodes) == 1
         for outcome in run_all(tasks, deadline, arguments.at_least, arguments.jobs):
             summary.add(outcome, arguments.replay_every, alone)
     seconds = time.monotonic() - started
     different = replay(list(summary.again), summary.again, arguments.jobs)
-    for seed, nodes in different:
+    for seed, nodes, _ in different:
         print(f"NOT REPLAYED IDENTICALLY: seed {seed}, {nodes} nodes", file=sys.stderr)
     report = summary.report(seconds, different)
     if arguments.json:
@@ -256,11 +266,11 @@ def main() -> int:
 
 
 def traces() -> int:
-    """Read lines of the form "seed nodes", run each schedule, and print its trace."""
+    """Read lines of the form "seed nodes [True]", run each schedule, and print its trace."""
     calm()
     for line in sys.stdin:
-        seed, nodes = line.split()
-        print(run_schedule(int(seed), int(nodes)).trace, flush=True)
+        seed, nodes, *recovery = line.split()
+        print(run((int(seed), int(nodes), recovery == ["True"])).trace, flush=True)
         gc.collect()
     return 0
 
@@ -268,7 +278,7 @@ def traces() -> int:
 def show(tasks: list[Task]) -> int:
     failed = 0
     for task in tasks:
-        outcome = run_schedule(*task, story=True)
+        outcome = run(task, story=True)
         failed += outcome.violation is not None
         print("\n".join(outcome.story))
         print(f"seed {outcome.seed}, {outcome.nodes} nodes: {outcome.violation or 'holds'}")

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
-from consilium.cli.doctor import certificates, database_checks, hospital, host_checks, network, own_files
+from consilium.cli.doctor import (
+    certificates,
+    continuity,
+    database_checks,
+    hospital,
+    host_checks,
+    network,
+    own_files,
+)
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import CHECKS as CHECKS, CheckFunction, Finding
 from consilium.cli.doctor.remedies import finding_from_error
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors
 
-MODULES = (own_files, host_checks, database_checks, certificates, network, hospital)
+MODULES = (own_files, host_checks, database_checks, certificates, network, continuity, hospital)
 """The modules that define the checks."""
 NO_FOLDER = ("cli.bad_value", "config.missing")
 """The error codes which mean that the folder is not a node's."""

@@ -22,7 +22,7 @@ from consilium.p2p.handshake import Verdict
 from consilium.runtime.net.listener import is_address, is_loopback
 
 FIRST_RELEASE: Final = "the first release"
-TOLD_ELSEWHERE: Final = ("storage", "rpc", "clock")
+TOLD_ELSEWHERE: Final = ("storage", "rpc", "clock", "recovery", "backup", "block_time", "licences")
 """The status components that other checks cover."""
 STANDINGS: Final = {"removed": "node.removed", "doubled": "key.doubled"}
 """Maps the membership problems that a running node reports to error codes."""
@@ -102,7 +102,8 @@ def parts(node: Examined) -> Iterator[Finding]:
         for one in said.get("failing", ())
         if one["part"] not in TOLD_ELSEWHERE
     ]
-    if not said["healthy"] and not str(said["reason"]).startswith("catching up"):
+    is_halted = said.get("recovery", {}).get("problem")
+    if not said["healthy"] and not is_halted and not str(said["reason"]).startswith("catching up"):
         told.append(str(said["reason"]))
     for one in told:
         yield Finding("node.failing", one)

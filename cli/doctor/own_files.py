@@ -17,6 +17,7 @@ from consilium.cli.doctor.remedies import finding_from_error
 from consilium.config.layout import CONFIG_FILE, PASSPHRASE_FILE, WALLET_FILE
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.app.startup import open_parts
+from consilium.node.recovery.startup import DIVERGED
 from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_stores
 from consilium.runtime.disk_errors import damage
 from consilium.runtime.files import NAMES_OF_DISKS, read_secret
@@ -106,9 +107,12 @@ def genesis(node: Examined) -> Iterator[Finding]:
 def contradiction(node: Examined) -> Iterator[Finding]:
     """The node's chain matches the one that the network agreed on."""
     note = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
-    if note.exists():
+    if note.exists() and (text := note.read_text("utf-8", errors="replace").strip()).startswith(DIVERGED):
+        command = shell_command(["consilium", "network", "lost-changes", node.folder])
+        yield Finding(DIVERGED, text.removeprefix(f"{DIVERGED}: "), command)
+    elif note.exists():
         mend = shell_command(["consilium", "node", "resync", node.folder])
-        yield Finding("chain.contradicted", note.read_text("utf-8", errors="replace").strip(), mend)
+        yield Finding("chain.contradicted", text, mend)
 
 
 @check(after=(configuration, owners, secrets, genesis, contradiction))

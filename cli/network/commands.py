@@ -18,6 +18,7 @@ from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config
+from consilium.cli.network import lost_changes, recover
 from consilium.cli.network.governance import Role
 from consilium.client.user_files import SECRET_MODE, require_free, write_new
 from consilium.contracts.kernel.settings import (
@@ -223,3 +224,7 @@ def _taken_back(ended: Sequence[Visitor], proposed: Mapping[str, str], folder: P
                 f"withdraw {typed}"
             )
     return "\n".join(lines)
+
+
+recover.add_to(app)
+lost_changes.add_to(app)

@@ -85,6 +85,42 @@ groups:
           remedy: "`consilium doctor DIR` names it, and says what to do."
           page: docs/guides/operators/running.md#rotate-keys-and-certificates
 
+      - alert: ConsiliumRecoveryNeeded
+        expr: consilium_recovery_needed == 1
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} finds the chain halted, because too many validators lost their vote logs"
+          remedy: "Restore and start all nodes. Then every operator runs `consilium network recover DIR`."
+          page: docs/guides/operators/runbook.md#recover-the-network
+
+      - alert: ConsiliumRecoveryUnconfirmed
+        expr: consilium_recovery_unconfirmed == 1
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} releases no records, because a recovery may have lost blocks"
+          remedy: "Enter the lost revocations and erasures again, and run `consilium network recover DIR --confirm`."
+          page: docs/guides/operators/runbook.md#confirm-a-recovery
+
+      - alert: ConsiliumMemberLicenceLapsed
+        expr: consilium_member_licences_lapsed > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} finds {{ $value }} members whose licence has lapsed"
+          remedy: "`consilium node status DIR` names them. Have the licence renewed, or have the member leave."
+          page: docs/guides/operators/runbook.md#remove-a-member
+
+      - alert: ConsiliumBlockTimeAhead
+        expr: consilium_block_time_ahead_seconds > 60
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Block time is {{ $value }} seconds ahead of the clock of {{ $labels.instance }}"
+          remedy: "Correct the validators' clocks. Block time stands still until they reach it."
+          page: docs/guides/operators/runbook.md#wrong-clock
+
       - alert: ConsiliumClockWrong
         expr: consilium_clock_ahead_seconds != 0
         for: 5m

@@ -18,14 +18,17 @@ from consilium.consensus.restart import NEVER
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ledger.batch import VerifiedBatch
 from consilium.ledger.crypto import SigningKey
+from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.weight import BATCH_WEIGHT_MAX
 from consilium.node.consensus.executor import Executor
 from consilium.node.custody.custody import CustodyStores
 from consilium.node.membership.keys import node_key
 from consilium.node.mempool.pool import Mempool, MempoolLimits, is_spent
-from consilium.node.stores.disk import OpenStores, Stores, open_envelopes, read_genesis
-from consilium.node.stores.promises import promise_owner, recall
+from consilium.node.recovery import startup as recovery
+from consilium.node.recovery.state import RecoveryFile, RecoveryState
+from consilium.node.stores.disk import OpenStores, Stores, note_contradiction, open_envelopes, read_genesis
+from consilium.node.stores.promises import VoteLogWriter, promise_owner, recall
 from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms, wall_ns
 from consilium.runtime.files import load_node_key, load_token
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
@@ -34,6 +37,7 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.isolated import IsolatedStore
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
+from consilium.storage.vault.anchors import AnchorIndex
 from consilium.storage.vault.private_data import PrivateDataIndex
 
 PASSPHRASE_VARIABLE: Final = INSTITUTION_VARIABLE
@@ -58,11 +62,12 @@ class NodeResources:
     vault_disk: IsolatedStore
     shares_disk: IsolatedStore
     custody: CustodyStores
+    recovery: RecoveryState
 
 
 def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeResources:
     """Open a node's files; `stack` closes them. Raises Refused `config.*`, `store.*`, `promise.*`, `wallet.*`,
-    `clock.*`, `classification.bad_table`."""
+    `clock.*`, `recovery.*`, `classification.bad_table`."""
     table_of(config)  # Report a mistake in the table now, rather than during the next import.
     genesis = read_genesis(config)
     node_key.finish(config)
@@ -78,6 +83,15 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeR
     chain = ChainStore(
         stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes, ring=ring
     )
+    recoveries = RecoveryFile(config.data_dir)
+    plans = recoveries.load().plans
+    try:
+        recovery.require_follows(chain, plans)
+    except Refused as refusal:
+        note_contradiction(config, f"{refusal.code}: {refusal.detail}")
+        raise
+    promise = recovery.resume_vote_log(recoveries, promise, VoteLogWriter(stores.promises))
+    recovery.rewind_indexes(recoveries, chain, AnchorIndex(vault_disk))
     return NodeResources(
         genesis=genesis,
         clock=clock,
@@ -86,7 +100,8 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeR
         token=load_token(config.token_path),
         wallet=wallet,
         stores=stores,
-        executor=Executor(chain, plugins.rulebook()),
+        executor=Executor(chain, plugins.rulebook(), plans),
+        recovery=recoveries.load(),
         promise=promise,
         promised=promised,
         vault_disk=vault_disk,

@@ -23,6 +23,7 @@ from consilium.config import gateway_address
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config, with_ports, write_ports
 from consilium.config.reload import ConfigReloader
+from consilium.consensus.generations import attempt
 from consilium.consensus.io import Now
 from consilium.consensus.restart import NEVER
 from consilium.contracts.network.ballot import newest_key
@@ -34,6 +35,7 @@ from consilium.node.app.router import Router
 from consilium.node.app.startup import NodeResources, make_mempool, make_replica, open_parts
 from consilium.node.app.supervision import Supervisor, is_contradiction
 from consilium.node.backup.service import BackupService
+from consilium.node.consensus.block_time import block_time_status
 from consilium.node.consensus.broadcast import Broadcasts
 from consilium.node.consensus.driver import Driver
 from consilium.node.consensus.duplicate_key import DuplicateKeyWatch
@@ -62,12 +64,20 @@ from consilium.node.membership.invitations.handler import InvitationHandler
 from consilium.node.membership.invitations.progress import Ledger
 from consilium.node.membership.keys import node_key
 from consilium.node.membership.keys.expiry import ExpiryWatch
+from consilium.node.membership.licences import LicenceWatch
 from consilium.node.mempool.signatures import Checker
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.messages import LIMITS, Kind, Tip
 from consilium.node.peers.port import BulkLane
 from consilium.node.portal.pages import Pages, shown_at
+from consilium.node.recovery.coordinator import (
+    CAPABILITY as RECOVERS,
+    KINDS as RECOVERY_KINDS,
+    RecoveryCoordinator,
+)
+from consilium.node.recovery.service import RecoveryService
+from consilium.node.recovery.state import RecoveryFile
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.documents import DocumentRoutes
@@ -124,7 +134,7 @@ async def run_node(
 ) -> None:
     """Run a node until `stop` is set, using the stores that `stores` opens and the transport `mesh`.
 
-    After fetching a snapshot or switching keys, the node restarts in the same process on the same ports. `reloads`
+    After a snapshot, a key switch or a recovery, the node restarts in the same process on the same ports. `reloads`
     signals configuration reloads. Raises Refused if it cannot start, and InvariantBroken if it must halt.
     """
     while True:
@@ -182,11 +192,12 @@ class _Node:
             limits=LIMITS,
             handler=self._receive,
             policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
-            about=f"{contract_digests.about()} {ASKABLE} {ANSWERS_HOLDINGS} {LETTERS} {CALLS}",
+            about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS}",
         )
         self._peers = BulkLane(self._mesh)
         self._build_agreement()
         self._build_submissions()
+        self._build_recovery()
         self._build_joining()
         self._build_stores()
         self._build_rpc()
@@ -207,6 +218,7 @@ class _Node:
             clock_ms=self._clock.host_ms,
             test_ahead_ms=self._test_ahead_ms,
             staleness_max_ms=config.custodian.release_staleness_max_ms,
+            hold=lambda: self._recovery.hold(),
         )
         self._clock.follow(self._freshness.time.now_ms)
         self._promises = VoteLogWriter(parts.stores.promises, partial(self._metrics.synced, "promise"))
@@ -303,6 +315,30 @@ class _Node:
                     parts.key, self._submitter, executor, self._synchroniser, self._restart
                 )
 
+    def _build_recovery(self) -> None:
+        """Build the recovery from a lost quorum."""
+        config, parts = self._config, self._parts
+        self._coordinator = RecoveryCoordinator(
+            key=parts.key,
+            validates=config.node.role == "validator",
+            state=parts.recovery,
+            store=RecoveryFile(config.data_dir),
+            executor=parts.executor,
+            replica=self._replica,
+            restart=self._restart,
+            outlet=self._mesh,
+            about=self._mesh.about_peer,
+            clock_ms=self._clock,
+        )
+        self._recovery = RecoveryService(
+            self._coordinator,
+            parts.executor,
+            key=parts.key.public,
+            data_dir=config.data_dir,
+            names=self._all_names,
+            peer_tips=lambda: {key: self._synchroniser.tip_of(key) for key in self._mesh.connected()},
+        )
+
     def _build_joining(self) -> None:
         """Build invitation handling, both as inviter and as invitee."""
         parts, executor = self._parts, self._parts.executor
@@ -377,6 +413,7 @@ class _Node:
             lambda: parts.executor.context.validators,
             None if parts.wallet is None else parts.wallet.identity,
         )
+        self._licences = LicenceWatch(store, lambda: parts.executor.context.validators, self._all_names)
         status = NodeStatus(
             node=NodeIdentity(config.node.name, config.node.role, parts.key.public, parts.genesis),
             executor=parts.executor,
@@ -398,6 +435,10 @@ class _Node:
                 "letters": self._institution.letters_kept,
                 "evidence": lambda: self._evidence.seen,
                 "voting": self._restart.status,
+                "recovery": self._recovery.status,
+                "backup": self._backups.status,
+                "licences": self._licences.status,
+                "block_time": lambda: block_time_status(store.tip.time_ms, self._clock()),
                 "rules": self._rule_watch.status,
                 "rpc": lambda: self._rpc.status(),
                 "log": lambda: {"dropped": log_state().dropped, "problem": log_state().problem},
@@ -491,6 +532,7 @@ class _Node:
         self._metrics.rules(self._rule_watch)
         self._metrics.beside(lambda: len(status.failing()), lambda: log_state().dropped)
         self._metrics.backups(self._backups.ages_s)
+        self._metrics.sections(status.sections)
         self._metrics.clock(self._freshness.status)
 
     @property
@@ -501,6 +543,10 @@ class _Node:
     async def _answer_sealed(self, sealed: bytes) -> bytes | None:
         """Answer an encrypted call to this node's institution."""
         return None if self._sealed_answers is None else await self._sealed_answers.answer(sealed)
+
+    def _all_names(self) -> dict[bytes, str]:
+        """Return the names of this node and its peers by key."""
+        return {**self._names, self._parts.key.public: self._config.node.name}
 
     def _rules(self) -> Registry:
         """Return the currently active contracts."""
@@ -549,6 +595,7 @@ class _Node:
         restarts = [
             asyncio.create_task(keep("snapshots", self._snapshots.run, halts=True, ends=True)),
             asyncio.create_task(keep("node's key", self._key_watch.run, ends=True)),
+            asyncio.create_task(keep("recovery", self._coordinator.run, halts=True, ends=True)),
         ]
         tasks = [
             *restarts,
@@ -581,12 +628,14 @@ class _Node:
         parts: dict[str, _Part | None] = {
             "institution's wallet": self._parts.wallet,
             "expiry watch": self._ending,
+            "licence watch": self._licences,
             "checker": self._checker,
             "rule watch": self._rule_watch,
             "evidence reporter": self._reporter,
             "joining": self._joining,
             "invitation handler": self._reception,
             "admission poller": self._on_the_way,
+            "recovery requests": self._recovery,
         }
         beside: dict[str, Callable[[], Awaitable[None]]] = {
             name: part.run for name, part in parts.items() if part is not None
@@ -668,6 +717,9 @@ class _Node:
                 return
             with own_threads(AGREEMENT):
                 await self._restart.handle(peer, kind, body)
+        elif kind in RECOVERY_KINDS:
+            with own_threads(AGREEMENT):
+                await self._coordinator.handle(peer, kind, body)
         elif kind in ENVELOPE_KINDS:
             with self._supervisor.apart("envelope serving", MEANT_FOR_PEERS):
                 await self._custody.handle(peer, kind, body)
@@ -743,7 +795,7 @@ class _Node:
                 self._twin_watch.look(self._mesh.displaced, len(self._mesh.peers()))
                 self._metrics.peers(len(self._mesh.connected()))
                 self._metrics.mempool(self._mempool.transaction_count, self._mempool.bytes_held)
-                self._metrics.view(self._replica.view)
+                self._metrics.view(attempt(self._replica.view))
 
     async def _sample_lag(self) -> None:
         while True:

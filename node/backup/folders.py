@@ -26,6 +26,7 @@ from consilium.node.backup.keys import RECOVERY_PREFIX
 from consilium.node.backup.owners import Owners
 from consilium.node.backup.packs import PackReader, PackWriter
 from consilium.node.backup.repository import Section
+from consilium.node.recovery import requests as recovery_requests, state as recovery_state
 from consilium.node.stores import backup, backup_format, disk
 from consilium.runtime import files
 
@@ -49,6 +50,8 @@ _NOT_IN_DATA: Final = (
     backup.RESTORING_FOLDER,
     workspace.FOLDER,
     backup_status.FILE,
+    recovery_state.FILE,
+    recovery_requests.FILE,
     gateway_address.FILE,
     PORTS_FILE,
 )

@@ -57,6 +57,7 @@ class BackupService:
         self._config, self._stores, self._database = config, stores, database
         self._is_current: Callable[[], bool] = lambda: False
         self._verified_ms = 0
+        self._covered_ms: int | None = None
         self._shipped_s = monotonic_s()
         self._reconfigured = asyncio.Event()
 
@@ -75,6 +76,15 @@ class BackupService:
             return None
         backup_s = max(0, wall_ms() - self._verified_ms) / 1_000 if self._verified_ms else float("inf")
         return backup_s, monotonic_s() - self._shipped_s
+
+    def status(self) -> dict[str, Any]:
+        """Return the `backup` section of `NodeApi.status`."""
+        is_configured = bool(self._config.backup.target)
+        return {
+            "configured": is_configured,
+            "verified_ms": self._verified_ms or None,
+            "warning": backup_status.overdue(self._covered_ms if is_configured else None, wall_ms()),
+        }
 
     async def watch_status(self) -> None:
         """Follow the status file, which commands also write."""
@@ -157,6 +167,7 @@ class BackupService:
 
     def _read_status(self) -> None:
         self._verified_ms = backup_status.read_status(self._config.data_dir).verified_ms
+        self._covered_ms = backup_status.verified_or_configured_ms(self._config)
 
     def _create(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
         from consilium.node.backup.create import create_backup

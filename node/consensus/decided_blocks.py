@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from consilium.consensus.context import HeightContext
+from consilium.consensus.generations import certified_in
 from consilium.ledger.batch import VerifiedBatch, verify_batch
 from consilium.ledger.block import (
     BLOCK_PAYLOAD_BYTES_MAX,
@@ -105,10 +106,14 @@ def check_run(decisions: Sequence[VerifiedDecision], context: HeightContext) -> 
 
     The run ends at the first validator set change, because the new set is known only after execution. This verifies
     every commit signature. Raises PeerFault if the first block is invalid.
+
+    The run also ends at a block that a recovery discarded. That is not a fault, because the peer may not know yet.
     """
     found: list[VerifiedDecision] = []
     parent, validators = context.parent, context.validators
     for decision in decisions:
+        if not context.admits(decision.block.height, certified_in(decision.certificate)):
+            break
         try:
             _check_decided(decision, parent, validators)
         except PeerFault:
@@ -138,8 +143,10 @@ def verify_decided(
     decided: DecidedBlock, context: HeightContext, held: Held = nothing_held
 ) -> VerifiedDecision:
     """Fully verify one block at the context's height. Raises PeerFault."""
-    (verified,) = check_run([open_decided(decided, context.chain_id, held)], context)
-    return verified
+    verified = check_run([open_decided(decided, context.chain_id, held)], context)
+    if not verified:
+        raise PeerFault("a recovery discarded the block")
+    return verified[0]
 
 
 def _verified(raw: bytes, held: VerifiedBatch | None, chain_id: bytes) -> VerifiedBatch:

@@ -16,6 +16,7 @@ from typing import Final, NoReturn
 
 import structlog
 
+from consilium.consensus.generations import attempt
 from consilium.consensus.io import (
     Advanced,
     BatchesHeld,
@@ -276,7 +277,9 @@ class Driver:
             self._building.cancel()
         loop = asyncio.get_running_loop()
         wait_s = (
-            self._proposal_delay.wait_s(loop.time(), self._mempool.transaction_count) if view == 0 else 0.0
+            self._proposal_delay.wait_s(loop.time(), self._mempool.transaction_count)
+            if attempt(view) == 0
+            else 0.0
         )
         if wait_s > 0:
             self._building = loop.call_later(wait_s, self._built, height, view)

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from consilium.consensus.context import HeightContext
+from consilium.consensus.generations import RecoveryPlan, certified_in
 from consilium.consensus.messages import Decided
 from consilium.ledger import codec
 from consilium.ledger.batch import VerifiedBatch
@@ -71,10 +72,14 @@ class SeenWindow:
 
 
 class Executor:
-    """Executes blocks on the chain store. Only one thread at a time may call `commit`; any thread may read."""
+    """Executes blocks on the chain store. Only one thread at a time may call `commit`; any thread may read.
 
-    def __init__(self, store: ChainStore, rules: Rules) -> None:
+    `recoveries` is the lineage of recovery plans that the node knew when it started.
+    """
+
+    def __init__(self, store: ChainStore, rules: Rules, recoveries: tuple[RecoveryPlan, ...] = ()) -> None:
         self.store = store
+        self._recoveries = recoveries
         self._rules = rules
         self.seen = SeenWindow()
         self.block_size = BlockSizeTarget()
@@ -84,7 +89,7 @@ class Executor:
         self._contracts = rules.at(store.state, store.tip.time_ms)
         self.missing: Refused | None = None
         """The error that blocks execution if this program lacks a contract version that the next block needs."""
-        self._heights = self._follow(store.tip)
+        self._heights = self._follow(store.tip, store.certificate(store.tip.height))
         self._authorised: tuple[Tip, set[tuple[bytes, bytes]]] = store.tip, set()
         """A cache of the (sender, key) pairs that are authorised at a tip."""
 
@@ -155,7 +160,7 @@ class Executor:
             self._contracts = self._rules.at(self.store.state, tip.time_ms)
         except Refused as refusal:
             self.missing = refusal
-        self._heights = self._follow(tip)
+        self._heights = self._follow(tip, certificate)
         self.block_size.committed(len(outcome.transactions), stored - started)
         return Commit(context, block, outcome, tip, executed - started, stored - executed)
 
@@ -253,7 +258,7 @@ class Executor:
             return None
         return self.store.header(height).hash
 
-    def _follow(self, tip: Tip) -> tuple[HeightContext, ValidatorSet]:
+    def _follow(self, tip: Tip, certificate: CommitCertificate | None) -> tuple[HeightContext, ValidatorSet]:
         parent = self.store.header(tip.height)
         context = HeightContext(
             height=tip.height + 1,
@@ -264,5 +269,7 @@ class Executor:
             state_root=tip.state_root,
             receipts_root=tip.receipts_root,
             history_root=tip.history.root(),
+            generation=max([certified_in(certificate), *(plan.generation for plan in self._recoveries)]),
+            recoveries=self._recoveries,
         )
         return context, self.store.validators(tip.next_validators_hash)

@@ -86,7 +86,8 @@ class Freshness:
     """Runs freshness checks on one event loop. Any thread may call `time.now_ms` and `require`.
 
     `about` returns a peer's advertised capabilities. `remembers` returns whether this validator's vote log is
-    intact. `clock_ms` is the host clock, and `test_ahead_ms` is a test network's offset within it.
+    intact. `clock_ms` is the host clock, and `test_ahead_ms` is a test network's offset within it. `hold` returns the
+    reason why a recovery forbids releases, or an empty string.
     """
 
     def __init__(
@@ -102,7 +103,9 @@ class Freshness:
         clock_ms: Callable[[], int],
         test_ahead_ms: Callable[[], int] = lambda: 0,
         staleness_max_ms: int = 60_000,
+        hold: Callable[[], str] = lambda: "",
     ) -> None:
+        self._hold = hold
         self._key = key
         self._validates = validates
         self._executor = executor
@@ -132,17 +135,21 @@ class Freshness:
     async def confirm(self) -> None:
         """Return once this node has every block that was decided before the call.
 
-        Raises Refused `custodian.stale` if too few validators respond or blocks are still missing.
+        Raises Refused `custodian.stale` if too few validators respond or blocks are still missing, and
+        `recovery.unconfirmed` if decided blocks may have been lost.
         """
         if self._upcoming is None:
             self._upcoming = self._loop.create_task(self._ask(), name="newest")
             self._asking.add(self._upcoming)
             self._upcoming.add_done_callback(self._asking.discard)
-        if await asyncio.shield(self._upcoming) is None:
+        confirmed = await asyncio.shield(self._upcoming)
+        self._require_no_hold()
+        if confirmed is None:
             raise Refused("custodian.stale", self._why())
 
     def require(self, height: int) -> None:
         """Raise Refused `custodian.stale` unless a recent freshness check covers reading the chain at this height."""
+        self._require_no_hold()
         confirmed = self.confirmed
         if (
             confirmed is None
@@ -156,6 +163,7 @@ class Freshness:
 
         A custodian without a node needs them, because it trusts no single node.
         """
+        self._require_no_hold()
         async with self._outsiders:
             question = _Question(nonce, self._loop.time())
             if nonce in self._open or nonce in self._passed:
@@ -206,6 +214,10 @@ class Freshness:
             "confirmed_age_ms": None if age_s is None else int(age_s * 1000),
             "note": "" if found is None else str(found),
         }
+
+    def _require_no_hold(self) -> None:
+        if reason := self._hold():
+            raise Refused("recovery.unconfirmed", reason)
 
     def _why(self) -> str:
         answered, needed = self._heard

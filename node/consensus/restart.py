@@ -12,10 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from collections.abc import Iterable
 from typing import Any, Final
 
 import structlog
 
+from consilium.consensus.generations import certified_in, generation_of
 from consilium.consensus.promise import Promise, no_promise
 from consilium.consensus.replica import Replica
 from consilium.consensus.restart import (
@@ -28,6 +30,7 @@ from consilium.consensus.restart import (
     Status,
     StatusRequest,
     Verdict,
+    covers,
     judge,
     latest,
     said_in,
@@ -141,6 +144,14 @@ class Restart:
         """Whether this validator has a vote log and its chain has reached that log's height."""
         return self._remembers(self._executor.store.tip.height)
 
+    @property
+    def trusts_vote_log(self) -> bool:
+        """Whether this validator `remembers`, and no peer has reported a vote that its log lacks."""
+        said = [one for answer in self._answers.values() for one in answer.said]
+        return self.remembers and (
+            self.verdict is not None or all(covers(self._promise, one) for one in said)
+        )
+
     async def run(self) -> None:
         """Run the restart check and get the validator voting again, then idle until cancelled."""
         if self._validates:
@@ -161,7 +172,8 @@ class Restart:
         if self._promise is None:
             # Write an empty vote log entry now. Otherwise a validator that never got to vote would look as if it
             # had lost its disk at the next start, and would abstain.
-            await asyncio.to_thread(self._keeper.keep, no_promise(verdict.floor), nothing_held)
+            empty = no_promise(verdict.floor, self._executor.context.generation)
+            await asyncio.to_thread(self._keeper.keep, empty, nothing_held)
         self._inbox.vote_from(verdict.floor)
         if self._submitter is not None and verdict.memory in (Memory.STALE, Memory.LOST):
             await self._end_silence(verdict, self._submitter)
@@ -207,18 +219,20 @@ class Restart:
         status = codec.decode(body, Status, STATUS_BYTES_MAX)
         if status.nonce != self._nonce or self.verdict is not None:
             return
-        answer = await asyncio.to_thread(
-            verify_status, status, self._key, self._executor.context.chain_id, self._believed()
-        )
+        context = self._executor.context
+        if not context.admits(status.header.height, certified_in(status.certificate)):
+            return  # A recovery discarded the peer's tip.
+        answer = await asyncio.to_thread(verify_status, status, self._key, context.chain_id, self._believed())
         self._synchroniser.hint(peer, status.header.height)
         if answer is not None:
+            answer = Answer(answer.tip, self._current_votes(answer.said), answer.remembers)
             self._answers[peer] = answer.after(self._answers.get(peer))
             self._heard.set()
 
     async def _judge(self) -> Verdict | None:
         status = await asyncio.to_thread(self._status, self._nonce, self._key, [])
         # The requester always counts itself, because the safety argument treats it as one of the faulty nodes.
-        self._answers[self._key] = Answer(status.header.height, tuple(status.said))
+        self._answers[self._key] = Answer(status.header.height, self._current_votes(status.said))
         verdict = judge(self._promise, self._answers, self._executor.coming_validators())
         if any(answer.said for answer in self._answers.values()):
             return verdict
@@ -227,6 +241,10 @@ class Restart:
         if verdict is not None and verdict.memory is Memory.FOUNDING:
             self._founding = verdict
         return self._founding or verdict
+
+    def _current_votes(self, said: Iterable[Said]) -> tuple[Said, ...]:
+        """Drop the votes of generations that a recovery has ended."""
+        return tuple(one for one in said if generation_of(one.view) >= self._executor.context.generation)
 
     def _believed(self) -> tuple[ValidatorSet, ...]:
         """Return the validator sets that can certify a peer's tip: the upcoming sets and the one that signed the local

@@ -23,6 +23,7 @@ from consilium.node.metrics.descriptions import named
 from consilium.node.metrics.emergency import EmergencyMetrics
 from consilium.node.metrics.repair import RepairCollector
 from consilium.node.metrics.replication import ReplicationCollector
+from consilium.node.metrics.sections import SectionCollector
 from consilium.p2p.frame import Lane
 from consilium.p2p.metrics import MeshMetrics
 from consilium.runtime.process_metrics import add_process_metrics
@@ -341,6 +342,10 @@ class Metrics:
     def checking(self, checker: VerifierPool) -> None:
         """Register the count of signature verifier processes."""
         self._checking.set_function(lambda: checker.process_count)
+
+    def sections(self, sections: Mapping[str, Callable[[], Any]]) -> None:
+        """Register the gauges that are read from the status sections. Call this once."""
+        self._show(SectionCollector(sections))
 
     def clock(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the clock metrics. Call this once."""

@@ -16,6 +16,7 @@ from consilium.client.rpc.encrypted_calls import ANSWER_BYTES_MAX, CALL_BYTES_MA
 from consilium.client.rpc.private_data_calls import LETTER_BYTES_MAX
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, NEWEST_REQUEST_BYTES_MAX
 from consilium.consensus.messages import MESSAGE_BYTES_MAX
+from consilium.consensus.recovery import NOTICE_BYTES_MAX, RECOVERY_BYTES_MAX
 from consilium.consensus.restart import REQUEST_BYTES_MAX, STATUS_BYTES_MAX
 from consilium.ledger import codec
 from consilium.ledger.batch import BATCH_BYTES_MAX
@@ -61,6 +62,8 @@ class Kind(IntEnum):
     STATUS = 8
     NEWEST_REQUEST = 9
     NEWEST = 10
+    RECOVERY_NOTICE = 11
+    RECOVERY = 12
     ENVELOPE_REQUEST = 20
     ENVELOPE_PIECE = 21
     LETTER_ASK = 22
@@ -273,6 +276,8 @@ LIMITS: Final[dict[int, int]] = {
     Kind.STATUS: STATUS_BYTES_MAX,
     Kind.NEWEST_REQUEST: NEWEST_REQUEST_BYTES_MAX,
     Kind.NEWEST: NEWEST_BYTES_MAX,
+    Kind.RECOVERY_NOTICE: NOTICE_BYTES_MAX,
+    Kind.RECOVERY: RECOVERY_BYTES_MAX,
     Kind.SNAPSHOT_REQUEST: snapshot_messages.REQUEST_BYTES_MAX,
     Kind.SNAPSHOT_OFFER: snapshot_messages.OFFER_BYTES_MAX,
     Kind.PART_REQUEST: snapshot_messages.REQUEST_BYTES_MAX,

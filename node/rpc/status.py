@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import consilium
 from consilium.appkit.contract_digests import differing
+from consilium.consensus.generations import attempt
 from consilium.consensus.replica import Replica
 from consilium.ledger.genesis import Genesis
 from consilium.node.consensus.executor import Executor
@@ -33,6 +34,8 @@ UNTOLD_LONG_MS: Final = 60_000
 
 PROBLEMS: Final = ("error", "problem", "certificate", "warning")
 """The section keys that report a problem if they are set."""
+WARNING_SECTIONS: Final = ("recovery", "block_time", "backup", "licences")
+"""The sections whose `warning` a healthy node shows in its summary, most urgent first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +62,7 @@ class NodeStatus:
     sections: Mapping[str, Callable[[], Any]]
     """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
     `replication`, `letters`, `evidence`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`,
-    `joining`, `standing` and `portal`.
+    `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences` and `portal`.
     """
     clock_ms: Callable[[], int]
     names: Mapping[bytes, str] = field(default_factory=dict)
@@ -85,7 +88,7 @@ class NodeStatus:
             "tip_hash": tip.block_hash.hex(),
             "tip_time_ms": tip.time_ms,
             "certified_height": max(0, tip.height - 1),
-            "view": self.replica.view,
+            "view": attempt(self.replica.view),
             "phase": self.replica.phase.value,
             "primary": self.replica.primary.hex(),
             "validators": self._validators(),
@@ -142,6 +145,8 @@ class NodeStatus:
                 return False, str(standing["reason"])  # Peers do not accept this node yet.
             whom = describe_absent_validators(self.executor, self.node.key, connected, self.names)
             return False, quorum_wait_message(whom, reachable, context.validators, validates=validates)
+        if halted := self.sections.get("recovery", dict)().get("problem"):
+            return False, str(halted)
         if silent := self.sections["voting"]()["silent"]:
             return False, str(silent)
         age_ms = self.sections["clock"]()["confirmed_age_ms"]
@@ -150,7 +155,10 @@ class NodeStatus:
         tip = self.executor.store.tip
         if tip.height and self.clock_ms() - tip.time_ms > STALE_TIP_MS:
             return False, STALE + self._clocks_apart() + self._other_programs()
-        later = str(standing["reason"]) or self.sections["ending"]()["note"]
+        warnings = (self.sections.get(name, dict)().get("warning") for name in WARNING_SECTIONS)
+        later = (
+            str(standing["reason"]) or next(filter(None, warnings), "") or self.sections["ending"]()["note"]
+        )
         return True, self.sections["storage"]().get("warning", "") or later
 
     def _clocks_apart(self) -> str:

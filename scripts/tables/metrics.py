@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import NamedTuple
 
 from consilium.node.custody.resharing.report import RepairReport
@@ -40,6 +41,9 @@ def _everything() -> Metrics:
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
     metrics.owing(_Nothing(), lambda: 0, lambda: 0)
+    metrics.sections(
+        defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
+    )
     metrics.backups(lambda: (0, 0))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})

@@ -36,11 +36,11 @@ class AnchorIndex:
         raw = self._store.get(schema.ANCHORS_SEEN)
         return BEFORE_ALL if raw is None else place_in(raw)
 
-    def follow(self, anchored: Sequence[tuple[bytes, bytes]], upto: Place) -> None:
-        """Index (envelope digest, record id) pairs, and advance the cursor to `upto`."""
+    def follow(self, anchored: Sequence[tuple[bytes, bytes]], upto: Place, *, sync: bool = False) -> None:
+        """Index (envelope digest, record id) pairs, and move the cursor to `upto`."""
         writes: list[Write] = [(schema.ANCHORED + digest, record) for digest, record in anchored]
         place = upto.height.to_bytes(8, "big") + upto.index.to_bytes(4, "big")
-        self._store.write([*writes, (schema.ANCHORS_SEEN, place)], sync=False)
+        self._store.write([*writes, (schema.ANCHORS_SEEN, place)], sync=sync)
 
     def follow_state(self, anchored: Sequence[AnchoredInState]) -> None:
         """Index records from the state of a base snapshot, whose events are not available."""

@@ -117,6 +117,14 @@ class Disk:
         self.chain = DiskKV(self._genesis, self._effect)
         self.promises = DiskPromises(self._effect)
 
+    def reset_chain(self) -> None:
+        """Reset the chain to genesis and keep the vote log, as `consilium node resync` does."""
+        self.chain = DiskKV(self._genesis, self._effect)
+
+    def has_blocks(self) -> bool:
+        """Whether the chain has grown beyond genesis."""
+        return self.chain.values() != self._genesis
+
     def restore(self, copy: Copy) -> None:
         """An old backup."""
         self.chain = DiskKV(copy.chain, self._effect)

@@ -155,10 +155,10 @@ class Clients:
         return transaction
 
 
-def opened(store: MemoryKV, chain_id: bytes) -> Executor:
+def opened(store: MemoryKV, chain_id: bytes, recoveries=()) -> Executor:
     """The product's chain and state on a store."""
     chain = ChainStore(store, chain_id, node_cache_bytes=CACHE_BYTES, value_cache_bytes=CACHE_BYTES)
-    return Executor(chain, plugins.rulebook())
+    return Executor(chain, plugins.rulebook(), recoveries)
 
 
 def replayed(founding: Founding, chain: ChainStore, verify: Sequence[VerifiedBatch]) -> Executor:

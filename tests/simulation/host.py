@@ -156,12 +156,11 @@ class Host:
 
     def _boot(self) -> None:
         cluster = self.cluster
-        chain_id = cluster.founding.chain_id
         self.arriving: dict[tuple[int, Lane], deque[Packet]] = {}
         self.awaited: dict[bytes, Future[str]] = {}
-        self.executor = executor = opened(self.disk.chain, chain_id)
+        executor, promise, promised = self.open_stores()
+        self.executor = executor
         self.broadcasts = Broadcasts(self, executor)
-        promise, promised = recall(self.disk.promises, chain_id)
         first = (self.life * 1_000_000 + self.world.now) * 1_000
         self.mempool = self.new_pool(first)
         refill(self.mempool, executor, promise, promised)
@@ -213,7 +212,17 @@ class Host:
         cluster.checkers.on_start(self)
         for part in (self.driver, self.synchroniser, self.restart, reporter, self.joining):
             self.loop.create_task(part.run()).add_done_callback(self._ended)
-        self.loop.create_task(self._tick()).add_done_callback(self._ended)
+        for task in (self._tick(), *self.more_tasks()):
+            self.loop.create_task(task).add_done_callback(self._ended)
+
+    def open_stores(self):
+        """Return the executor, the vote log entry and its batches."""
+        chain_id = self.cluster.founding.chain_id
+        return opened(self.disk.chain, chain_id), *recall(self.disk.promises, chain_id)
+
+    def more_tasks(self):
+        """Return the coroutines that a subclass runs as well."""
+        return []
 
     def new_pool(self, first_sequence: int) -> Mempool:
         """Empty."""

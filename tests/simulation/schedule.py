@@ -67,6 +67,8 @@ class Outcome:
 
     seed: int
     nodes: int
+    recovery: bool = False
+    """Whether it is a schedule of `recovery.py`."""
     trace: str = ""
     violation: str | None = None
     heights: int = 0
@@ -94,7 +96,8 @@ class Outcome:
     @property
     def command(self) -> str:
         """What replays it."""
-        return f"scripts/simulate --seeds {self.seed}..{self.seed} --nodes {self.nodes} --verbose"
+        kind = " --recovery" if self.recovery else ""
+        return f"scripts/simulate{kind} --seeds {self.seed}..{self.seed} --nodes {self.nodes} --verbose"
 
 
 class Schedule:

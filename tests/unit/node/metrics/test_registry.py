@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import sys
+from collections import defaultdict
 from types import SimpleNamespace
 
 import pytest
@@ -27,6 +28,9 @@ def everything() -> Metrics:
     metrics.ending(lambda: 1, lambda: {"certificate": 86_400.0})
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.owing(SimpleNamespace(untold=0, untold_since_ms=None), lambda: 0, lambda: 0)
+    metrics.sections(
+        defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
+    )
     metrics.backups(lambda: (3_600.0, 0.25))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})

@@ -1,0 +1,46 @@
+"""Check that the network and the institution can carry on: recoveries, backups, block time and licences."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.finding import Finding, check
+from consilium.cli.doctor.machine import shell_command
+from consilium.cli.doctor.own_files import configuration, secrets
+from consilium.config import backup_status
+from consilium.runtime.clock import wall_ms
+
+
+@check(after=(configuration, secrets))
+def recovery(node: Examined) -> Iterator[Finding]:
+    """The chain needs no recovery, and no recovery awaits confirmation."""
+    section = (node.status or {}).get("recovery", {})
+    if section.get("problem"):
+        is_next = section["approved_height"] is None and not section["absent"]
+        command = shell_command(["consilium", "network", "recover", node.folder]) if is_next else ""
+        yield Finding("recovery.needed", section["problem"], command)
+    if section.get("warning"):
+        yield Finding("recovery.unconfirmed", section["warning"])
+
+
+@check(after=(configuration, secrets))
+def backups(node: Examined) -> Iterator[Finding]:
+    """If backups are configured, a backup from the last 26 hours has been verified."""
+    if reason := backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms()):
+        command = shell_command(["consilium", "backup", "create", node.folder, "--verify"])
+        yield Finding("backup.overdue", reason, command)
+
+
+@check(after=(configuration, secrets))
+def block_time(node: Examined) -> Iterator[Finding]:
+    """The newest block's time is not ahead of the clock."""
+    if warning := (node.status or {}).get("block_time", {}).get("warning"):
+        yield Finding("clock.block_time_ahead", warning)
+
+
+@check(after=(configuration, secrets))
+def licences(node: Examined) -> Iterator[Finding]:
+    """No member's licence has lapsed."""
+    if warning := (node.status or {}).get("licences", {}).get("warning"):
+        yield Finding("credential.member_lapsed", warning)

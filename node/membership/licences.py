@@ -1,0 +1,109 @@
+"""Report the members whose licence has lapsed. Every node does so, because any member may propose the consequences.
+
+A member is an institution that runs a validator. Its licence has lapsed if an issuer has licensed it, and none of
+those licences is valid now. The ledger does not require a licence, so a member that never had one is not reported.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Final
+
+from consilium.contracts.kernel import keys
+from consilium.contracts.people import credentials, identity
+from consilium.ledger import codec
+from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.validators import ValidatorSet
+from consilium.node.stores.state_scan import Row, search
+from consilium.storage.chain import ChainStore
+from consilium.storage.events import EVENT_INDEX_LAST, Place
+
+LOOK_EVERY_S: Final = 2.0
+EVENTS_PAGE: Final = 4_096
+REASONS: Final = {
+    "credential.expired": "has expired",
+    "credential.revoked": "was revoked",
+    "credential.issuer_not_accredited": "comes from an issuer that is no longer accredited",
+}
+
+
+class LicenceWatch:
+    """Follows the members' licences. `names` returns the nodes' names by key."""
+
+    def __init__(
+        self,
+        chain: ChainStore,
+        validators: Callable[[], ValidatorSet],
+        names: Callable[[], Mapping[bytes, str]],
+    ) -> None:
+        self._chain = chain
+        self._validators = validators
+        self._names = names
+        self._licences: dict[bytes, set[bytes]] = {}
+        """The ids of each institution's licences."""
+        self._followed = Place(0, EVENT_INDEX_LAST)
+        self._lapsed: list[dict[str, str]] = []
+
+    def status(self) -> dict[str, Any]:
+        """Return the `licences` section of `NodeApi.status`."""
+        lapsed = self._lapsed
+        warning = "; ".join(
+            f"the licence of {one['name'] or one['institution']} {one['reason']}" for one in lapsed
+        )
+        return {"lapsed": lapsed, "warning": warning}
+
+    async def run(self) -> None:
+        """Scan the state once, and then follow new licences until cancelled."""
+        await self.scan()
+        while True:
+            await asyncio.to_thread(self.look)
+            await asyncio.sleep(LOOK_EVERY_S)
+
+    async def scan(self) -> None:
+        """Find the existing licences."""
+        self._followed = Place(self._chain.tip.height, EVENT_INDEX_LAST)
+        for licence, subject in await search(self._chain, self._licences_in):
+            self._licences.setdefault(subject, set()).add(licence)
+
+    def look(self) -> None:
+        """Read the licences that were issued since the last call, and judge all members. Blocks on disk I/O."""
+        while True:
+            page, upto = self._chain.events_of_kinds(self._followed, EVENTS_PAGE, [credentials.ISSUED.name])
+            for _, event in page:
+                issued = codec.decode(event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
+                if self._is_relevant(issued.kind, issued.subject):
+                    self._licences.setdefault(issued.subject, set()).add(issued.credential)
+            if upto == self._followed:
+                break
+            self._followed = upto
+        names = self._names()
+        members = {one.institution: names.get(one.key, "") for one in self._validators().validators}
+        self._lapsed = [
+            {"name": name, "institution": member.hex(), "reason": reason}
+            for member, name in members.items()
+            if (reason := self._lapse(member))
+        ]
+
+    def _lapse(self, member: bytes) -> str:
+        """Return why the member's newest licence is invalid if it has no valid one, or an empty string."""
+        state, time_ms = self._chain.state, self._chain.tip.time_ms
+        problems = []
+        for licence in self._licences.get(member, ()):
+            known = credentials.CREDENTIALS.get(state, licence)
+            problem = credentials.problem_of(state, licence, member, credentials.LICENCE, time_ms)
+            if problem is None:
+                return ""
+            problems.append((0 if known is None else known.issued_ms, REASONS.get(problem, "is invalid")))
+        return max(problems)[1] if problems else ""
+
+    def _licences_in(self, rows: Iterator[Row]) -> Iterator[tuple[bytes, bytes]]:
+        for _, key, value in rows:
+            if key[:1] == keys.CREDENTIAL:
+                one = credentials.CREDENTIALS.decode(value)
+                if self._is_relevant(one.kind, one.subject):
+                    yield key[1:], one.subject
+
+    def _is_relevant(self, kind: str, subject: bytes) -> bool:
+        known = identity.IDENTITIES.get(self._chain.state, subject) if kind == credentials.LICENCE else None
+        return known is not None and known.kind == identity.INSTITUTION

@@ -1,0 +1,1 @@
+"""Recovery from a lost quorum (docs/internals/consensus.md, "Recovery")."""

@@ -1,0 +1,154 @@
+"""The operator's side of a recovery: requests, the status section, and the hold on releases."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+
+from consilium.consensus.recovery import Recovery
+from consilium.ledger.errors import Refused
+from consilium.ledger.validators import ValidatorSet
+from consilium.node.consensus.executor import Executor
+from consilium.node.recovery import requests
+from consilium.node.recovery.coordinator import RecoveryCoordinator
+
+REQUESTS_EVERY_S: Final = 0.5
+UNNAMED_CHARS: Final = 16
+
+_log = structlog.get_logger("consilium.recovery")
+
+
+class RecoveryService:
+    """Connects a coordinator to the node's operator.
+
+    `names` has the nodes' names by key, and `peer_tips` returns the height that each connected peer claims.
+    """
+
+    def __init__(
+        self,
+        coordinator: RecoveryCoordinator,
+        executor: Executor,
+        *,
+        key: bytes,
+        data_dir: Path,
+        names: Callable[[], Mapping[bytes, str]],
+        peer_tips: Callable[[], Mapping[bytes, int]],
+    ) -> None:
+        self._coordinator = coordinator
+        self._executor = executor
+        self._key = key
+        self._data_dir = data_dir
+        self._names = names
+        self._peer_tips = peer_tips
+        self._refused: dict[str, str] | None = None
+
+    async def run(self) -> None:
+        """Carry out the operator's requests until cancelled."""
+        while True:
+            await asyncio.sleep(REQUESTS_EVERY_S)
+            request = await asyncio.to_thread(requests.take, self._data_dir)
+            if request is not None:
+                try:
+                    await self._carry_out(request)
+                except Refused as refusal:
+                    _log.warning("recovery.refused", reason=refusal.detail)
+                    self._refused = {"id": request.id, "reason": refusal.detail}
+
+    async def _carry_out(self, request: requests.Request) -> None:
+        if request.generation != self._executor.context.generation:
+            raise Refused("recovery.refused", "another recovery has been completed since the request")
+        if request.action == "confirm":
+            await self._coordinator.confirm()
+        else:
+            await self._coordinator.approve(request.block_hash, distrust_vote_log=request.distrust_vote_log)
+
+    def hold(self) -> str:
+        """Return why the custodian must release nothing, or an empty string. Any thread may call this."""
+        unconfirmed = self._coordinator.unconfirmed
+        if unconfirmed:
+            since_ms = min(one.plan.time_ms for one in unconfirmed)
+            until_ms = max(one.plan.generation for one in unconfirmed) * 1000
+            return (
+                f"a recovery may have lost blocks from {_utc(since_ms)} to {_utc(until_ms)}: no record is released "
+                "until the operators confirm that they have entered that period's revocations and erasures again"
+            )
+        if self._coordinator.lacks_certificate:
+            return "the network was recovered, and this node is waiting for a peer to send the certificate"
+        return ""
+
+    def status(self) -> dict[str, Any]:
+        """Return the `recovery` section of `NodeApi.status`. Validators and peers are listed by name."""
+        context, notices, tips = self._executor.context, self._coordinator.notices, self._peer_tips()
+        state = self._coordinator.state
+        pending = None if state.pending is None else state.pending.plan
+        signed = {key: one.pending.plan for key, one in notices.items() if one.pending is not None}
+        lost = [key for key, one in notices.items() if not one.remembers]
+        present = [key for key in context.validators.keys if key in tips or key == self._key]
+        section = {
+            "generation": context.generation,
+            "halted": self._coordinator.is_halted,
+            "lost_vote_logs": self._named(lost),
+            "absent": self._named(key for key in context.validators.keys if key not in present),
+            "unheard": self._named(key for key in present if key not in notices),
+            "ahead": self._named(key for key, tip in tips.items() if tip > context.parent.height),
+            "approved_height": None if pending is None else pending.height,
+            "approved_by": self._named(key for key, plan in signed.items() if plan == pending),
+            "quorum": context.validators.quorum,
+            "latest": self._describe(state.recoveries[-1]) if state.recoveries else None,
+            "may_have_lost_blocks": any(one.may_have_lost_blocks for one in state.recoveries),
+            "confirmation_due": self._coordinator.confirmation_due,
+            "refused": self._refused,
+            "warning": self.hold(),
+        }
+        return {**section, "problem": _problem(section, self._coordinator.voters, self._named(signed))}
+
+    def _describe(self, recovery: Recovery) -> dict[str, Any]:
+        plan, confirmed = recovery.plan, recovery.confirmed_by
+        validators = ValidatorSet(recovery.validators).validators
+        keys = {
+            one.institution: one.key for one in (*validators, *self._executor.context.validators.validators)
+        }
+        return {
+            "height": plan.height,
+            "block_hash": plan.block_hash.hex(),
+            "from_ms": plan.time_ms,
+            "until_ms": plan.generation * 1000,
+            "may_have_lost_blocks": recovery.may_have_lost_blocks,
+            "confirmed_by": self._named(keys.get(institution, institution) for institution in confirmed),
+        }
+
+    def _named(self, keys: Iterable[bytes]) -> list[str]:
+        names = self._names()
+        return sorted(names.get(key) or key.hex()[:UNNAMED_CHARS] for key in keys)
+
+
+def _problem(section: Mapping[str, Any], voting: int, approving: list[str]) -> str:
+    """Return why the chain or this validator has stopped and what to do, or an empty string."""
+    if section["approved_height"] is not None:
+        return (
+            f"waiting for approvals of a recovery from block {section['approved_height']}: "
+            f"{len(section['approved_by'])} of {section['quorum']}; ask the other operators to run "
+            "`consilium network recover DIR`"
+        )
+    if not section["halted"]:
+        return ""
+    causes = {
+        "lost vote logs": section["lost_vote_logs"],
+        "approving a recovery": approving,
+        "not connected": section["absent"],
+    }
+    why = "; ".join(f"{cause}: {', '.join(names)}" for cause, names in causes.items() if names)
+    wait = "start the other nodes, and if that is not enough, " if section["absent"] else ""
+    return (
+        f"the chain has halted, because {voting} validators can vote and {section['quorum']} are needed ({why}): "
+        f"{wait}every operator runs `consilium network recover DIR`"
+    )
+
+
+def _utc(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")

@@ -1,0 +1,87 @@
+"""Apply the known recoveries to a node's stores before it starts to vote."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.consensus.generations import RecoveryPlan, admits, certified_in
+from consilium.consensus.promise import Promise, no_promise
+from consilium.ledger.errors import Refused
+from consilium.node.consensus.decided_blocks import nothing_held
+from consilium.node.consensus.ports import VoteLogPersister
+from consilium.node.recovery.state import RecoveryStore
+from consilium.storage.chain import ChainStore
+from consilium.storage.events import EVENT_INDEX_LAST, Place
+from consilium.storage.vault.anchors import AnchorIndex
+
+DIVERGED: Final = "recovery.diverged"
+
+
+def follows(chain: ChainStore, plans: tuple[RecoveryPlan, ...], height: int | None = None) -> bool:
+    """Return whether the chain's block at a height, by default its tip, is consistent with a lineage of plans."""
+    header = chain.header(chain.tip.height if height is None else height)
+    generation = certified_in(chain.certificate(header.height))
+    if plans and generation > plans[-1].generation:
+        return True
+    same_base = all(plan.block_hash == header.hash for plan in plans if plan.height == header.height)
+    return same_base and admits(plans, header.height, generation)
+
+
+def first_discarded(chain: ChainStore, plans: tuple[RecoveryPlan, ...]) -> int:
+    """Return the lowest height of the chain that a recovery discarded, or the next height if there is none.
+
+    Raises Refused `chain.height_pruned` if the node has pruned discarded blocks.
+    """
+    height = chain.tip.height
+    while height > 0 and not follows(chain, plans, height):
+        height -= 1
+    return height + 1
+
+
+def require_follows(chain: ChainStore, plans: tuple[RecoveryPlan, ...]) -> None:
+    """Raise Refused `recovery.diverged` if the chain has blocks that a recovery discarded."""
+    if not follows(chain, plans):
+        base = min(plan.height for plan in plans if not follows(chain, (plan,)))
+        raise Refused(
+            DIVERGED,
+            f"the network was recovered from block {base}, and discarded this node's later blocks "
+            f"(it has reached height {chain.tip.height})",
+        )
+
+
+def resume_vote_log(
+    store: RecoveryStore, promise: Promise | None, keeper: VoteLogPersister
+) -> Promise | None:
+    """Return the vote log entry to start with, after starting a new log if this validator's plan was certified.
+
+    Only a pending approval starts a log, and only once. A validator that merely receives a certificate may have voted
+    in its generation and lost those votes, so it must pass the restart check.
+    """
+    state = store.load()
+    if not state.plans:
+        return promise
+    plan, consent = state.plans[-1], state.pending
+    is_older = promise is None or promise.generation < plan.generation
+    if consent is not None and consent.plan.generation <= plan.generation:
+        if consent.plan == plan and is_older:
+            promise, is_older = no_promise(plan.height + 1, plan.generation), False
+            keeper.keep(promise, nothing_held)
+        store.save(replace(state, consent=replace(consent, pending=False) if consent.plan == plan else None))
+    if promise is not None and is_older and promise.height > plan.height + 1:
+        # Votes for discarded blocks would silence the validator until the new chain reached their height.
+        return promise if promise == no_promise(promise.height, promise.generation) else None
+    return promise
+
+
+def rewind_indexes(store: RecoveryStore, chain: ChainStore, anchors: AnchorIndex) -> None:
+    """Make the node process the blocks after a recovery's base, although it has seen others at those heights."""
+    state = store.load()
+    passed = min(state.rewound, certified_in(chain.certificate(chain.tip.height)))
+    new = [plan for plan in state.plans if plan.generation > passed]
+    if new:
+        base = Place(min(plan.height for plan in new), EVENT_INDEX_LAST)
+        if anchors.followed() > base:
+            anchors.follow([], base, sync=True)
+        store.save(replace(state, rewound=new[-1].generation))

@@ -1,0 +1,282 @@
+"""Real nodes lose their quorum twice, and their operators recover it with the runbook's commands."""
+
+import asyncio
+import json
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import aiohttp
+import pytest
+from typer.testing import CliRunner
+
+from consilium.cli.context.nodes import target
+from consilium.cli.main import app
+from consilium.contracts.people.identity import IDENTITIES
+from consilium.ledger.errors import Refused
+from consilium.ledger.receipt import verify_receipt
+from consilium.node.membership.genesis import ceremony
+from consilium.node.stores.disk import request_staging
+from consilium.testkit.cluster import processes
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.founded_network import WITHIN_S, command, founded, session_at, wait_healthy
+from tests.cluster.newcomers import until_base
+from tests.cluster.test_deployed_network import NAMES, import_chart, permit
+from tests.cluster.test_runbook import SET_UP_BACKUPS, as_shown, blocks
+from tests.cluster.test_snapshots import SETTINGS, held
+from tests.cluster.test_upgrade import forget_later_sections, node_of
+from tests.copying import released
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
+
+RECOVER, CONFIRM, DIVERGED = "Recover the network", "Confirm a recovery", "A node that missed a recovery"
+
+VERIFIER = """
+import pathlib, sys
+sys.path.insert(0, sys.argv[1])
+from consilium.ledger import genesis, receipt
+assert receipt.__file__.startswith(sys.argv[1])
+for one in sys.argv[3:]:
+    receipt.verify_receipt(bytes.fromhex(one), genesis.genesis_from_json(pathlib.Path(sys.argv[2]).read_bytes()))
+"""
+
+
+class Operators:
+    """Types the runbook's lines in the folder above each institution's node."""
+
+    def __init__(self, network):
+        self.network = network
+
+    async def type(self, name, line):
+        if line == "systemctl start consilium":
+            self.network.start(name)
+        elif line == "systemctl stop consilium":
+            if name in self.network.running:
+                self.network.kill(name)
+        else:
+            process = await asyncio.create_subprocess_shell(
+                line,
+                cwd=self.network.folders[name].parent,
+                env={
+                    **os.environ,
+                    "COLUMNS": "400",
+                    "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+                },
+                stdout=asyncio.subprocess.PIPE,
+                stderr=asyncio.subprocess.STDOUT,
+            )
+            output = (await process.communicate())[0].decode()
+            assert process.returncode in ((0, 1) if "doctor" in line else (0,)), f"{name}: {line}\n{output}"
+            return output
+        return ""
+
+    async def follow(self, name, section, block=0, suffix=""):
+        return "".join([await self.type(name, line + suffix) for line in blocks(section, "sh")[block]])
+
+    async def restore(self, names):
+        for name in names:
+            self.network.kill(name)
+        for name in names:
+            shutil.rmtree(self.network.folders[name])
+        await asyncio.gather(*(self.follow(name, RECOVER) for name in names))
+
+    async def until(self, name, condition):
+        async with asyncio.timeout(WITHIN_S):
+            while True:
+                try:
+                    status = await target(str(self.network.folders[name])).status()
+                    if condition(status):
+                        return status
+                except Refused as refusal:
+                    if not refusal.code.startswith("rpc."):
+                        raise
+                await asyncio.sleep(0.1)
+
+
+@pytest.fixture
+def network(tmp_path_factory):
+    with founded(tmp_path_factory, NAMES, NAMES[-1:]) as founded_network:
+        yield founded_network
+
+
+async def attempt(*words):
+    """Run a command that may fail, and return its output."""
+    done = await asyncio.to_thread(CliRunner().invoke, app, [*map(str, words), "--json"])
+    return done.output
+
+
+async def gauge(folder, name):
+    node = target(str(folder))
+    async with aiohttp.request(
+        "GET", f"{node.url}/metrics", headers={"Authorization": f"Bearer {node.token}"}
+    ) as reply:
+        return next(
+            float(line.split()[1]) for line in (await reply.text()).splitlines() if line.startswith(name)
+        )
+
+
+async def test_two_and_then_three_institutions_restore_backups_and_continue(network, tmp_path):
+    operators, folders = Operators(network), network.folders
+    west, north = folders["west"], folders["north"]
+
+    async def read(patient):
+        out = tmp_path / os.urandom(4).hex()
+        return await attempt("records", "read", "--node", north, "--patient", patient, "--out", out)
+
+    ada = await import_chart(west, 1, tmp_path)
+    kept = west / "patients"
+    wallet = ("--wallet", kept / ada, "--passphrase-file", kept / "passphrase")
+    grant = (
+        "consent",
+        "grant",
+        "--node",
+        west,
+        *wallet,
+        "--grantee",
+        "north",
+        "--class",
+        "all",
+        "--until",
+        "30d",
+    )
+    consent = (await command(*grant, "--yes"))["consent"]
+    assert "recovery.not_needed" in await attempt("network", "recover", west)
+    async with session_at(west) as session:
+        genesis, key = await session.rpc.genesis(), IDENTITIES.key(bytes.fromhex(ada))
+        old_receipt = await session.rpc.state_receipt(key)
+
+    async def back_up(name):
+        await operators.type(name, SET_UP_BACKUPS)
+        await operators.type(name, "consilium backup create node")
+
+    await asyncio.gather(*(back_up(name) for name in NAMES[:3]))
+
+    # Two institutions restore backups. The others hold a later patient, and witness that no block is lost.
+    bob = await import_chart(folders["east"], 2, tmp_path)
+    heights = [(await operators.until(name, bool))["height"] for name in NAMES]
+    await operators.restore(["north", "south"])
+    (halted,) = blocks(RECOVER, "text")[0]
+    status = await operators.until("west", lambda now: len(now["recovery"]["lost_vote_logs"]) == 2)
+    assert not status["healthy"]
+    assert as_shown(halted).search(await attempt_text("node", "status", west))
+    assert await gauge(west, "consilium_recovery_needed") == 1
+    assert "consilium network recover node" in await operators.type("west", "consilium doctor node")
+    await asyncio.gather(*(operators.follow(name, RECOVER, 1) for name in NAMES))
+    for folder in folders.values():
+        await wait_healthy(folder)
+    first = (await operators.until("west", bool))["recovery"]["latest"]
+    assert first["height"] >= max(heights)
+    await asyncio.gather(*(operators.follow(name, CONFIRM) for name in NAMES))
+    for name in NAMES:
+        await operators.until(name, lambda now: not now["recovery"]["warning"])
+    await permit(folders["east"], bob, "north")
+    assert len(json.loads(await read(ada))["records"]) == 3
+
+    # Three institutions restore older backups, while the only member that holds a later revocation is offline.
+    await command("consent", "revoke", consent, "--node", west, *wallet)
+    height = (await operators.until("west", bool))["height"]
+    await operators.until("east", lambda now: now["height"] >= height)
+    network.kill("east")
+    await operators.restore(NAMES[:3])
+    await operators.until(
+        "west", lambda now: now["recovery"]["halted"] and now["recovery"]["absent"] == ["east"]
+    )
+    assert "east: not connected" in await attempt("network", "recover", west, "--timeout", "1")
+    for name in NAMES[:3]:
+        await operators.follow(name, RECOVER, 1, " --without east")
+    for name in NAMES[:3]:
+        status = await operators.until(name, lambda now: now["healthy"] and now["recovery"]["warning"])
+    assert status["recovery"]["latest"]["height"] < first["height"]
+    assert as_shown(blocks(CONFIRM, "text")[0][0]).search(await attempt_text("node", "status", west))
+    assert await gauge(west, "consilium_recovery_unconfirmed") == 1
+    assert "recovery.unconfirmed" in await read(ada)
+
+    # The absent member stops, lists what was lost, and rejoins from genesis.
+    network.start("east")
+    await asyncio.to_thread(network.running.pop("east").wait, WITHIN_S)
+    assert "recovery.diverged" in (folders["east"] / processes.LOG_FILE).read_text()
+    assert "recovery.diverged" in await operators.type("east", "consilium doctor node")
+    listed = await operators.follow("east", DIVERGED)
+    assert "consent.revoke" in listed
+    assert consent in listed
+    await command("consent", "revoke", consent, "--node", west, *wallet)
+    await wait_healthy(folders["east"])
+
+    for name in NAMES[:2]:
+        await operators.follow(name, CONFIRM)
+    assert (await operators.until("west", bool))["recovery"]["warning"]
+    await operators.follow("south", CONFIRM)
+    await operators.until("west", lambda now: not now["recovery"]["warning"])
+    status = await operators.until("east", lambda now: len(now["recovery"]["latest"]["confirmed_by"]) == 3)
+    assert status["recovery"]["warning"]
+    await operators.follow("east", CONFIRM)
+    assert "Observation" not in await read(ada)
+    await permit(west, ada, "north")
+    assert len(json.loads(await read(ada))["records"]) == 3
+
+    # The lost patient can be imported again, although the database of the absent member remembers the first import.
+    bob = await import_chart(folders["east"], 2, tmp_path)
+    await permit(folders["east"], bob, "north")
+    assert len(json.loads(await read(bob))["records"]) == 3
+    async with session_at(folders["east"]) as session:
+        for receipt in (old_receipt, await session.rpc.state_receipt(key)):
+            verify_receipt(receipt, genesis)
+
+
+async def attempt_text(*words):
+    done = await asyncio.to_thread(CliRunner().invoke, app, [*map(str, words)], env={"COLUMNS": "400"})
+    return done.output
+
+
+async def test_a_network_of_the_first_release_recovers_after_all_nodes_are_restored(tmp_path, monkeypatch):
+    monkeypatch.setattr(ceremony, "first_rules", list)
+    source = released(tmp_path / "first")
+    first, is_upgraded = node_of(source), False
+
+    def program(node):
+        if is_upgraded:
+            return (sys.executable, "-m", "consilium", "node", "start")
+        forget_later_sections(node)
+        return first
+
+    async with LocalCluster(4, program=program, observers=1, observer_settings=SETTINGS) as cluster:
+        done = await cluster.commit(0)
+        await cluster.wait_height(done.height + 1)
+        old_receipt = await cluster.clients[0].verdict_receipt(done.id)
+        await asyncio.gather(*(cluster.stop_node(index) for index in range(4)))
+        is_upgraded = True
+        for node in cluster.nodes[:4]:
+            await command("node", "backup", node.path, "--to", tmp_path / f"{node.index}.backup")
+            shutil.rmtree(node.config().data_dir)
+            await command("node", "restore", node.path, tmp_path / f"{node.index}.backup")
+            await command("node", "set", node.path, "storage.snapshot_every_s=1")
+        async with asyncio.TaskGroup() as starting:
+            for index in range(4):
+                starting.create_task(cluster.restart(index, 3 * WITHIN_S))
+            for node in cluster.nodes[:4]:
+                await command("network", "recover", node.path, "--timeout", 3 * int(WITHIN_S))
+        for node in cluster.nodes[:4]:
+            await command("network", "recover", node.path, "--confirm")
+
+        await held(cluster, await cluster.height(0))
+        request_staging(cluster.observers[0].config())
+        newcomer = await cluster.join_observer(WITHIN_S)
+        await until_base(cluster.clients[newcomer])
+        done = await cluster.commit(0)
+        await cluster.wait_height(done.height + 1)
+        recovery = (await cluster.clients[newcomer].status())["recovery"]
+        assert (len(recovery["latest"]["confirmed_by"]), recovery["warning"]) == (4, "")
+
+        # The first release verifies the receipts of both generations.
+        receipts = (old_receipt, await cluster.clients[newcomer].verdict_receipt(done.id))
+        verifier = await asyncio.create_subprocess_exec(
+            sys.executable,
+            "-P",
+            "-c",
+            VERIFIER,
+            source,
+            cluster.genesis_path,
+            *(one.hex() for one in receipts),
+        )
+        assert await verifier.wait() == 0
