@@ -18,7 +18,7 @@ from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config
-from consilium.cli.network import lost_changes, recover
+from consilium.cli.network import leave, lost_changes, recover
 from consilium.cli.network.governance import Role
 from consilium.client.user_files import SECRET_MODE, require_free, write_new
 from consilium.contracts.kernel.settings import (
@@ -226,5 +226,6 @@ def _taken_back(ended: Sequence[Visitor], proposed: Mapping[str, str], folder: P
     return "\n".join(lines)
 
 
+leave.add_to(app)
 recover.add_to(app)
 lost_changes.add_to(app)

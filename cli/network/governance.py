@@ -14,12 +14,12 @@ import typer
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identifier, identity_id, when
-from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, institution, signed, unsigned
 from consilium.cli.context.nodes import node_config, wallet_of
-from consilium.cli.network import upgrades
+from consilium.cli.network import removal, upgrades
 from consilium.cli.records import writing
 from consilium.client.operations.network import governance
 from consilium.client.operations.network.contradictions import Contradiction, contradictions
@@ -240,13 +240,16 @@ async def _current(rpc: RpcClient) -> settings.Settings:
     ),
 )
 @signed(by=institution)
-async def propose(session: Session, wanted: Annotated[ballot.Change | Amendment, Made(_change)]) -> Answer:
+async def propose(
+    session: Session, report: Report, wanted: Annotated[ballot.Change | Amendment, Made(_change)]
+) -> Answer:
     """Propose one change as the node's institution, which counts as its approval.
 
-    The others vote using the proposal's id.
+    The others vote using the proposal's id. A removal or suspension first shows what would become unreadable.
     """
     change = await wanted(session.rpc) if callable(wanted) else wanted
-    return _counted(*await governance.propose(session, change))
+    effect = await removal.preview(session, report, change)
+    return _counted(*await governance.propose(session, change), effect)
 
 
 @app.command("replication", epilog=example("consilium governance replication 4 --node demo/node-0"))
@@ -284,11 +287,17 @@ async def leaving(
 @signed(by=institution)
 async def vote(
     session: Session,
+    report: Report,
     proposal: ProposalArgument,
     reject: Annotated[bool, option("--reject", "Vote against it.")] = False,
 ) -> Answer:
-    """Approve or reject a proposal as the node's institution. You can change your vote while the proposal is open."""
-    return _counted(proposal, await governance.vote(session, proposal, approve=not reject))
+    """Approve or reject a proposal as the node's institution. You can change your vote while the proposal is open.
+
+    Approving a removal or suspension first shows what would become unreadable.
+    """
+    known = None if reject else await removal.proposed(session, proposal)
+    effect = {} if known is None else await removal.preview(session, report, known)
+    return _counted(proposal, await governance.vote(session, proposal, approve=not reject), effect)
 
 
 @app.command("withdraw", epilog=example("consilium governance withdraw 77a1… --node demo/node-0"))
@@ -300,12 +309,13 @@ async def withdraw(session: Session, proposal: ProposalArgument) -> Answer:
     return Answer(value, f"proposal {proposal.hex()} is withdrawn")
 
 
-def _counted(proposal: bytes, counted: ballot.VoteCounted) -> Answer:
+def _counted(proposal: bytes, counted: ballot.VoteCounted, effect: Mapping[str, Any] | None = None) -> Answer:
     value = {
         "proposal": proposal.hex(),
         "approving": counted.approving,
         "needed": counted.needed,
         "outcome": counted.outcome,
+        **(effect or {}),
     }
     words = f"{counted.approving} of {counted.needed} required validators approve"
     return Answer(value, f"proposal {proposal.hex()} is {counted.outcome}: {words}")

@@ -18,6 +18,7 @@ from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 from consilium.node.consensus.executor import Executor
 from consilium.node.custody.custodian import Custodian, ShareCache
+from consilium.node.custody.dependencies import DependencyScans
 from consilium.node.custody.durability import Durability
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.erasure_guard import ErasureGuard, GuardedShares, GuardedVault
@@ -132,6 +133,9 @@ class Custody:
         )
         self.durability = Durability(
             institution, chain, lambda: executor.context.validators, self._replicator
+        )
+        self.dependencies = DependencyScans(
+            institution, chain, lambda: executor.context.validators, anchors, stores.vault, self.durability
         )
         metrics.replication(self.durability.status)
         guard = ErasureGuard(anchors, lambda: chain.state, lambda: self._replicator.current)
@@ -250,6 +254,7 @@ class Custody:
         parts: dict[str, Callable[[], Awaitable[None]]] = {
             **self._replicator.parts(),
             "durability": self.durability.run,
+            "dependency scans": self.dependencies.run,
             "eraser": self._eraser.run,
         }
         if self._release_reporter is not None:

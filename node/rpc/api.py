@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
+from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.results import AccountingRow, Committed, EventAt, Released, StoredBlock, Submission
@@ -249,6 +250,10 @@ class NodeApi(Protocol):
         self, transaction: bytes, operation: int, signature: bytes, record: bytes, start: int, bytes_max: int
     ) -> ReleasedPiece:
         """Release one record of any size like `release`, returning its envelope's bytes from offset `start`."""
+        ...
+
+    async def dependencies(self, institution: bytes) -> Dependencies | None:
+        """Count what depends on an institution, or return None while the scan runs. Raises Refused `rpc.busy`."""
         ...
 
     async def durability(self, records: Sequence[bytes]) -> list[RecordDurability]:

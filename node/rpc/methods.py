@@ -23,6 +23,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.rpc import emergency, local_reads, patients, private_data, signaling
 from consilium.node.rpc.api import SubmitOutcome
+from consilium.node.rpc.dependencies import DEPENDENCIES
 from consilium.node.rpc.dispatch import (
     Context,
     Empty,
@@ -313,6 +314,7 @@ _ROWS: Final = (
     RESOLVE,
     LIST,
     REASONS,
+    DEPENDENCIES,
     DURABILITY,
     Method("state.get", "Return the certified value under a state key.", StateParams, state),
     Method(

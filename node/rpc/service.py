@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
 from consilium.client.crypto.obligations import digest_of_sealed
+from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
@@ -299,6 +300,10 @@ class Service:
         return ReleasedPiece(
             released.sealed_partials, released.size, await self._vault_calls.run(b"".join, pieces)
         )
+
+    async def dependencies(self, institution: bytes) -> Dependencies | None:
+        """See `NodeApi.dependencies`."""
+        return await self._custody.dependencies.poll(institution)
 
     async def durability(self, records: Sequence[bytes]) -> list[RecordDurability]:
         """See `NodeApi.durability`."""

@@ -265,6 +265,7 @@ async def test_discover_lists_every_method_with_a_schema(rpc: Rpc) -> None:
     listed = (await rpc.result("rpc.discover"))["methods"]
     assert [one["name"] for one in listed] == sorted(METHODS)
     assert {one["name"] for one in listed if one["privileged"]} == {
+        "custody.dependencies",
         "patients.forget",
         "patients.install",
         "patients.register",
