@@ -503,7 +503,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
     "Recovery from a lost quorum": {
         "recovery.corrupt": _entry(
             "The file in which the node keeps its recovery certificates is damaged, or has a newer format.",
-            "Move the file and the folder `promise` beside it out of the data folder, and run `consilium node "
+            "Move the file and the folder `promise` out of the data folder, and run `consilium node "
             "resync DIR`. Peers send the certificates again.",
         ),
         "recovery.diverged": _entry(
