@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from consilium.node.custody.resharing.report import RepairReport
 from consilium.node.metrics.descriptions import SERIES
 from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics
@@ -31,6 +32,7 @@ def everything() -> Metrics:
     metrics.sections(
         defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
     )
+    metrics.repair(RepairReport()._asdict)
     metrics.backups(lambda: (3_600.0, 0.25))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
