@@ -64,7 +64,7 @@ def forget_later_sections(node: NodeFolder) -> None:
     path = node.path / CONFIG_FILE
     sections = re.split(r"(?m)^(?=\[)", path.read_text(encoding="utf-8"))
     kept = [one for one in sections if not one.startswith("[") or one[1:].split("]")[0] in FIRST_SECTIONS]
-    path.write_text("".join(kept), encoding="utf-8")
+    path.write_text(re.sub(r"(?m)^repair(_delay_ms)? =.*\n", "", "".join(kept)), encoding="utf-8")
 
 
 async def outcome(cluster: LocalCluster, index: int) -> str:
