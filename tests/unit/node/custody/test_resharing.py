@@ -25,6 +25,7 @@ from consilium.ledger.state import MemoryState
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.custody.resharing.backlog import Backlog, Task
 from consilium.node.custody.resharing.coordinator import Coordinator, Failure, batch_size
+from consilium.node.custody.resharing.dependents import dependents
 from consilium.node.custody.resharing.handover import Handover
 from consilium.node.custody.resharing.holder import STAGED_PER_SENDER_MAX, ShareHolder
 from consilium.node.custody.resharing.messages import (
@@ -373,6 +374,22 @@ def test_the_report_warns_about_overdue_repairs_and_stuck_ones_make_room() -> No
     assert "needs protocol version 5" in report(backlog, survey, 0, is_enabled=True).warning
     backlog.make_room(now_s)
     assert (list(backlog.epochs), report(backlog, survey, 0, is_enabled=True).pending) == ([(b"new", 0)], 2)
+
+
+async def test_a_member_is_indispensable_until_its_compartment_has_moved() -> None:
+    net = Network(1, 1)
+    net.world.ok(w.NORTH, w.anchoring("a", w.PETRA))
+    state = net.world.state
+    chain = SimpleNamespace(
+        state=state, tip=net.world, state_rows=lambda *_: [(b"", *row) for row in state.values.items()]
+    )
+    assert await dependents(chain, net.ids[0], net.world.validators) == (1, 1, 1, 1)
+    assert await net.reshare() is None
+    net.finish()
+    assert await dependents(chain, net.ids[0], net.world.validators) == (1, 1, 0, 0)
+    net.world.ok(net.actors[0], resharing.Leave(True))
+    assert await net.reshare() is None
+    assert await dependents(chain, net.ids[0], net.world.validators) == (0, 0, 0, 0)
 
 
 async def test_too_few_shares_are_reported_as_lost() -> None:
