@@ -77,7 +77,11 @@ def smart_configuration(issuer: str) -> dict[str, Any]:
             *(
                 f"{whose}/{name}.{letters}"
                 for whose in (scopes.PATIENT, scopes.USER, scopes.SYSTEM)
-                for name, letters in {scopes.ALL: scopes.RECORDS, **scopes.SERVED}.items()
+                for name, letters in (
+                    (scopes.ALL, scopes.RECORDS),
+                    (scopes.ALL, "crus"),
+                    *scopes.SERVED.items(),
+                )
             ),
             f"{scopes.PURPOSE}TREAT",
         ],
