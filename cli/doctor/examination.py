@@ -10,6 +10,7 @@ from consilium.cli.doctor import (
     host_checks,
     network,
     own_files,
+    records,
 )
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import CHECKS as CHECKS, CheckFunction, Finding
@@ -17,7 +18,7 @@ from consilium.cli.doctor.remedies import finding_from_error
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors
 
-MODULES = (own_files, host_checks, database_checks, certificates, network, continuity, hospital)
+MODULES = (own_files, host_checks, database_checks, certificates, network, continuity, hospital, records)
 """The modules that define the checks."""
 NO_FOLDER = ("cli.bad_value", "config.missing")
 """The error codes which mean that the folder is not a node's."""
