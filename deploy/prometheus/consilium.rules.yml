@@ -233,6 +233,23 @@ groups:
           remedy: "`consilium doctor DIR` gives the last error of the hospital's FHIR server."
           page: docs/guides/operators/monitoring.md#metrics
 
+      - alert: ConsiliumReviewItemsOpen
+        expr: consilium_review_oldest_age_seconds > 900
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has received content that is not in a chart and waits for review"
+          remedy: "Decide the items with `consilium review list --node DIR`, or in the portal."
+          page: docs/guides/operators/review.md
+
+      - alert: ConsiliumWritesStuck
+        expr: consilium_pending_writes_stuck > 0
+        for: 15m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value }} writes that {{ $labels.instance }} has accepted are not reaching the ledger"
+          remedy: "The `receiving.put_off` lines in its log give the cause. `consilium doctor DIR` checks the network."
+          page: docs/guides/operators/review.md#monitor-the-queue
+
       - alert: ConsiliumFileHandlesLow
         expr: process_open_fds{job=~"consilium.*"} > 0.9 * process_max_fds
         for: 5m

@@ -81,6 +81,8 @@ CAUSES = {
     "ConsiliumAuditFeedBehind": {"consilium_gateway_audit_waiting": "0+100x120"},
     "ConsiliumAuditEventsLost": {"consilium_gateway_audit_lost_total": "0+5x120"},
     "ConsiliumConnectorBehind": {"consilium_connector_sync_age_seconds": "0+60x120"},
+    "ConsiliumReviewItemsOpen": {"consilium_review_oldest_age_seconds": "0+60x120"},
+    "ConsiliumWritesStuck": {"consilium_pending_writes_stuck": "3x120"},
     "ConsiliumFileHandlesLow": {'process_open_fds{job="consilium"}': "60000x120"},
     "ConsiliumGatewayDown": {"consilium_gateway_healthy": "0x120"},
     "ConsiliumGatewayErrors": {'consilium_gateway_responses_total{status="503"}': "0+5x120"},
