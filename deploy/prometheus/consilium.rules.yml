@@ -146,6 +146,24 @@ groups:
           remedy: "See `releases.not_told` in the node's log."
           page: docs/reference/metrics.md
 
+      - alert: ConsiliumRecordsUnderReplicated
+        expr: consilium_records_under_replicated > consilium_envelopes_missing
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Records on {{ $labels.instance }} have too few custodians to survive the loss of another institution"
+          remedy: "Run `consilium doctor DIR`. A custodian is unreachable or has left, or re-sharing has not finished."
+          page: docs/guides/operators/replication.md
+
+      - alert: ConsiliumEnvelopesMissing
+        expr: min_over_time(consilium_envelopes_missing[15m]) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} lacks {{ $value }} envelopes, and has not repaired them for half an hour"
+          remedy: "Start the other custodians' nodes. If no node has the envelopes, restore a backup or import the files again."
+          page: docs/guides/operators/replication.md
+
       - alert: ConsiliumErasuresUnattested
         expr: consilium_erasures_unattested > 0
         for: 30m
