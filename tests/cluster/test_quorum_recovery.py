@@ -82,16 +82,21 @@ class Operators:
         await asyncio.gather(*(self.follow(name, RECOVER) for name in names))
 
     async def until(self, name, condition):
-        async with asyncio.timeout(WITHIN_S):
-            while True:
-                try:
-                    status = await target(str(self.network.folders[name])).status()
-                    if condition(status):
-                        return status
-                except Refused as refusal:
-                    if not refusal.code.startswith("rpc."):
-                        raise
-                await asyncio.sleep(0.1)
+        return await wait_status(self.network.folders[name], condition)
+
+
+async def wait_status(folder, condition):
+    """Return a node's status once it satisfies a condition. The node may restart in the meantime."""
+    async with asyncio.timeout(WITHIN_S):
+        while True:
+            try:
+                status = await target(str(folder)).status()
+                if condition(status):
+                    return status
+            except Refused as refusal:
+                if not refusal.code.startswith("rpc."):
+                    raise
+            await asyncio.sleep(0.1)
 
 
 @pytest.fixture
@@ -263,6 +268,9 @@ async def test_a_network_of_the_first_release_recovers_after_all_nodes_are_resto
         request_staging(cluster.observers[0].config())
         newcomer = await cluster.join_observer(WITHIN_S)
         await until_base(cluster.clients[newcomer])
+        # The node restarts once more when a peer sends it the certificate.
+        folder = cluster.nodes[newcomer].path
+        await wait_status(folder, lambda now: now["recovery"]["latest"] and not now["recovery"]["warning"])
         done = await cluster.commit(0)
         await cluster.wait_height(done.height + 1)
         recovery = (await cluster.clients[newcomer].status())["recovery"]
