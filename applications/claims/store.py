@@ -246,6 +246,10 @@ class ClaimsDatabase:
         """Return the payments that belong to a remittance with one of these names."""
         return await self._read(lambda tables: tables.payments(names))
 
+    async def payments_like(self, number: str, digits: str) -> list[KnownPayment]:
+        """Return the payments that may have this number, or an id that starts with these digits."""
+        return await self._read(lambda tables: tables.payments_like(number, digits))
+
     async def paid(self, claim: bytes) -> int | None:
         """Return the minor units paid for a claim, net of recoupments, or None if no payment is known."""
         return await self._read(lambda tables: tables.paid(claim))

@@ -147,7 +147,7 @@ async def _payment(office: ClaimsContext, typed: str) -> KnownPayment:
     digits = typed.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
     found = [
         one
-        for one in await office.book.payments()
+        for one in await office.book.payments_like(typed, digits)
         if one.id.hex().startswith(digits)
         or typed in [name.rpartition("|")[2] for name in one.text.remittance.names]
     ]

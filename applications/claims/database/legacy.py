@@ -40,7 +40,10 @@ def _load_documents(tables: ClaimsTables, file: sqlite3.Connection) -> None:
     for *fields, reply, taken in file.execute("SELECT * FROM claims ORDER BY rowid"):
         tables.keep_claim(claim_of(fields, reply), is_committed=bool(taken))
     for payment, payer, provider, text, taken in file.execute("SELECT * FROM payments ORDER BY rowid"):
-        known = KnownPayment(payment, payer, provider, decoded(text, PaymentText), ())
+        parts = file.execute("SELECT claim FROM parts WHERE payment = ? ORDER BY place", (payment,))
+        known = KnownPayment(
+            payment, payer, provider, decoded(text, PaymentText), tuple(row[0] for row in parts)
+        )
         tables.keep_payment(known, is_committed=bool(taken))
     for claim, payment, place, amount in file.execute("SELECT * FROM parts"):
         tables.keep_part(payment, place, claim, amount)

@@ -2,7 +2,8 @@
 
 Each `key` is a keyed hash of a ledger id, because the ids would show which claims on the chain belong to one patient.
 Coverages, claims and imported histories are encrypted under the key of the patient whom the coverage names. A payment
-settles several patients' claims, so the institution's key encrypts it.
+settles several patients' claims, so the institution's key encrypts its amounts, and each patient's key what it calls
+their claim.
 """
 
 from __future__ import annotations
@@ -89,6 +90,15 @@ PARTS: Final = SCHEMA.table(
     _key("claim"),
     _bytes("part"),
     sa.Index("ix_claims_payment_parts_claim", "claim"),
+)
+PART_NAMES: Final = SCHEMA.table(
+    "payment_part_names",
+    _key("payment"),
+    sa.Column("place", sa.Integer, primary_key=True),
+    patient_column(nullable=True),
+    _bytes("claim"),
+    _bytes("names"),
+    sa.Index("ix_claims_payment_part_names_claim", "claim"),
 )
 OUTBOX: Final = SCHEMA.table(
     "outbox", _key(), patient_column(nullable=True), _number("sequence"), _bytes("entry")

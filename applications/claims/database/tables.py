@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 import sqlalchemy as sa
+from msgspec.structs import replace
 
 from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.database.schema import (
@@ -15,6 +16,7 @@ from consilium.applications.claims.database.schema import (
     HISTORIES,
     NAMES,
     OUTBOX,
+    PART_NAMES,
     PARTS,
     PAYMENTS,
     SETTINGS,
@@ -39,7 +41,7 @@ from consilium.database import DatabaseTransaction, PatientRef
 from consilium.ledger.api import codec
 
 ID_PREFIX_DIGITS: Final = 4
-"""The length of the indexed prefix of a claim's id, which is the shortest that users may type."""
+"""The length of the indexed prefix of an id, which is the shortest that users may type."""
 OPEN_STATES: Final = frozenset(("denied", "failed", "granted", "open", "pended"))
 """The states in which a claim may still need action."""
 
@@ -116,6 +118,7 @@ class ClaimsTables:
             (OUTBOX, OUTBOX.c.key == self._key(look), ("entry",)),
             (OUTBOX, OUTBOX.c.key.in_(claims), ("entry",)),
             (NAMES, NAMES.c.key.in_(claims), ()),
+            (PART_NAMES, PART_NAMES.c.claim.in_(claims), ("names",)),
             (STAGES, STAGES.c.key.in_(claims), ("reply",)),
             (UNREAD, UNREAD.c.key.in_(claims), ("error",)),
             (HISTORIES, HISTORIES.c.coverage == self._key(look), ("history",)),
@@ -227,16 +230,33 @@ class ClaimsTables:
 
     def keep_payment(self, known: KnownPayment, *, is_committed: bool) -> None:
         """Store a payment with its parts and names."""
+        remittance = known.text.remittance
+        parts = list(remittance.parts)
+        for place, (claim, part) in enumerate(zip(known.claims, remittance.parts, strict=False)):
+            self.keep_part(known.id, place, claim, part.amount)
+            patient = self._patient_of(claim)
+            names = self._transaction.pack(patient, (part.claim, part.answer))
+            self._transaction.insert_new(
+                PART_NAMES,
+                {
+                    "payment": self._key(known.id),
+                    "place": place,
+                    "patient": patient,
+                    "claim": self._key(claim),
+                    "names": names,
+                },
+            )
+            parts[place] = replace(part, claim=(), answer=())
+        text = PaymentText(replace(remittance, parts=tuple(parts)))
         row = {
             "key": self._key(known.id),
             "sequence": self._next_in_sequence(),
             "is_committed": is_committed,
-            "payment": self._transaction.pack(None, (*known[:3], codec.encode(known.text))),
+            "payment": self._transaction.pack(None, (*known[:3], codec.encode(text))),
         }
         self._transaction.insert_new(PAYMENTS, row)
-        for place, (claim, part) in enumerate(zip(known.claims, known.text.remittance.parts, strict=False)):
-            self.keep_part(known.id, place, claim, part.amount)
-        self._index(NAMES, known.id, None, {"payment": known.text.remittance.names})
+        typed = [known.id.hex()[:ID_PREFIX_DIGITS], *(name.rpartition("|")[2] for name in remittance.names)]
+        self._index(NAMES, known.id, None, {"payment": remittance.names, "typed payment": typed})
 
     def keep_part(self, payment: bytes, place: int, claim: bytes, amount: int) -> None:
         """Store one line of a payment. An amount of 0 may be unknown, so it never replaces a stored amount."""
@@ -256,6 +276,14 @@ class ClaimsTables:
         """Return all committed payments, or those that have one of these names."""
         return self._payments(
             sa.true() if names is None else PAYMENTS.c.key.in_(self._named("payment", names))
+        )
+
+    def payments_like(self, number: str, digits: str) -> list[KnownPayment]:
+        """Return the committed payments that may have this number, or an id that starts with these digits."""
+        if len(digits) < ID_PREFIX_DIGITS:
+            return self.payments()
+        return self._payments(
+            PAYMENTS.c.key.in_(self._named("typed payment", [number, digits[:ID_PREFIX_DIGITS]]))
         )
 
     def paid(self, claim: bytes) -> int | None:
@@ -313,7 +341,8 @@ class ClaimsTables:
                 table.delete().where(table.c.key == key, ~table.c.is_committed)
             ).rowcount:
                 self._transaction.execute(NAMES.delete().where(NAMES.c.key == key))
-                self._transaction.execute(PARTS.delete().where(PARTS.c.payment == key))
+                for parts in (PARTS, PART_NAMES):
+                    self._transaction.execute(parts.delete().where(parts.c.payment == key))
         self._transaction.execute(OUTBOX.delete().where(OUTBOX.c.key == key))
 
     # --- names and keys -----------------------------------------------------------------------------------------------
@@ -395,9 +424,19 @@ class ClaimsTables:
         rows = self._all(query.order_by(PAYMENTS.c.sequence))
         found = [self._transaction.unpack(row.payment, tuple[bytes, bytes, bytes, bytes]) for row in rows]
         return [
-            KnownPayment(one, payer, provider, decoded(text, PaymentText), self.claims_of(one))
+            KnownPayment(
+                one, payer, provider, self._with_names(one, decoded(text, PaymentText)), self.claims_of(one)
+            )
             for one, payer, provider, text in found
         ]
+
+    def _with_names(self, payment: bytes, text: PaymentText) -> PaymentText:
+        """Put the names of claims back into a payment's lines. An erased patient's line has only its amount."""
+        parts = list(text.remittance.parts)
+        for row in self._all(PART_NAMES.select().where(PART_NAMES.c.payment == self._key(payment))):
+            claim, answer = self._transaction.unpack(row.names, tuple[tuple[str, ...], tuple[str, ...]])
+            parts[row.place] = replace(parts[row.place], claim=claim, answer=answer)
+        return PaymentText(replace(text.remittance, parts=tuple(parts)))
 
     def _parts(self, query: sa.Executable) -> list[tuple[bytes, int]]:
         return [self._transaction.unpack(row.part, tuple[bytes, int]) for row in self._all(query)]

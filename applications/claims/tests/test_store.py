@@ -162,7 +162,8 @@ async def test_an_erasure_removes_the_claims_of_the_patient_whom_the_coverage_na
         await book.cover(CARD.look) is await book.claim(CLAIM.id) is await book.reply_seen(CLAIM.id) is None
     )
     assert await book.ids("payer", PAYER) == await book.moved(CARD.look) == await book.waiting() == []
-    assert await book.payments() == [PAYMENT]
+    (payment,) = await book.payments_like("p-1", "not an id")
+    assert [(one.claim, one.answer, one.amount) for one in payment.text.remittance.parts] == [((), (), 120)]
 
 
 async def test_a_claim_is_hidden_until_it_commits_and_is_deleted_if_it_is_rejected(book):
