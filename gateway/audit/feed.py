@@ -90,12 +90,12 @@ class AuditFeed:
 
     async def deliver(self) -> bool:
         """Send the oldest messages, and return whether there may be more. Raises Refused `database.*` or OSError."""
-        waiting = await self._database.run(self._outbox.waiting)
+        waiting = await self._database.query(self._outbox.waiting)
         self._waiting.set(waiting)
         if not waiting:
             return False
         async with self._database.exclusive("audit feed", syslog.SEND_TIMEOUT_S):
-            if messages := await self._database.run(self._outbox.oldest, MESSAGES_PER_CONNECTION):
+            if messages := await self._database.query(self._outbox.oldest, MESSAGES_PER_CONNECTION):
                 await asyncio.to_thread(self._server.send, messages.values())
                 await self._database.run(self._outbox.remove, max(messages))
         return len(messages) == MESSAGES_PER_CONNECTION
