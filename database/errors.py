@@ -53,6 +53,11 @@ AREAS: Final = {
             "The database has tables of an application that is not installed, so they cannot be copied.",
             "Install the application that the message names, and retry.",
         ),
+        "database.earlier_files": CatalogueEntry(
+            "A file of an earlier release is not in the database yet. It may hold personal data in plaintext, and "
+            "erasures do not reach it.",
+            "Stop the node and its gateways, and run `consilium node migrate DIR`.",
+        ),
         "database.suspended": CatalogueEntry(
             "A restore without the journal could not reconstruct the changes since the backup.",
             "Enter those changes again, and run `consilium database confirm`.",

@@ -20,12 +20,14 @@ from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from consilium.config.backup_status import RESTORED_FILE
 from consilium.database.schema import IMPORTED_FILES, StoreSchema
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exclusive_folder_lock, sync_folder
+from consilium.runtime.files import exclusive_folder_lock, sync_folder, write_atomically
 
 if TYPE_CHECKING:
+    from consilium.config.loader import Config
     from consilium.database.connection import Database
     from consilium.database.transaction import DatabaseTransaction
 
@@ -65,6 +67,7 @@ def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] 
     while batch := list(islice(present, PATHS_PER_TRANSACTION)):
         with exclusive_folder_lock(database.folder):
             batch = [path for path in batch if path.exists()]  # Another process may have been faster.
+            _request_erasures(database)
             with database.write() as transaction:
                 for path in batch:
                     if _mark(transaction, path):
@@ -76,7 +79,24 @@ def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] 
                 sync_folder(folder)
         _unmark_destroyed(database)
         count += len(batch)
+    if count:
+        _request_erasures(database)  # The node may have answered the first request before the import ended.
     return count
+
+
+def waiting_files(config: Config, schemas: Iterable[StoreSchema]) -> Iterator[Path]:
+    """Yield one file of each store whose earlier files have not been imported."""
+    for schema in schemas:
+        if schema.legacy is not None:
+            yield from islice(
+                (path for path in import_module(schema.legacy).paths(config) if path.exists()), 1
+            )
+
+
+def _request_erasures(database: Database) -> None:
+    """Ask the node to apply the ledger's erasures again, because the files can hold patients whom it has erased."""
+    if database.config is not None and database.config.data_dir.is_dir():
+        write_atomically(database.config.data_dir / RESTORED_FILE, b"")
 
 
 def destroy(path: Path) -> None:

@@ -44,3 +44,13 @@ def backlog(node: Examined) -> Iterator[Finding]:
             f"{found.stuck} of {found.pending} have waited for more than {STUCK_AFTER_MS // 60_000} minutes"
         )
         yield Finding("receiving.stuck", detail)
+
+
+@check(after=(configuration, owners))
+def earlier_files(node: Examined) -> Iterator[Finding]:
+    """No file of an earlier release, which may hold personal data in plaintext, awaits its import."""
+    from consilium.database.legacy import waiting_files
+
+    for path in waiting_files(node.config, plugins.schemas()):
+        command = shell_command(["consilium", "node", "migrate", node.folder])
+        yield Finding("database.earlier_files", f"{path} is not in the database yet", command)

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -97,20 +98,23 @@ class BackupService:
     async def finish_restore(
         self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
     ) -> None:
-        """After a restore of the database, apply the ledger's erasures to it: now, and once the node has caught up."""
+        """Apply the ledger's erasures to restored or migrated rows: at once, and when the node has caught up."""
         self._is_current = is_current
         marker = self._config.data_dir / backup_status.RESTORED_FILE
 
         async def has_caught_up() -> bool:
             return is_current()
 
-        if await asyncio.to_thread(marker.exists):
-            await asyncio.to_thread(reapply_erasures)
-            await CAUGHT_UP_POLL.poll(has_caught_up)
-            await asyncio.to_thread(reapply_erasures)
-            await asyncio.to_thread(marker.unlink)
-            _log.info("backup.erasures_reapplied")
-        await asyncio.Event().wait()
+        while True:
+            if (request := await asyncio.to_thread(_version_of, marker)) is not None:
+                await asyncio.to_thread(reapply_erasures)
+                await CAUGHT_UP_POLL.poll(has_caught_up)
+                await asyncio.to_thread(reapply_erasures)
+                if await asyncio.to_thread(_version_of, marker) != request:
+                    continue  # Another process has imported more files meanwhile.
+                await asyncio.to_thread(marker.unlink)
+                _log.info("backup.erasures_reapplied")
+            await asyncio.sleep(STATUS_EVERY_S)
 
     async def ship_journal(self) -> None:
         """Ship the journal while a target is configured."""
@@ -252,3 +256,10 @@ class _Pace:
         if self.cancelled.wait(min(used_s, PAUSE_MAX_S)):
             raise Refused("rpc.shutting_down", "the backup was cancelled")
         self._cpu_s = thread_cpu_s()
+
+
+def _version_of(path: Path) -> int | None:
+    try:
+        return path.stat().st_mtime_ns
+    except FileNotFoundError:
+        return None

@@ -2,14 +2,20 @@
 
 import json
 import shutil
+import sqlite3
+from contextlib import closing
 
 import pytest
 import sqlalchemy as sa
 from typer.testing import CliRunner
 
+from consilium.applications.claims.database.schema import SCHEMA as CLAIMS_SCHEMA
+from consilium.applications.claims.store import BOOK_FILE
+from consilium.applications.claims.tests.test_store import EARLIER_TABLES
 from consilium.cli.doctor import database_checks
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.main import app
+from consilium.config.backup_status import RESTORED_FILE
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
 from consilium.database import backends, checking, copying, open_database, suspensions
@@ -193,3 +199,16 @@ def test_copy_keeps_a_foreign_table_and_accepts_a_database_without_an_encoding(t
     other.close()
     run("database", "copy", node, "--to", url)
     assert run("database", "check", node)["rows"]["discovery"] == 1
+
+
+def test_an_earlier_file_is_reported_and_its_import_asks_the_node_to_erase_again(tmp_path):
+    folder = new_node(tmp_path / "node")
+    config = node_config(folder)
+    config.data_dir.mkdir(exist_ok=True)
+    with closing(sqlite3.connect(folder / BOOK_FILE)) as file:
+        file.executescript(EARLIER_TABLES)
+    assert [one.code for one in database_checks.earlier_files(Examined(folder))] == ["database.earlier_files"]
+    with opened(folder) as database:
+        database.prepare(CLAIMS_SCHEMA)
+    assert not list(database_checks.earlier_files(Examined(folder)))
+    assert (config.data_dir / RESTORED_FILE).exists()
