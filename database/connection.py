@@ -17,7 +17,7 @@ from consilium.config.loader import Config
 from consilium.database import legacy, versions
 from consilium.database.backends import Backend
 from consilium.database.keys import KeyStore, PatientRef
-from consilium.database.schema import IDENTITY, PATIENT, RETIRED_KEYS, StoreSchema
+from consilium.database.schema import IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -57,6 +57,10 @@ class Database:
         self._prepared: set[str] = set()
         self._thread = threading.local()
         self._calls = Bulkhead("database", "database.locked", timeout_s=CALL_TIMEOUT_S)
+        insert = self.backend.insert(WRITTEN_ROWS)
+        self.add_written_rows = insert.on_conflict_do_update(
+            index_elements=["source"], set_={"rows": WRITTEN_ROWS.c.rows + insert.excluded.rows}
+        )
         self._queries = Bulkhead("database readers", "database.locked", timeout_s=CALL_TIMEOUT_S)
 
     def __enter__(self) -> Self:
@@ -120,6 +124,7 @@ class Database:
             self._thread.transaction = transaction = DatabaseTransaction(self, connection, is_write=True)
             try:
                 yield transaction
+                transaction.store_written_rows()
             finally:
                 self._thread.transaction = None
 

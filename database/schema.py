@@ -128,6 +128,15 @@ COUNTERS: Final = CORE.table(
     sa.Column("value", sa.BigInteger, nullable=False),
     journaled=True,
 )
+WRITTEN_ROWS: Final = CORE.table(
+    "written_rows",
+    sa.Column("source", sa.Text, primary_key=True),
+    sa.Column("rows", sa.BigInteger, nullable=False),
+)
+"""How many rows were ever inserted or updated in each table that only backups protect.
+
+The journal's head has these numbers too, so a restore can say how many changes it has not brought back.
+"""
 SUSPENSIONS: Final = CORE.table("suspensions", sa.Column("kind", sa.Text, primary_key=True), journaled=True)
 RETIRED_KEYS: Final = CORE.table("retired_keys", sa.Column("owner", sa.LargeBinary, primary_key=True))
 """The keys whose values are deleted, until they are destroyed."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
@@ -31,12 +32,32 @@ class DatabaseTransaction:
         self.connection = connection
         self.is_write = is_write
         self._keys: dict[tuple[str, bytes], Key] = {}
+        self._written: Counter[str] = Counter()
 
     def execute(self, statement: sa.Executable, values: Values | None = None) -> sa.CursorResult[Any]:
         """Execute a SQLAlchemy Core statement, once for each mapping of a list."""
         if statement.is_dml and not self.is_write:
             raise RuntimeError("a read transaction cannot change the database")
-        return self.connection.execute(statement, values)
+        result = self.connection.execute(statement, values)
+        if isinstance(statement, sa.Insert | sa.Update) and isinstance(table := statement.table, sa.Table):
+            is_exposed = table.info.get("backed_up") and not table.info["journaled"]
+            # A driver may not count the rows of a list.
+            rows = (
+                result.rowcount
+                if result.rowcount >= 0
+                else len(values)
+                if isinstance(values, Sequence)
+                else 1
+            )
+            if is_exposed and rows:
+                self._written[table.name] += rows
+        return result
+
+    def store_written_rows(self) -> None:
+        """Add this transaction's counts to WRITTEN_ROWS. `Database.write` calls this before it commits."""
+        if self._written:
+            rows = [{"source": source, "rows": count} for source, count in self._written.items()]
+            self.connection.execute(self.database.add_written_rows, rows)
 
     def insert(self, table: sa.Table, values: Values) -> None:
         """Insert any number of rows. An existing primary key raises SQLAlchemy's IntegrityError."""
@@ -123,9 +144,11 @@ class DatabaseTransaction:
     def savepoint(self) -> Iterator[DatabaseTransaction]:
         """Undo only the block's own changes if it raises an exception."""
         self.connection.exec_driver_sql("SAVEPOINT nested")
+        written = self._written.copy()
         try:
             yield self
         except BaseException:
+            self._written = written
             with suppress(sa.exc.SQLAlchemyError):  # The engine may have ended the whole transaction.
                 self.connection.exec_driver_sql("ROLLBACK TO SAVEPOINT nested")
                 self.connection.exec_driver_sql("RELEASE SAVEPOINT nested")

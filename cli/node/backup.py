@@ -419,11 +419,12 @@ def _restore_lines(folder: Path, result: dict[str, Any]) -> Iterator[str]:
     yield from missing_lines(result["missing_envelopes"])
     yield from (f"Skipped: {one}" for one in result["skipped"])
     yield from result["notes"]
-    if journal is not None:
+    if result["lost_changes"]:
         yield (
-            f"Writes that were queued after {when(result['time_ms'])} and not recorded are lost, and so are later "
-            "changes to the tables that the journal does not cover."
+            f"These tables are as they were at {when(result['time_ms'])}, and lack their later changes. Have the "
+            "senders repeat the writes, and the staff the work, that they did after that time:"
         )
+        yield from (f"  {name}: {plural(rows, 'row')}" for name, rows in result["lost_changes"].items())
     yield (
         "Start the node. It catches up and applies the ledger's erasures. Then run "
         f"`consilium backup missing {folder}` to list the records that are lost, and create a new backup."

@@ -19,7 +19,7 @@ from consilium.config.loader import Config
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, journal
 from consilium.database.journal import CHANGES, POSITION
 from consilium.database.keys import PATIENT_KEYS, key_id_of
-from consilium.database.schema import PATIENT
+from consilium.database.schema import PATIENT, WRITTEN_ROWS
 from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
@@ -29,6 +29,8 @@ from consilium.node.backup.workspace import journal_lock
 from consilium.runtime.clock import wall_ms
 
 SEGMENT_CHANGES_MAX: Final = 2_000
+COUNTS_EVERY_MS: Final = 5_000
+"""How often the head is written if only tables outside the journal change."""
 
 Change: TypeAlias = tuple[str, dict[str, Any], bool]
 """A table's name, a row's values, and whether the row exists. A deleted row has only its primary key."""
@@ -55,10 +57,14 @@ class Segment(msgspec.Struct, frozen=True):
 
 
 class Head(msgspec.Struct, frozen=True):
-    """The number of the last segment, and the time up to which the journal has all changes."""
+    """The number of the last segment, and the time up to which the journal has all changes.
+
+    `written_rows` is the content of the table of that name.
+    """
 
     segment: int
     time_ms: int
+    written_rows: dict[str, int] = {}
 
 
 class Shipper:
@@ -75,6 +81,7 @@ class Shipper:
             database.prepare(schema)
         repository.require_owner(database.keys.database_id)
         self._repository, self._database, self._clock = repository, database, clock
+        self._head = Head(0, 0)
         self._tables = journal.journaled_tables(schemas)
         self._versions = {table.name: schema.version for schema in schemas for table in schema.tables}
 
@@ -87,20 +94,28 @@ class Shipper:
             with self._database.read() as snapshot:
                 position = snapshot.execute(POSITION.select()).one()
                 notes, changes, is_partial = self._read_changes(snapshot)
+                counts = written_rows(snapshot)
             segment: int = position.segment
             is_idle = not notes and not position.has_gap
-            if is_idle and not always_writes_head:
+            is_outdated = (
+                counts != self._head.written_rows and time_ms - self._head.time_ms >= COUNTS_EVERY_MS
+            )
+            if is_idle and not (always_writes_head or is_outdated):
                 break
             # If the target's disk has been unmounted, the writes would succeed in the empty mount point.
             self._repository.require_owner(self._database.keys.database_id)
             if is_idle:
-                self._repository.write(JOURNAL_HEAD, Head(segment, time_ms))
+                self._write_head(Head(segment, time_ms, counts))
                 break
             segment += 1
             self._write_segment(segment, changes, follows_gap=position.has_gap, is_partial=is_partial)
-            self._repository.write(JOURNAL_HEAD, Head(segment, time_ms))
+            self._write_head(Head(segment, time_ms, counts))
             self._acknowledge(notes, segment, is_partial=is_partial)
         return segment
+
+    def _write_head(self, head: Head) -> None:
+        self._repository.write(JOURNAL_HEAD, head)
+        self._head = head
 
     def _ensure_recording(self) -> None:
         """Create missing triggers. Changes made without them are unknown, so the next segment reports a gap."""
@@ -168,6 +183,11 @@ class Shipper:
             transaction.execute(POSITION.update().values(segment=segment, rounds=rounds, has_gap=False))
 
 
+def written_rows(transaction: DatabaseTransaction) -> dict[str, int]:
+    """Return how many rows were ever written to each table that the journal does not cover."""
+    return {row.source: row.rows for row in transaction.execute(WRITTEN_ROWS.select())}
+
+
 def has_started(database: Database) -> bool:
     """Return whether the journal has been shipped since the database was created, copied or restored."""
     database.prepare(journal.SCHEMA)
@@ -201,6 +221,7 @@ class JournalReader:
         gaps: Other reasons why the segments do not contain every change.
         time_ms: The last time at which the node confirmed the journal.
         is_partial: Whether the node was still shipping changes after the last segment.
+        written_rows: The counts of the tables outside the journal at that time.
     """
 
     repository: Repository
@@ -210,11 +231,13 @@ class JournalReader:
     gaps: list[str] = field(default_factory=list)
     time_ms: int = 0
     is_partial: bool = False
+    written_rows: dict[str, int] = field(default_factory=dict)
 
     def segments(self) -> Iterator[tuple[Segment, KeyPart | None]]:
         """Yield the intact segments in order, each with its keys unless the key store has them."""
         head = self._read(JOURNAL_HEAD, Head)
-        self.time_ms = head.time_ms if head else 0
+        if head is not None:
+            self.time_ms, self.written_rows = head.time_ms, head.written_rows
         present = [number for number in _segments(self.repository) if number > self.after]
         previous = self.after
         for number in present:

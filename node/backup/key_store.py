@@ -1,4 +1,4 @@
-"""The target's only copy of the key store. Each backup replaces it, and all backups depend on it.
+"""The target's copy of the key store. Each backup replaces it. All backups depend on it, so each part has a spare.
 
 Once a destroyed key is in no object below `keys/`, no backup can decrypt that patient's items.
 """
@@ -24,7 +24,8 @@ KEYS_PER_PART: Final = 20_000
 KeyRows: TypeAlias = dict[str, list[dict[str, Any]]]
 """Rows of the key store by table."""
 
-_PART_NAME: Final = re.compile(rf"{KEYS}/([0-9]{{1,18}})-([0-9]{{1,18}})")
+_SPARE: Final = "-spare"
+_PART_NAME: Final = re.compile(rf"{KEYS}/([0-9]{{1,18}})-([0-9]{{1,18}})(?:{_SPARE})?")
 _JOURNAL_NAME: Final = re.compile(rf"{KEYS}/journal-([0-9]{{1,18}})")
 
 
@@ -52,10 +53,7 @@ def save_key_store(repository: Repository, keys: KeyStore, journal: int, progres
     """
     copies = _copies(repository)
     copy = 1 + max(copies, default=0)
-    last_parts = (
-        repository.read_intact(_part_name(*last), KeyPart, {})
-        for last in sorted(copies.items(), reverse=True)
-    )
+    last_parts = (_read_either(repository, *last, {}) for last in sorted(copies.items(), reverse=True))
     expected = next((last.keys for last in last_parts if last is not None and last.is_last), 0)
     query = PATIENT_KEYS.select().order_by(PATIENT_KEYS.c.patient).limit(KEYS_PER_PART)
     after = b""
@@ -72,8 +70,10 @@ def save_key_store(repository: Repository, keys: KeyStore, journal: int, progres
             raise Refused(
                 "backup.keys_lost", f"the key store has {total} keys, and its backup has {expected}"
             )
-        repository.write(_part_name(copy, part), KeyPart(journal, is_last, total, repository.seal(rows)))
-        repository.read(_part_name(copy, part), KeyPart)
+        value = KeyPart(journal, is_last, total, repository.seal(rows))
+        for name in _part_names(copy, part):
+            repository.write(name, value)
+            repository.read(name, KeyPart)
         progress(part)
         if is_last:
             break
@@ -95,15 +95,19 @@ def destroy_other_copies(repository: Repository, copy: int, journal: int) -> Non
     )
 
 
-def read_parts(repository: Repository) -> Iterator[KeyPart]:
-    """Yield the parts of the newest copy that was finished. Raises Refused `backup.missing` or `backup.damaged`."""
+def read_parts(repository: Repository, damage: dict[str, str] | None = None) -> Iterator[KeyPart]:
+    """Yield the parts of the newest copy that was finished, and add its damaged objects to `damage`.
+
+    Raises Refused `backup.missing` or `backup.damaged` if both a part and its spare are.
+    """
     copies = _copies(repository)
     # An interrupted backup leaves an unfinished copy next to the one that it was going to replace.
     while len(copies) > 1 and not _is_finished(repository, newest := max(copies), copies[newest]):
         del copies[newest]
     copy = max(copies, default=1)
     for number in count():
-        part = repository.read(_part_name(copy, number), KeyPart)
+        found = _read_either(repository, copy, number, {} if damage is None else damage)
+        part = found or repository.read(_part_names(copy, number)[0], KeyPart)
         yield part
         if part.is_last:
             return
@@ -155,9 +159,15 @@ def _copies(repository: Repository) -> dict[int, int]:
 
 
 def _is_finished(repository: Repository, copy: int, part: int) -> bool:
-    last = repository.read_intact(_part_name(copy, part), KeyPart, {})
+    last = _read_either(repository, copy, part, {})
     return last is not None and last.is_last
 
 
-def _part_name(copy: int, part: int) -> str:
-    return f"{KEYS}/{copy:08d}-{part:06d}"
+def _read_either(repository: Repository, copy: int, part: int, damage: dict[str, str]) -> KeyPart | None:
+    first, spare = (repository.read_intact(name, KeyPart, damage) for name in _part_names(copy, part))
+    return first or spare
+
+
+def _part_names(copy: int, part: int) -> tuple[str, str]:
+    name = f"{KEYS}/{copy:08d}-{part:06d}"
+    return name, name + _SPARE

@@ -69,6 +69,7 @@ class Restore:
         self._reader = PackReader(repository, self._manifest, progress, skips_damaged=skips_damaged)
         self._notes: list[str] = []
         self._missing: list[bytes] = []
+        self._lost: dict[str, int] = {}
         self._journal: dict[str, Any] | None = None
 
     def everything(
@@ -191,6 +192,8 @@ class Restore:
         )
         self._reader.keys = database.keys
         tables.restore_rows(self._reader, database, definitions, created)
+        with database.read() as snapshot:
+            restored = journal.written_rows(snapshot)
         reader = journal.JournalReader(repository, self._manifest.journal, keys_until)
         stored_versions = {table.name: store.version for store in definitions for table in store.tables}
         changes = journal.replay(reader, database, created, stored_versions)
@@ -199,6 +202,8 @@ class Restore:
         if any(section == Section.DATABASE for section, _ in self._reader.skipped):
             gaps.append("rows of the backup are damaged")
         self._journal = {"complete": not gaps, "until_ms": reader.time_ms, "changes": changes, "gaps": gaps}
+        lost = {table: rows - restored.get(table, 0) for table, rows in sorted(reader.written_rows.items())}
+        self._lost = {table: rows for table, rows in lost.items() if rows > 0}
         for schema in schemas:
             versions.upgrade(database, schema)
         config.data_dir.mkdir(0o700, parents=True, exist_ok=True)
@@ -219,6 +224,7 @@ class Restore:
             "time_ms": self._manifest.time_ms,
             "height": self._manifest.height,
             "journal": self._journal,
+            "lost_changes": self._lost,
             "erased": {name: self._reader.erased[section] for section, name in _ITEM_NAMES.items()},
             "missing_envelopes": [digest.hex() for digest in self._missing],
             "skipped": [f"{section.name.lower()}: {detail}" for section, detail in self._reader.skipped],

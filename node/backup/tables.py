@@ -112,7 +112,8 @@ def restore_rows(
             by_table[name].append(typed(tables[name], zip(columns[name], values, strict=True)))
         with database.write() as transaction:
             for name, batch in by_table.items():
-                transaction.insert(tables[name], batch)
+                # This bypasses the count of written rows, which is restored too.
+                transaction.connection.execute(tables[name].insert(), batch)
 
 
 def typed(table: sa.Table, values: Iterable[tuple[str, Any]]) -> dict[str, Any]:

@@ -61,7 +61,11 @@ def verify_backups(config: Config, progress: Progress, recovery: BackupKeys | No
                 progress(len(checked))
             damage |= reader.damage
             gaps = sorted({*reader.gaps})
-            if newest.id in intact and not reader.damage:
+            if (
+                newest.id in intact
+                and not reader.damage
+                and not any(name.startswith(KEYS) for name in damage)
+            ):
                 update_status(config.data_dir, verified=str(newest.id), verified_ms=newest.time_ms)
         update_status(config.data_dir, damaged=tuple(damage))
         return {
@@ -109,13 +113,12 @@ def _verify_key_store(repository: Repository, damage: dict[str, str]) -> int | N
     """Return the last journal segment whose keys are in the key store's copy, or None if that copy is unusable."""
     journal = None
     try:
-        for part in key_store.read_parts(repository):
+        for part in key_store.read_parts(repository, damage):
             _check_sealed(repository, part)
             journal = part.journal
     except Refused as refusal:
         if not is_damage(refusal):
             raise
-        damage[KEYS] = refusal.detail
         return None
     return journal
 

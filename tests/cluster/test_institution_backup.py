@@ -75,7 +75,8 @@ async def test_a_restore_reconciles_erasures(endpoint, tmp_path):  # noqa: F811
         assert (await succeeds("status", folder))["erasures_waiting"] == 0
         versions = await asyncio.to_thread(store.versions)
         assert [name for name, _, _ in versions if name.startswith("west/keys/0")] == [
-            "west/keys/00000002-000000"
+            "west/keys/00000002-000000",
+            "west/keys/00000002-000000-spare",
         ]
 
         await cluster.kill(0)

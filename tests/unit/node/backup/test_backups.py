@@ -137,7 +137,7 @@ def test_only_changes_are_written_and_each_backup_keeps_its_own_state(institutio
     institution.execute(notes.delete().where(notes.c.number == 1))
     institution.admit(ADA, "note 8")
     changed = institution.back_up()
-    assert changed["items_written"] == 2  # The note and its counter.
+    assert changed["items_written"] == 3  # The note, its counter and the count of written rows.
     assert changed["bytes_written"] < 20_000
     institution.lose_and_restore()
     assert institution.texts("notes") == [f"note {number}" for number in range(1, 9)]
@@ -210,6 +210,25 @@ def test_a_key_store_that_lost_keys_does_not_replace_its_backup(institution):
     assert code_of(institution.back_up) == "backup.keys_lost"
     institution.lose_and_restore()
     assert institution.texts("notes") == ["Ada"]
+
+
+def test_a_damaged_key_store_is_reported_and_restored_from_its_spare(institution):
+    institution.admit(ADA, "Ada")
+    institution.back_up()
+    first, spare = sorted(objects(institution, "keys"))[:2]
+    assert spare.name == f"{first.name}-spare"
+    flip(first)
+    assert institution.verify()["problems"]
+    institution.lose_and_restore()
+    assert institution.texts("notes") == ["Ada"]
+
+
+def test_a_restore_counts_the_changes_that_the_journal_does_not_have(institution):
+    institution.admit(ADA, "Ada")
+    institution.back_up()
+    institution.admit(BEA, "Bea")
+    institution.ship()
+    assert institution.lose_and_restore()["lost_changes"] == {institution.table("notes").name: 1}
 
 
 def test_the_journal_restores_later_changes(institution, monkeypatch):
