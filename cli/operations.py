@@ -50,6 +50,7 @@ COMMANDS: Final[dict[str, str]] = {
     "replication.propose": "governance replication",
     "representation.appoint": "representation appoint",
     "representation.dismiss": "representation dismiss",
+    "research.propose": "governance research",
     "retention.hold": "erasure hold",
     "retention.lift": "erasure lift",
     "rules.switch": "governance switch",

@@ -46,6 +46,7 @@ from consilium.contracts.network import (
     quotas,
     renewal,
     replication,
+    research,
     rules,
 )
 from consilium.contracts.people import (
@@ -122,6 +123,7 @@ _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = ()
 """The contracts that replace version 4's contracts of the same name."""
 _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     renewal.CONTRACT,  # key replacement after a theft or a departure
+    research.CONTRACT,  # the vote on the rules for research
     replication.CONTRACT,  # the vote on the replication factor
     resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )

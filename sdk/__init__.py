@@ -218,6 +218,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "records.anchor": records.import_records,
     "records.begin_epoch": epochs.begin_epoch,
     "records.open_compartments": records.open_compartments,
+    "research.propose": governance.propose_research,
     "replication.propose": governance.propose_replication,
     "representation.appoint": representation.appoint,
     "representation.dismiss": representation.dismiss,

@@ -19,7 +19,7 @@ errors to the recipient.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol
@@ -28,6 +28,7 @@ from consilium.client.operations.network import governance
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.contracts.network.ballot import VoteCounted
 from consilium.contracts.people import identity
 from consilium.ledger.genesis import Genesis
 from consilium.runtime.files import read_bounded
@@ -192,13 +193,20 @@ class Adapter:
 
 async def admit(network: Network, newcomer: Wallet, roles: Sequence[identity.Role] = ("author",)) -> Session:
     """Admit an institution by vote, and wait for certified state. Return its session at another member's node."""
+    change = governance.admission(network.session(0).chain_id, newcomer, roles)
+    await vote_in(network, lambda founder: governance.propose(founder, change))
+    return network.session(newcomer.identity[0] % len(network.clients), newcomer)
+
+
+async def vote_in(
+    network: Network, propose: Callable[[Session], Awaitable[tuple[bytes, VoteCounted]]]
+) -> None:
+    """Have the first founder make a proposal and the others approve it, and wait for certified state."""
     founders = [_certified(network.session(index)) for index in range(len(network.clients))]
-    change = governance.admission(founders[0].chain_id, newcomer, roles)
-    proposal, counted = await governance.propose(founders[0], change)
+    proposal, counted = await propose(founders[0])
     for founder in founders[1:]:
         if counted.outcome == "open":
             counted = await governance.vote(founder, proposal)
-    return network.session(newcomer.identity[0] % len(founders), newcomer)
 
 
 def _certified(session: Session) -> Session:

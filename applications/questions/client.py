@@ -26,6 +26,7 @@ from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.rows import Row, columns
 from consilium.applications.questions.operations import engine, results
 from consilium.applications.questions.operations.counting_process import Alike, Cell, Counted
+from consilium.applications.questions.operations.differencing import without_revealing_means
 from consilium.applications.questions.operations.queries import (
     Table,
     inquiries as inquiries,
@@ -44,6 +45,7 @@ from consilium.client import (
     published_documents as documents,
     registry,
     rehearse,
+    research,
 )
 from consilium.contracts.api import DAY_MS, MediaType, documents as published
 from consilium.formats import text_files
@@ -62,12 +64,16 @@ _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 @dataclass(frozen=True, slots=True)
 class Counting:
-    """An institution's computed answer, with the number of patients counted and excluded for lack of consent."""
+    """An institution's computed answer, with the number of patients counted and excluded for lack of consent.
+
+    `over_budget` more were excluded because their personal privacy budget is spent.
+    """
 
     design: Design
     counted: Counted
     persons: int
     left_out: int
+    over_budget: int = 0
 
     @property
     def withheld(self) -> list[tuple[int, Cell]]:
@@ -144,11 +150,9 @@ async def check(
     Returns:
         The counts, with the numbers of patients counted and excluded.
     """
-    out = await kept_out(session, [one.patient for one in rows])
-    within = [one for one in rows if one.patient not in out]
-    return Counting(
-        asked, await engine.exact(asked, columns(asked, within), told, earlier), len(within), len(out)
-    )
+    within = await _consenting(session, rows)
+    counted = await engine.exact(asked, columns(asked, within), told, earlier)
+    return Counting(asked, counted, len(within), len(rows) - len(within))
 
 
 async def open(
@@ -316,14 +320,18 @@ async def commit(
     if kept is None:
         way, patients = known.about.way, [one.patient for one in rows]
         earlier, told = await _before(session, shelf, known.id, way, place.document, asked, patients)
+        await asyncio.to_thread(shelf.place, known.id, way, known.about.document, patients)
+        within = await _consenting(session, rows)
         if way == EXACT:
-            counting = await check(session, asked, rows, told, earlier)
+            counted = await engine.exact(asked, columns(asked, within), told, earlier)
+            used, counted = within, await _with_safe_means(shelf, known.id, asked, within, counted)
         else:
-            counting = await _with_noise(session, asked, rows, place.cost)
+            used = await _within_budget(session, shelf, within)
+            counted = await engine.noisy(asked, columns(asked, used), place.cost)
+        counting = Counting(asked, counted, len(used), len(rows) - len(within), len(within) - len(used))
         content, salt = results.written(counting.counted), secrets.token_bytes(SALT_BYTES)
         counts = [one.count for one in counting.counted.cells] if known.about.way == EXACT else []
         kept = Answer(known.id.hex(), place.document.hex(), salt.hex(), content.decode(), counts)
-        await asyncio.to_thread(shelf.place, known.id, way, known.about.document, patients)
         await asyncio.to_thread(shelf.keep, inquiry, kept)
     said = contract.commitment_of(inquiry, known.id, bytes.fromhex(kept.salt), kept.content.encode())
     await _send_operation(session, "questions.commit", contract.Commit(inquiry, known.id, bytes(said)))
@@ -379,8 +387,7 @@ async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> li
             'the file has no anonymity requirement: add, for example, "anonymous": {"k": 5, "by": ["sex", '
             '"age"]}'
         )
-    out = await kept_out(session, [one.patient for one in rows])
-    within = [one for one in rows if one.patient not in out]
+    within = await _consenting(session, rows)
     require_alike(await engine.alike(promised, columns(promised, within)), promised.k)
     return within
 
@@ -463,10 +470,41 @@ async def _publish_for(session: Session, known: Sequence[Table], questions: byte
     return await publish(session, questions or b"", known[0].design)
 
 
-async def _with_noise(session: Session, asked: Design, rows: Sequence[Row], cost: int) -> Counting:
+async def _consenting(session: Session, rows: Sequence[Row]) -> list[Row]:
     out = await kept_out(session, [one.patient for one in rows])
-    within = [one for one in rows if one.patient not in out]
-    return Counting(asked, await engine.noisy(asked, columns(asked, within), cost), len(within), len(out))
+    return [one for one in rows if one.patient not in out]
+
+
+async def _with_safe_means(
+    shelf: AnswerStore, table: bytes, asked: Design, rows: Sequence[Row], counted: Counted
+) -> Counted:
+    """Withhold the means that an earlier answer makes revealing, and save the values behind the others."""
+    if any(one is not None for one in counted.sums):
+        earlier = await asyncio.to_thread(shelf.used_values, [one.patient for one in rows])
+        counted = await without_revealing_means(asked, rows, counted, earlier)
+    if any(one is not None for one in counted.sums):
+        names = [one.name for one in asked.columns]
+        values = {one.patient: dict(zip(names, one.values, strict=True)) for one in rows}
+        await asyncio.to_thread(shelf.keep_values, table, values)
+    return counted
+
+
+async def _within_budget(session: Session, shelf: AnswerStore, rows: Sequence[Row]) -> list[Row]:
+    """Return the patients for whom all their tables together have spent no more than the network allows a person.
+
+    The ledger has already charged the inquiry. Raises Refused `questions.budget_spent` if no patient remains.
+    """
+    ceiling = (await research.rules(session)).person_budget
+    tables_of = await asyncio.to_thread(shelf.memberships, [one.patient for one in rows])
+    ids = sorted({table for found in tables_of.values() for table in found})
+    states = zip(ids, await session.states(contract.TABLES, ids), strict=True)
+    spent = {table: 0 if state is None else state.budget - state.left for table, state in states}
+    within = [one for one in rows if sum(spent[table] for table in tables_of[one.patient]) <= ceiling]
+    if rows and not within:
+        raise contract.BUDGET_SPENT(
+            f"each patient's tables have spent more than the {ceiling} that the network allows"
+        )
+    return within
 
 
 async def _send_operation(session: Session, name: str, body: codec.Wire) -> Committed:

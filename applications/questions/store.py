@@ -6,7 +6,7 @@ are saved before the commitment is sent. Earlier answers are used to audit later
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from consilium.appkit import LazyStore, StoreLocation
 from consilium.applications.questions.contract import BOTH_WAYS, EXACT, Way
 from consilium.applications.questions.database.values import FOLDER as FOLDER, Answer as Answer
+from consilium.applications.questions.model.rows import Value
 from consilium.client import private_folder
 
 if TYPE_CHECKING:
@@ -77,6 +78,18 @@ class AnswerStore:
                 for answer in tables.answers(other.id)
             ]
         )
+
+    def memberships(self, patients: Iterable[bytes]) -> dict[bytes, set[bytes]]:
+        """Return the ids of the tables that each of these patients has ever been in."""
+        return self._transact(lambda tables: tables.memberships(patients))
+
+    def keep_values(self, table: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
+        """Save the values, by patient and column name, from which an exact mean is about to be released."""
+        self._transact(lambda tables: tables.keep_values(table, values), write=True)
+
+    def used_values(self, patients: Iterable[bytes]) -> list[dict[bytes, dict[str, Value]]]:
+        """Return these patients' values in each dataset from which a mean has been released."""
+        return self._transact(lambda tables: tables.used_values(patients))
 
     def _transact(self, work: Callable[[AnswerTables], _T], *, write: bool = False) -> _T:
         from consilium.applications.questions.database.tables import AnswerTables

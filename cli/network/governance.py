@@ -283,6 +283,30 @@ async def leaving(
     return Answer({"leaving": not withdraw, "transaction": done.id.hex()}, text)
 
 
+@app.command("research", epilog=example("consilium governance research --opt-out --node demo/node-0"))
+@signed(by=institution)
+async def research(
+    session: Session,
+    opt_out: Annotated[
+        bool | None,
+        option("--opt-out/--no-opt-out", "Whether the law allows research unless the patient objects."),
+    ] = None,
+    person_budget: Annotated[
+        int | None,
+        option(
+            "--person-budget MICRO_RHO",
+            "The most that noisy answers may spend for one person.",
+            min=1,
+            max=ballot.PERSON_BUDGET_MAX,
+        ),
+    ] = None,
+) -> Answer:
+    """Propose the network's rules for research as the node's institution, which counts as its approval."""
+    if opt_out is None and person_budget is None:
+        raise Refused("cli.bad_value", "give --opt-out, --no-opt-out or --person-budget")
+    return _counted(*await governance.propose_research(session, opt_out=opt_out, person_budget=person_budget))
+
+
 @app.command("vote", epilog=example("consilium governance vote 77a1… --node demo/node-1"))
 @signed(by=institution)
 async def vote(
@@ -368,6 +392,9 @@ def _words(change: ballot.Votable, current: settings.Settings | None = None) -> 
             return what if validator is None else f"{what}, and its validator {validator.hex()}"
         case ballot.ChangeRoles(institution, roles):
             return f"set the roles of {institution.hex()} to {', '.join(roles) or 'nothing'}"
+        case ballot.ChangeResearch(opt_out, budget):
+            use = "unless the patient objects" if opt_out else "only with consent"
+            return f"allow research {use}, with a privacy budget of {budget} micro-rho for each person"
         case ballot.ChangeReplication(factor):
             return f"set the replication factor to {factor}"
         case ballot.RenewKeys(institution, renewer):

@@ -29,6 +29,7 @@ RETIRED: Final = b"x"  # validator:32 -> ballot.Retired, the height at which a k
 REPLACED: Final = b">"  # validator:32 -> ballot.Replaced, the validator's current key
 LAST_REPLACEMENT: Final = b"~"  # (nothing) -> replacement.LastReplacement, the last key replacement
 REPLICATION: Final = b"^"  # (nothing) -> ballot.ChangeReplication, the voted replication factor
+RESEARCH: Final = b"?"  # (nothing) -> ballot.ChangeResearch, the voted rules for research
 RETURN: Final = b"y"  # validator:32 -> ballot.LastReturn, its last report of a lost vote log
 VALIDATORS: Final = (
     b"v"  # -> ballot.DecidedSet, the newest decided validator set, once it differs from genesis

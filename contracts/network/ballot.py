@@ -39,6 +39,7 @@ EVIDENCE_HEIGHTS_MAX: Final = 1_000_000
 FAULTS_MAX: Final = 16
 """The maximum number of faults stored per validator. More would add no information."""
 MEMBER_NAME_CHARS_MAX: Final = 64
+PERSON_BUDGET_MAX: Final = 100_000_000
 FACTOR_MAX: Final = 16
 """The highest replication factor, which is the most custodians that a compartment can have."""
 RETURN_HEIGHTS: Final = 2
@@ -121,6 +122,17 @@ class ChangeReplication(codec.Wire, frozen=True, tag=30):
     factor: Annotated[int, msgspec.Meta(ge=1, le=FACTOR_MAX), fields.RULE]
 
 
+class ChangeResearch(codec.Wire, frozen=True, tag=40):
+    """A change that sets the rules for research.
+
+    `opt_out` allows the use of data unless the patient objects. `person_budget` is the most that noisy answers may
+    spend for one person, in micro-rho of zero-concentrated differential privacy.
+    """
+
+    opt_out: Annotated[bool, fields.RULE]
+    person_budget: Annotated[int, msgspec.Meta(ge=1, le=PERSON_BUDGET_MAX), fields.RULE]
+
+
 class AdmitMember(codec.Wire, frozen=True, tag=9):
     """A change that admits an institution and, if `validator` is set, makes its node a candidate.
 
@@ -180,7 +192,7 @@ Change: TypeAlias = (
     | ChangeSettings
     | ChangeQuotas
 )
-Votable: TypeAlias = Change | AdmitMember | KeyChange | ChangeReplication
+Votable: TypeAlias = Change | AdmitMember | KeyChange | ChangeReplication | ChangeResearch
 """Any change that can be voted on. `governance.propose` proposes a `Change`; the others have their own operations."""
 
 
@@ -388,6 +400,7 @@ RETIRED: Final = Slot(keys.RETIRED, (KEY_BYTES,), Retired, 64)
 REPLACED: Final = Slot(keys.REPLACED, (KEY_BYTES,), Replaced, 96)
 REPLICATION: Final = Slot(keys.REPLICATION, (), ChangeReplication, 16)
 RENEWALS: Final = Slot(keys.RENEWAL, (ID_BYTES,), Renewal, 64)
+RESEARCH: Final = Slot(keys.RESEARCH, (), ChangeResearch, 16)
 RETURNS: Final = Slot(keys.RETURN, (KEY_BYTES,), LastReturn, 16)
 
 PROPOSED: Final = EventKind("governance.proposed", VoteCounted)
@@ -396,6 +409,7 @@ VOTED: Final = EventKind("governance.voted", VoteCounted)
 CANDIDATE_ACCEPTED: Final = EventKind("governance.candidate", CandidateAccepted)
 VALIDATOR_CHANGED: Final = EventKind("governance.validator", ValidatorChanged)
 REPLICATION_CHANGED: Final = EventKind("replication.changed", ChangeReplication)
+RESEARCH_CHANGED: Final = EventKind("research.changed", ChangeResearch)
 EVIDENCE: Final = EventKind("governance.evidence", FaultProved)
 RETURNED: Final = EventKind("governance.returned", ValidatorReturned)
 

@@ -53,6 +53,8 @@ from consilium.contracts.network.ballot import (
     READY_HEIGHTS,
     REPLICATION,
     REPLICATION_CHANGED,
+    RESEARCH,
+    RESEARCH_CHANGED,
     RETIRED,
     RETURN_HEIGHTS,
     RETURNED,
@@ -69,6 +71,7 @@ from consilium.contracts.network.ballot import (
     Candidates,
     ChangeQuotas,
     ChangeReplication,
+    ChangeResearch,
     ChangeRoles,
     ChangeSettings,
     DecidedSet,
@@ -305,6 +308,9 @@ def _enact(change: Votable, current: ValidatorSet, context: OperationContext) ->
         case ChangeReplication():
             REPLICATION.put(context.state, change)
             REPLICATION_CHANGED.emit(context, [context.sender], change)
+        case ChangeResearch():
+            RESEARCH.put(context.state, change)
+            RESEARCH_CHANGED.emit(context, [context.sender], change)
         case ChangeQuotas(allowed):
             quotas.change(allowed, context)
         case RenewKeys() | ReplaceValidator() | RestoreKeys():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any, Final
 
 from consilium.appkit import plugins
@@ -14,13 +15,14 @@ from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts import research
 from consilium.client.operations.consent import consent
+from consilium.client.operations.network import governance
 from consilium.client.operations.records import records
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Effect
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.formats import money
-from consilium.testkit.cases import Network, admit
+from consilium.testkit.cases import Network, admit, vote_in
 
 HOSPITAL: Final = "hospital"
 CURRENCY: Final = "JPY"
@@ -70,6 +72,12 @@ class Parties:
                 await plugins.offered("payments")(self.bank, self._currency, parts)
                 self._sessions[name] = session
         return self._sessions[name]
+
+    async def allow_opt_out(self) -> None:
+        """Have the members vote that the law allows opt-out use, if they have not yet."""
+        async with self._joining:
+            if not (await research.rules(self.hospital)).opt_out:
+                await vote_in(self._network, partial(governance.propose_research, opt_out=True))
 
     async def patient(self) -> Session:
         """Somebody new with an account at the hospital, who has permitted and denied nothing."""

@@ -79,6 +79,8 @@ class Sale:
     async def _offer(self, said: Mapping[str, Any]) -> None:
         seller = await self._who(said)
         described = self._described(said)
+        if described.by_objection:
+            await self._parties.allow_opt_out()
         if said.get("persons"):
             self._seller = seller
         if described.terms.diseases and seller is not self._parties.hospital:

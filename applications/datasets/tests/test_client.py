@@ -15,6 +15,7 @@ from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.operations import queries
 from consilium.applications.datasets.tests.market import ASKED, OFFERED, PURSE, market
 from consilium.client.operations.consent import consent
+from consilium.client.operations.network import governance
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -109,19 +110,26 @@ async def test_a_patients_group_without_any_role_sells_what_its_members_permit_i
         assert (await there.has(group), len(earned.vouchers)) == (PRICE - SHARE, 3)
 
 
-async def test_where_the_law_lets_it_only_who_objects_is_left_out() -> None:
+async def test_opt_out_needs_the_networks_vote_and_a_revoked_consent_is_an_opt_out() -> None:
     async with market() as there:
         for _ in range(4):
             await there.person(consents=False)
         offered = await there.offer(patients="objection")
+        placed = await there.order(offered)
+        assert await code_of(client.deliver(there.hospital, placed.id, there.rows())) == "datasets.withdrawn"
+        await governance.propose_research(there.care.north, opt_out=True)
+        revoking = await there.person(consents=False)
+        given, _ = await consent.grant(
+            revoking, there.hospital.identity, ["HRESCH"], not_after_ms=consent.FOREVER
+        )
+        await consent.revoke(revoking, given)
         objecting = there.people[0]
         await consent.grant(
             objecting, there.hospital.identity, ["HRESCH"], not_after_ms=consent.FOREVER, effect="deny"
         )
         await there.care.tick()
-        placed = await there.order(offered)
         parcel = await client.deliver(there.hospital, placed.id, there.rows(), leave_out=True)
-        assert dict(parcel.left_out) == {objecting.identity: "denied"}
+        assert dict(parcel.left_out) == {objecting.identity: "denied", revoking.identity: "revoked"}
 
 
 async def test_what_a_person_decides_waits_and_a_no_gives_the_money_back() -> None:

@@ -133,6 +133,8 @@ def committed(found: Counting | None) -> str:
         f"committed to an answer about {found.persons} patients; {found.left_out} have not consented to "
         "research"
     )
+    if found.over_budget:
+        persons += f", and {found.over_budget} have spent their personal privacy budget"
     return "\n".join([persons, *(["withheld:", *withheld] if withheld else [])])
 
 

@@ -1,7 +1,7 @@
 """The tables of an institution's answer store. The ids of tables and inquiries are public on the ledger.
 
-A table's members are stored only as keyed hashes, and an erasure deletes them. An answer holds aggregates, which the
-institution's key encrypts.
+A table's members are stored only as keyed hashes, and their values under their own keys. An erasure deletes both. An
+answer holds aggregates, which the institution's key encrypts.
 
 All tables are journaled, because an answer that a restore loses can neither be revealed nor audited against.
 """
@@ -35,3 +35,12 @@ ANSWERS: Final = SCHEMA.table(
     sa.Column("answer", sa.LargeBinary, nullable=False),
     journaled=True,
 )
+USED_VALUES: Final = SCHEMA.table(
+    "used_values",
+    sa.Column("table_id", sa.LargeBinary, primary_key=True),
+    sa.Column("dataset", sa.LargeBinary, primary_key=True),  # a keyed hash of all the rows
+    patient_column(primary_key=True),
+    sa.Column("used", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+"""The values from which an exact table has released a mean. Answers from the same data share their rows."""

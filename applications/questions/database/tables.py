@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
+import msgspec
 import sqlalchemy as sa
 
-from consilium.applications.questions.database.schema import ANSWERS, MEMBERS, TABLES
+from consilium.applications.questions.database.schema import ANSWERS, MEMBERS, TABLES, USED_VALUES
 from consilium.applications.questions.database.values import Answer, StoredTable
+from consilium.applications.questions.model.rows import Value
 from consilium.database import DatabaseTransaction, PatientRef
 
 PATIENTS_PER_QUERY: Final = 500
@@ -52,6 +54,39 @@ class AnswerTables:
         conditions = [] if inquiry is None else [ANSWERS.c.inquiry == inquiry]
         pages = self._transaction.pages(ANSWERS, ANSWERS.c.table_id == table, *conditions)
         return [self._transaction.unpack(row.answer, Answer) for page in pages for row in page]
+
+    def memberships(self, patients: Iterable[bytes]) -> dict[bytes, set[bytes]]:
+        """Return the ids of the tables that each of these patients has ever been in."""
+        ids = {self._transaction.database.patient_ref(one): one for one in patients}
+        found: dict[bytes, set[bytes]] = {one: set() for one in ids.values()}
+        for part in self._in_parts(ids.values()):
+            for row in self._transaction.execute(MEMBERS.select().where(MEMBERS.c.patient.in_(part))):
+                found[ids[row.patient]].add(row.table_id)
+        return found
+
+    def keep_values(self, table: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
+        """Store the patients' values that an answer has used."""
+        transaction, database = self._transaction, self._transaction.database
+        dataset = database.lookup("questions.dataset", msgspec.msgpack.encode(sorted(values.items())))
+        by_ref = {database.patient_ref(patient): one for patient, one in values.items()}
+        for part in self._in_parts(values):
+            transaction.load_keys(part)
+            shared = {"table_id": table, "dataset": dataset}
+            rows = [{**shared, "patient": one, "used": transaction.pack(one, by_ref[one])} for one in part]
+            transaction.insert_new(USED_VALUES, rows)
+
+    def used_values(self, patients: Iterable[bytes]) -> list[dict[bytes, dict[str, Value]]]:
+        """Return these patients' values in each dataset from which any table has released a mean."""
+        ids = {self._transaction.database.patient_ref(one): one for one in patients}
+        found: dict[tuple[bytes, bytes], dict[bytes, dict[str, Value]]] = {}
+        for part in self._in_parts(ids.values()):
+            self._transaction.load_keys(part)
+            for row in self._transaction.execute(
+                USED_VALUES.select().where(USED_VALUES.c.patient.in_(part))
+            ).all():
+                used = self._transaction.unpack(row.used, dict[str, Value])
+                found.setdefault((row.table_id, row.dataset), {})[ids[row.patient]] = used
+        return list(found.values())
 
     def _in_parts(self, patients: Iterable[bytes]) -> Iterator[list[PatientRef]]:
         refs = sorted(set(map(self._transaction.database.patient_ref, patients)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from consilium.applications.questions.model import design
 from consilium.applications.questions.model.privacy_budget import scales
 from consilium.applications.questions.operations import queries
 from consilium.applications.questions.tests.study import COLUMNS, LIST, asthma, raw, study
+from consilium.client.operations.network import governance
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of
@@ -207,3 +209,40 @@ async def test_lists_of_two_studies_are_tried_together(tmp_path: Path) -> None:
         with pytest.raises(Refused, match="sex") as refused:
             await there.open(north, "Without sex", other)
         assert refused.value.code == "questions.other_list"
+
+
+async def test_two_means_do_not_reveal_the_change_of_a_few_values(tmp_path: Path) -> None:
+    async with study(tmp_path) as there:
+        north, rows = there.care.north, there.rows(there.care.north)
+        tables = [await there.open(north), await there.open(north, "The same patients")]
+
+        async def has_mean_after(older: int, table: int = 0) -> bool:
+            for place in range(older):
+                sex, age, diagnoses = rows[place].values
+                rows[place] = replace(rows[place], values=(sex, age + 1, diagnoses))
+            counting = await there.commit(north, await client.ask(there.care.west, [tables[table].id]))
+            assert counting.counted.cells[0].count == 7
+            return counting.counted.sums[2] is not None
+
+        assert await has_mean_after(0)
+        assert await has_mean_after(0)
+        assert not await has_mean_after(1)
+        assert not await has_mean_after(0, table=1)
+        assert await has_mean_after(7)
+
+
+async def test_a_persons_budget_covers_all_their_tables(tmp_path: Path) -> None:
+    async with study(tmp_path) as there:
+        north, west = there.care.north, there.care.west
+        await governance.propose_research(north, person_budget=COST + COST // 2)
+        everybody = list(there.rows(north))
+
+        async def answer(name: str, count: int) -> client.Counting | None:
+            there.people[north.identity] = everybody[:count]
+            table = await there.open(north, name, FREE, budget=COST)
+            return await there.commit(north, await client.ask(west, [table.id], HOW_MANY, COST))
+
+        assert (await answer("First", 3)).over_budget == 0
+        second = await answer("Second", 7)
+        assert (second.persons, second.over_budget) == (4, 3)
+        assert await code_of(answer("Third", 7)) == contract.BUDGET_SPENT.code

@@ -7,14 +7,19 @@ appears in the patient's access log.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from random import SystemRandom
 from typing import Final
 
 from consilium.client.operations.charts import access
 from consilium.client.operations.charts.charts import read_patient
+from consilium.client.operations.network.history import consents_of, in_parts
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.session import Session
 from consilium.contracts.access.access import COMPARTMENTS_PER_REQUEST_MAX
+from consilium.contracts.access.consent import PERMIT
+from consilium.contracts.kernel.purposes import covers
+from consilium.contracts.network import ballot, research
 from consilium.contracts.records import records
 from consilium.formats.fhir.coded_facts import Resource, resources
 from consilium.ledger.errors import Refused
@@ -22,11 +27,22 @@ from consilium.ledger.errors import Refused
 RESEARCH: Final = "HRESCH"
 SILENT: Final = "no-basis"
 """The ledger's verdict basis if the patient has neither permitted nor denied access."""
+REVOKED: Final = "revoked"
+"""The exclusion reason for a patient who has opted out by revoking a consent to research."""
 NO_ACCOUNT: Final = "unknown"
 CONDITIONAL: Final = "conditional"
 """The exclusion reason for a consent with encrypted conditions, which apply to single records and cannot be checked
 for a table row.
 """
+
+
+async def rules(session: Session) -> ballot.ChangeResearch:
+    """Return the network's rules for research.
+
+    Returns:
+        Whether the network allows opt-out use, and each person's privacy budget.
+    """
+    return await session.state(ballot.RESEARCH) or research.DEFAULTS
 
 
 async def kept_out(
@@ -37,12 +53,14 @@ async def kept_out(
     Args:
         session: The researching institution's session.
         patients: The patients to check.
-        by_objection: Whether an opt-out regime applies, in which patients without any decision are included.
+        by_objection: Whether to include patients who have made no decision, if the network allows opt-out use.
         whole: Whether to check all sensitivity categories instead of only the general one.
 
     Returns:
         The reason for each excluded patient.
     """
+    by_objection = by_objection and (await rules(session)).opt_out
+    silent: set[bytes] = set()
     found = await _compartments(session, patients, whole=whole)
     asked = list(found)
     SystemRandom().shuffle(asked)  # do not reveal the data's order on the chain
@@ -53,6 +71,11 @@ async def kept_out(
             is_in = verdict.allow or (by_objection and verdict.basis == SILENT)
             if (verdict.obligations or not is_in) and verdict.compartment is not None:
                 out.setdefault(found[verdict.compartment], CONDITIONAL if is_in else verdict.basis)
+            elif not verdict.allow and verdict.compartment is not None:
+                silent.add(found[verdict.compartment])
+    unsure = sorted(silent - out.keys())
+    revoked = await in_parts(unsure, partial(_has_revoked, session))
+    out |= {patient: REVOKED for patient, has in zip(unsure, revoked, strict=True) if has}
     return {one: out[one] for one in patients if one in out}
 
 
@@ -80,6 +103,22 @@ async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Reso
         if refusal.code != "records.unknown_compartment":
             raise
     return found if is_in else None
+
+
+async def _has_revoked(session: Session, patient: bytes) -> bool:
+    """Return whether a patient has ever revoked a consent that may have permitted research, to anybody."""
+    return any(
+        one.patient == patient
+        and one.revoked_ms is not None
+        and (
+            one.provisions > 1
+            or (
+                one.effect == PERMIT
+                and any(covers(RESEARCH, code) or covers(code, RESEARCH) for code in one.purposes)
+            )
+        )
+        for one in await consents_of(session.rpc, patient)
+    )
 
 
 async def _compartments(session: Session, patients: Sequence[bytes], *, whole: bool) -> Mapping[bytes, bytes]:

@@ -27,6 +27,7 @@ from consilium.contracts.network.ballot import (
     VoteCounted,
 )
 from consilium.contracts.network.replication import ProposeReplication
+from consilium.contracts.network.research import DEFAULTS as RESEARCH_DEFAULTS, ProposeResearch
 from consilium.contracts.network.withdrawal import WithdrawProposal
 from consilium.contracts.people import identity
 from consilium.contracts.registry import operation
@@ -111,6 +112,30 @@ async def propose_replication(session: Session, factor: int) -> tuple[bytes, Vot
     proposal = new_id()
     body = ProposeReplication(proposal, ballot.ChangeReplication(factor))
     done = await session.act("replication.propose", body)
+    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+
+
+async def propose_research(
+    session: Session, *, opt_out: bool | None = None, person_budget: int | None = None
+) -> tuple[bytes, VoteCounted]:
+    """Propose rules for research, which also counts as the proposer's approval. Requires protocol version 5.
+
+    Args:
+        opt_out: Whether data may be used for research unless the patient objects. None keeps the current rule.
+        person_budget: The most that noisy answers may spend for one person, in micro-rho. None keeps the current one.
+
+    Returns:
+        The proposal's id and its vote count.
+
+    Raises:
+        Refused: as `Session.submit`.
+    """
+    proposal, current = new_id(), await session.state(ballot.RESEARCH) or RESEARCH_DEFAULTS
+    change = ballot.ChangeResearch(
+        current.opt_out if opt_out is None else opt_out,
+        current.person_budget if person_budget is None else person_budget,
+    )
+    done = await session.act("research.propose", ProposeResearch(proposal, change))
     return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 

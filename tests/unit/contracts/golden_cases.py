@@ -23,6 +23,7 @@ from consilium.contracts.network.adoption import Adopt
 from consilium.contracts.network.ballot import (
     AddValidator,
     ChangeReplication,
+    ChangeResearch,
     ChangeRoles,
     ChangeSettings,
     RemoveValidator,
@@ -31,6 +32,7 @@ from consilium.contracts.network.ballot import (
 )
 from consilium.contracts.network.documents import Supply, Withdraw
 from consilium.contracts.network.replication import ProposeReplication
+from consilium.contracts.network.research import ProposeResearch
 from consilium.contracts.network.rules import Equipped, FoundRules, Rules, SwitchRules
 from consilium.contracts.people import identity
 from consilium.contracts.registry import SHARED, Registry
@@ -166,7 +168,16 @@ def _case(
         **more,
     }
     if operation.startswith(
-        ("custody.", "documents.adopt", "governance.", "keys.", "replication.", "rules.", "writing.stop")
+        (
+            "custody.",
+            "documents.adopt",
+            "governance.",
+            "keys.",
+            "replication.",
+            "research.",
+            "rules.",
+            "writing.stop",
+        )
     ):
         inputs["validators"] = [[v.key.hex(), v.institution.hex()] for v in world.validators.validators]
         inputs["ancestors"] = {"8": w.some("block/8", 32).hex()}
@@ -270,6 +281,10 @@ def _replacing_alone(world: ContractHarness) -> codec.Wire:
 def _forged(world: ContractHarness) -> codec.Wire:
     true = w.evidence(world, NORTH, 5)
     return ReportEvidence(msgspec.structs.replace(true, second_signature=true.first_signature))
+
+
+def _opting_out(world: object) -> ProposeResearch:
+    return ProposeResearch(w.some("proposal/research"), ChangeResearch(True, 1_000_000))
 
 
 def _replicating(factor: int) -> ProposeReplication:
@@ -490,6 +505,10 @@ CASES: dict[str, list[Case]] = {
         ("without one", _as(NORTH, lambda world: w.admitting(world, NEW, None))),
         ("whose validator is another's", _as(NORTH, lambda world: w.admitting(world, NEW, NORTH))),
         ("by who runs no validator", _as(SOUTH, lambda world: w.admitting(world, NEW, SECOND))),
+    ],
+    "research.propose": [
+        ("accepted by its proposer alone", _as(NORTH, _opting_out)),
+        ("by an institution without a validator", _as(SOUTH, _opting_out)),
     ],
     "replication.propose": [
         ("accepted by its proposer alone", _as(NORTH, lambda world: _replicating(4))),

@@ -86,6 +86,7 @@ def test_ranks() -> None:
         "preferences.set",
         "replication.propose",
         "representation.dismiss",
+        "research.propose",
         "rules.switch",
         "session.end",
         "summary.withdraw",
