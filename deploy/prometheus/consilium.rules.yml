@@ -164,6 +164,15 @@ groups:
           remedy: "Start the other custodians' nodes. If no node has the envelopes, restore a backup or import the files again."
           page: docs/guides/operators/replication.md
 
+      - alert: ConsiliumRepairPending
+        expr: consilium_repairs_pending > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} repairs of key shares are pending at {{ $labels.instance }}"
+          remedy: "`consilium doctor DIR` says what they are waiting for. Until they finish, another lost disk can make records unreadable."
+          page: docs/guides/operators/replication.md#repair-of-key-shares
+
       - alert: ConsiliumErasuresUnattested
         expr: consilium_erasures_unattested > 0
         for: 30m

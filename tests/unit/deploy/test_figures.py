@@ -76,6 +76,7 @@ CAUSES = {
     "ConsiliumReleasesUntold": {"consilium_releases_untold_age_seconds": "0+60x120"},
     "ConsiliumRecordsUnderReplicated": {"consilium_records_under_replicated": "5x120"},
     "ConsiliumEnvelopesMissing": {"consilium_envelopes_missing": "5x120"},
+    "ConsiliumRepairPending": {"consilium_repairs_pending": "1x120"},
     "ConsiliumErasuresUnattested": {"consilium_erasures_unattested": "1x120"},
     "ConsiliumBackupOld": {"consilium_backup_age_seconds": "100000+60x120"},
     "ConsiliumBackupJournalStopped": {"consilium_backup_journal_age_seconds": "0+60x120"},
