@@ -31,6 +31,7 @@ from consilium.node.rpc.dispatch import (
 )
 from consilium.node.rpc.documents import LIST
 from consilium.node.rpc.durability import DURABILITY
+from consilium.node.rpc.exposure import EXPOSED
 from consilium.node.rpc.identity import RESOLVE
 from consilium.node.rpc.institutions import ASK
 from consilium.node.rpc.jsonrpc import refusal_data
@@ -357,6 +358,7 @@ _ROWS: Final = (
     Method("custodian.piece", "Release one large record in chunks.", PieceParams, piece),
     ASK,
     NAMES,
+    EXPOSED,
     *emergency.ROWS,
     *patients.ROWS,
     *local_reads.ROWS,
