@@ -107,7 +107,7 @@ STAGED_SHARE: Final = (
     b"p"  # compartment:16 + epoch:u64 + sender:16 + expiry:u64 + hash:8 -> uncommitted share
 )
 HANDED_KEY: Final = (
-    b"h"  # digest:32 -> key of an envelope's header or of conditions, encrypted for the institution
+    b"j"  # digest:32 -> key of an envelope's header or of conditions, encrypted for the institution
 )
 RELEASED: Final = (
     b"J"  # transaction:32 + operation:u16 + verdict:u16 -> what was released on it (storage.releases)

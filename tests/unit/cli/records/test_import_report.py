@@ -24,7 +24,7 @@ def accept(tmp_path: Path) -> Iterator[Accept]:
 
     def run(*paths: Path, partial: bool = False, is_named: bool = False) -> list[Part]:
         report = Report(as_json=False)
-        context = import_report.read(report, paths, {})
+        context = import_report.read(report, paths, {}, None)
         delivery = context.__enter__()
         opened.append(context)
         return import_report.accepted(
