@@ -119,7 +119,9 @@ def goal(builder: Builder, node: Node) -> Json:
     if statements.is_negated(node) or status is None:
         raise NotConvertedError("a Goal cannot be negated, and needs a status")
     node.take("moodCode")
-    code = _named(node)
+    target = node.child("value")
+    said = text(target) if target.type == "ST" else ""
+    code = {**concept(node.child("code")), "text": said} if said else _named(node)
     value = {
         "resourceType": "Goal",
         "identifier": identifiers(node),

@@ -52,7 +52,7 @@ def concept(node: Node) -> Json:
     for one in _with_translations(node):
         code, display = one.take("code"), one.take("displayName")
         texts.append(text(one.child("originalText")))
-        if code:
+        if code and code != one.peek("nullFlavor"):  # Some systems repeat the null flavor as the code.
             system = system_of(one.peek("codeSystem"))
             if system:
                 one.take("codeSystem")
@@ -84,7 +84,7 @@ def _with_translations(node: Node) -> list[Node]:
 
 def codes(node: Node) -> set[str]:
     """Return an element's code and its translations without using them."""
-    return {one.peek("code") for one in _with_translations(node)} - {""}
+    return {one.peek("code") for one in _with_translations(node)} - {"", node.peek("nullFlavor")}
 
 
 def coded(system: str, code: str | None) -> Json:

@@ -64,7 +64,10 @@ _NO_ALLERGY: Final = {
     "food": ("429625007", "No known food allergy"),
     "environment": ("428607008", "No known environmental allergy"),
 }
-_NONE_KNOWN: Final = re.compile(r"\b(?:no known|no active|no allerg|none\b|nk[dfm]?a\b)", re.IGNORECASE)
+_NO_ALLERGY_CODES: Final = frozenset({"160244002", *(code for code, _ in _NO_ALLERGY.values())})
+_NONE_KNOWN: Final = re.compile(
+    r"\b(?:no known|no active|no (?:\w+ )?allergies|no allerg(?!y to)|none\b|nk[dfm]?a\b)", re.IGNORECASE
+)
 _SEVERITIES: Final = {"255604002": "mild", "6736007": "moderate", "24484000": "severe", "399166001": "severe"}
 _CRITICALITIES: Final = {"CRITL": "low", "CRITH": "high", "CRITU": "unable-to-assess"}
 _REACTION: Final = templates(ccda="9", ccd="54")
@@ -78,8 +81,12 @@ def problem(builder: Builder, node: Node, concern: Node, category: str) -> Json:
     said, code = text(node.child("text")), concept(node.child("value"))
     verification = next((_RULED_OUT[one] for one in _status_codes(node) if one in _RULED_OUT), None)
     if statements.is_negated(node):
-        is_general = codes(node.child("value")) & _ANY_PROBLEM
-        code, verification = ({"coding": [_NO_PROBLEMS]}, None) if is_general else (code, "refuted")
+        denied = codes(node.child("value"))
+        if denied and denied <= _ANY_PROBLEM | {_NO_PROBLEMS["code"]}:
+            said = said or text(node.child("value/originalText"))
+            code, verification = {"coding": [_NO_PROBLEMS]}, None
+        else:
+            verification = "refuted"
     code = with_text(code, said)
     if not code:
         raise NotConvertedError("it names no problem")
@@ -121,8 +128,16 @@ def allergy(builder: Builder, node: Node, concern: Node) -> Json:
         elif codes(one) == {"ASSERTION"}:
             one.take_all()
     verification = None
-    if statements.is_negated(node):
-        if code.get("coding") or (code and not _NONE_KNOWN.search(code["text"])):
+    # Some systems also negate the code for "no known allergy", which they do not mean as a double negative.
+    if statements.is_negated(node) and not any(
+        one["code"] in _NO_ALLERGY_CODES for one in code.get("coding", ())
+    ):
+        # The null flavor NA says that there is no substance. With another one, the entry's text may name it.
+        is_inapplicable = (
+            node.child("participant/participantRole/playingEntity/code").peek("nullFlavor") == "NA"
+        )
+        words = code.get("text") or ("" if is_inapplicable else said)
+        if code.get("coding") or (words and not _NONE_KNOWN.search(words)):
             verification = "refuted"
         else:
             number, display = _NO_ALLERGY[category]

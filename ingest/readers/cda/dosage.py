@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.ingest.readers.cda import quantities
-from consilium.ingest.readers.cda.concepts import concept, text
+from consilium.ingest.readers.cda.concepts import HL7, coded, concept, text
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import related, take_frame, templates
 from consilium.ingest.readers.converted import Json
@@ -14,6 +14,8 @@ _TIME_UNITS: Final = frozenset({"s", "min", "h", "d", "wk", "mo", "a"})
 _EVENTS: Final = frozenset(
     {"HS", "WAKE", "C", "CM", "CD", "CV", "AC", "ACM", "ACD", "ACV", "PC", "PCM", "PCD", "PCV"}
 )
+_INCLUDING: Final = ("", "A", "I")
+_TIMES_A_DAY: Final = {"12": "BID", "8": "TID", "6": "QID"}
 _INSTRUCTION: Final = templates(ccda="20", ccd="49", ihe="3")
 _FREE_TEXT_SIG: Final = templates(ccda="147")
 
@@ -35,7 +37,7 @@ def dosage(node: Node, name: str) -> Json:
     return {
         "text": "; ".join(dict.fromkeys(texts)),
         "patientInstruction": instructions(node),
-        "timing": {"repeat": _repeat(node)},
+        "timing": {"repeat": _repeat(node), "code": _times_a_day(node)},
         **_as_needed(node),
         "site": concept(node.child("approachSiteCode")),
         "route": concept(node.child("routeCode")),
@@ -57,15 +59,15 @@ def _dose(node: Node) -> Json:
     dose = quantities.amount("dose", node.child("doseQuantity"))
     single, form = dose.get("doseQuantity"), node.child("administrationUnitCode")
     if single and not single.get("unit") and form.peek("displayName"):
-        single["unit"] = form.peek("displayName")
-        form.take_all()
+        single["unit"] = form.take("displayName")
+        form.explain("the dose has the name of this form as its unit", is_clinical=False)
     return dose
 
 
 def _repeat(node: Node) -> Json:
     found: Json = {}
     for one in node.children("effectiveTime"):
-        if one.peek("operator") not in ("", "A", "I"):
+        if one.peek("operator") not in _INCLUDING:
             continue
         event, period = one.child("event"), one.child("period")
         if event.peek("code") in _EVENTS and "when" not in found:
@@ -73,6 +75,16 @@ def _repeat(node: Node) -> Json:
         if "period" not in found:
             found |= _period(period)
     return found
+
+
+def _times_a_day(node: Node) -> Json:
+    """Return a code such as TID if `institutionSpecified` says that the period is not an exact interval."""
+    for one in node.children("effectiveTime"):
+        period = one.child("period")
+        is_daily = one.peek("institutionSpecified") == "true" and period.peek("unit") == "h"
+        if is_daily and one.peek("operator") in _INCLUDING:
+            return coded(f"{HL7}v3-GTSAbbreviation", _TIMES_A_DAY.get(period.peek("value")))
+    return {}
 
 
 def _period(node: Node) -> Json:

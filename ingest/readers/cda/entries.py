@@ -183,7 +183,7 @@ def _organizer(builder: Builder, node: Node, kind: str | None) -> list[Json]:
     found = [reference for one in inner for reference in _attempt(builder, one, kind, node)]
     if kind != "laboratory":
         if found:
-            statements.take_frame(node)
+            node.child("code").explain("the observations have their own codes", is_clinical=False)
             node.child("effectiveTime").explain("the observations have their own times", is_clinical=False)
         return found
     observations = {

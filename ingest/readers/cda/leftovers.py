@@ -24,12 +24,13 @@ _STRUCTURAL_ATTRIBUTES: Final = frozenset(
             "codeSystemVersion",
             "valueSet",
             "nullFlavor",
-            "inclusive",
             "institutionSpecified",
         ),
     }
 )
-_DEFAULTS: Final = frozenset({("moodCode", "EVN"), ("moodCode", "EVN.CRT"), ("negationInd", "false")})
+_DEFAULTS: Final = frozenset(
+    {("moodCode", "EVN"), ("moodCode", "EVN.CRT"), ("negationInd", "false"), ("inclusive", "true")}
+)
 _QUALIFYING: Final = frozenset({"codeSystem", "unit", "use"})
 """Attributes that say nothing if they are the only ones left on their element."""
 _ADMINISTRATIVE: Final = frozenset(
@@ -112,6 +113,7 @@ def _values(source: Source, element: Element, *, is_deep: bool) -> Iterator[str]
         and (element, key) not in source.used
         and local_name(key) not in _STRUCTURAL_ATTRIBUTES
         and (key, value) not in _DEFAULTS
+        and (key != "inclusive" or "value" in element.attrib)
     }
     if attributes.keys() - _QUALIFYING:
         listed = " ".join(f'{key}="{value}"' for key, value in attributes.items())

@@ -27,15 +27,24 @@ _CODED: Final = frozenset({"CD", "CE", "CV", "CO", "CS"})
 
 
 def number(node: Node) -> msgspec.Raw | None:
-    """Return an element's `value` as a JSON number."""
-    if not _NUMBER.fullmatch(node.peek("value")):
+    """Return an element's `value` as a JSON number, unless it is only a placeholder."""
+    if _is_placeholder(node) or not _NUMBER.fullmatch(node.peek("value")):
         return None
+    return _digits(node)
+
+
+def _digits(node: Node) -> msgspec.Raw:
     return msgspec.Raw(str(Decimal(node.take("value"))).encode())
+
+
+def _is_placeholder(node: Node) -> bool:
+    """Return whether a null flavor denies the element's value. With OTH, only the unit is outside the standard."""
+    return node.peek("nullFlavor") not in ("", "OTH")
 
 
 def count(node: Node) -> int | None:
     """Return an element's `value` if it is a whole number that is not negative."""
-    said = node.peek("value")
+    said = "" if _is_placeholder(node) else node.peek("value")
     return (
         int(node.take("value"))
         if said.isascii() and said.isdigit() and len(said) <= INTEGER_DIGITS_MAX
@@ -51,11 +60,11 @@ def quantity(node: Node) -> Json:
         unit = node.take("unit")
         is_ucum = _COMMON_UCUM.fullmatch(unit)
         return {"value": amount, "unit": unit, **({"system": UCUM, "code": unit} if is_ucum else {})}
-    if translation.peek("value") and (amount is None or translation.peek("value") == node.peek("value")):
-        amount = number(translation)
-        if amount is not None:
-            unit = text(translation.child("originalText")) or translation.take("displayName")
-            return {"value": amount, "unit": unit or translation.take("code")}
+    said = translation.peek("value")
+    if _NUMBER.fullmatch(said) and (amount is None or said == node.peek("value")):
+        # A translation's null flavor describes the code of its unit, and not its number.
+        unit = text(translation.child("originalText")) or translation.take("displayName")
+        return {"value": _digits(translation), "unit": unit or translation.take("code")}
     return {} if amount is None else {"value": amount}
 
 
@@ -112,8 +121,27 @@ def _interval(node: Node) -> Json:
     """Return an interval with one end as a comparison, such as `<0.04`, and one with two as a range."""
     found = amount("value", node)
     ends = found.get("valueRange", {})
+    if len(ends) == 2 and node.child("low").peek("value") == "0" and _is_exclusive(node.child("high")):
+        # HL7's examples write "less than" as an interval from zero.
+        node.child("low").take("inclusive")
+        del ends["low"]
     if len(ends) != 1:
         return found
     ((end, limit),) = ends.items()
-    sign = (">" if end == "low" else "<") + ("" if node.child(end).peek("inclusive") == "false" else "=")
-    return {"valueQuantity": {**limit, "comparator": sign}}
+    return {"valueQuantity": {**limit, "comparator": _comparator(node.child(end))}}
+
+
+def exclusive_bounds(node: Node) -> str:
+    """Return an interval as text if it excludes an end, because FHIR's `low` and `high` include theirs."""
+    ends = [one for one in (node.child("low"), node.child("high")) if number(one) is not None]
+    if not any(map(_is_exclusive, ends)):
+        return ""
+    return " and ".join(f"{_comparator(one)}{one.peek('value')} {one.peek('unit')}".strip() for one in ends)
+
+
+def _is_exclusive(end: Node) -> bool:
+    return end.peek("inclusive") == "false"
+
+
+def _comparator(end: Node) -> str:
+    return (">" if end.name == "low" else "<") + ("" if end.take("inclusive") == "false" else "=")

@@ -137,7 +137,8 @@ def _specimen(node: Node) -> Json:
 
 def _range(node: Node) -> Json:
     value = node.child("value")
-    said = [text(node.child("text")), "" if value.type.startswith("IVL") else text(value)]
+    limits = quantities.exclusive_bounds(value) if value.type.startswith("IVL") else text(value)
+    said = [text(node.child("text")), limits]
     found = {**quantities.bounds(value), "text": "; ".join(dict.fromkeys(filter(None, said)))}
     meaning = node.child("interpretationCode")
     if not any(found.values()) or not meaning.peek("code"):

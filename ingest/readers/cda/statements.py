@@ -58,7 +58,7 @@ def inner_statements(node: Node) -> list[Node]:
 def related(node: Node, roots: frozenset[str], *kinds: str, link: str = "") -> list[Node]:
     """Return the inner statements with one of these templates or codes, or with this type of relationship.
 
-    A negated statement is left out, so that it is reported instead of being read as true.
+    A statement that is negated, withdrawn or about another person is left out, so that it is reported instead.
     """
     linked = {
         one.element
@@ -71,6 +71,8 @@ def related(node: Node, roots: frozenset[str], *kinds: str, link: str = "") -> l
         for one in inner_statements(node)
         if (one.templates & roots or codes(one.child("code")) & {*kinds} or (link and one.element in linked))
         and one.peek("negationInd") != "true"
+        and one.child("statusCode").peek("code") != "nullified"
+        and not one.child("subject")
     ]
 
 

@@ -296,3 +296,62 @@ def test_memory_stays_within_twenty_times_the_document(filler):
         assert tracemalloc.get_traced_memory()[1] < 20 * len(text)
     finally:
         tracemalloc.stop()
+
+
+def test_a_value_beside_a_null_flavor_is_a_placeholder():
+    entry = medicine(3).replace('<doseQuantity value="1"', '<doseQuantity value="1" nullFlavor="UNK"')
+    (found,), (missing,) = convert("MedicationStatement", entry)
+    assert "doseAndRate" not in found["dosage"][0]
+    assert missing.value == 'doseQuantity(value="1")'
+    unknown = '<code code="UNK" nullFlavor="UNK"/><name>Latex</name>'
+    assert only("AllergyIntolerance", allergy(2).replace(PENICILLIN, unknown))["code"] == {"text": "Latex"}
+
+
+def test_an_exclusive_bound_is_converted_or_reported():
+    interval = '<value xsi:type="IVL_PQ"><low value="{}"/><high value="5" inclusive="false"/></value>'
+    limits = f"<referenceRange><observationRange>{interval.format(1)}</observationRange></referenceRange>"
+    found = only("Observation", result(5).replace(HEMOGLOBIN, interval.format(0) + limits))
+    assert found["valueQuantity"] == {"value": 5, "comparator": "<"}
+    assert found["referenceRange"][0]["text"] == ">=1 and <5"
+    _, (missing,) = convert("Observation", result(5).replace(HEMOGLOBIN, interval.format(2)))
+    assert missing.value == 'high(inclusive="false")'
+
+
+def test_denying_one_thing_does_not_deny_everything():
+    entry = negated(allergy(2)).replace(PENICILLIN, '<code nullFlavor="OTH"/>')
+    found = only("AllergyIntolerance", entry.replace("<value ", "<text>Peanuts</text><value "))
+    assert (found["code"], first_code(found["verificationStatus"])) == ({"text": "Peanuts"}, "refuted")
+    value = f'<value code="64572001" {SNOMED}><translation code="E11.9" codeSystem="{ROOT}.6.90"/></value>'
+    found = only("Condition", negated(PROBLEM).replace(HYPERTENSION, value))
+    assert (found["code"]["coding"][1]["code"], first_code(found["verificationStatus"])) == (
+        "E11.9",
+        "refuted",
+    )
+
+
+def test_a_negated_code_for_none_known_is_not_refuted():
+    entry = negated(allergy(2)).replace(PENICILLIN, f'<code code="716186003" {SNOMED}/>')
+    assert "verificationStatus" not in only("AllergyIntolerance", entry)
+    assert "verificationStatus" not in only("Condition", negated(problem(1, "160245001", "None")))
+
+
+def test_a_withdrawn_reaction_is_reported_instead():
+    reaction = f"""<entryRelationship typeCode="MFST"><observation {OBSERVATION}><statusCode code="nullified"/>
+        <value code="39579001" {SNOMED}/></observation></entryRelationship>"""
+    entry = allergy(2).replace("</participant>", f"</participant>{reaction}")
+    (found,), (missing,) = convert("AllergyIntolerance", entry)
+    assert "reaction" not in found
+    assert "39579001" in missing.value
+
+
+def test_three_times_a_day_differs_from_every_eight_hours():
+    entry = medicine(3).replace('value="24"', 'value="8"')
+    assert first_code(only("MedicationStatement", entry)["dosage"][0]["timing"]["code"]) == "TID"
+    exact = entry.replace(' institutionSpecified="true"', "")
+    assert "code" not in only("MedicationStatement", exact)["dosage"][0]["timing"]
+
+
+def test_a_goal_has_its_own_words():
+    entry = f"""<entry><observation classCode="OBS" moodCode="GOL"><code code="58144-7" {LOINC}/>
+        <statusCode code="active"/><value xsi:type="ST">Walk daily</value></observation></entry>"""
+    assert only("Goal", entry, "61146-7")["description"]["text"] == "Walk daily"
