@@ -192,15 +192,17 @@ class Conversion:
             draft = Draft(value, name, sources, labels)
             yield draft
             shared = {"partOf": [{"reference": draft.reference}]} if draft.reference else {}
-        if not events:
+        for request in () if events else groups.medication_orders(order):
             sources = [
                 part
-                for one in order.treatments
+                for one in request.treatments
                 for part in (one.head, *one.details)
                 if one.head.name != "RXG"
             ]
             yield Draft(
-                medications.medication_request(order), key, [*present(order.common), *sources, *order.timings]
+                medications.medication_request(request),
+                key,
+                [*present(order.common), *sources, *order.timings],
             )
         yield from self._results.observations(order, key, shared)
 

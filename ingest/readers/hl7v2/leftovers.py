@@ -48,8 +48,8 @@ _CLINICAL_FIELDS: Final = {
 _CLINICAL_IF_REPORTED: Final = {
     "PID": {7, 29},
     "PV1": {44, 45},
-    "ORC": {7},
-    "OBR": {7, 26, 27},
+    "ORC": {5, 7},
+    "OBR": {7, 25, 26, 27},
     "OBX": {14},
     "SPM": {17},
     "SCH": {11},
@@ -99,5 +99,7 @@ def _is_clinical(segment: Segment, leftover: Leftover) -> bool:
         return True
     if leftover.component or leftover.field not in _CLINICAL_FIELDS.get(segment.name, ()):
         return False
-    # The unit and range of a result that has no value yet mean nothing.
-    return segment.name != "OBX" or leftover.field != 6 or segment.has_content(segment.source(5))
+    if (segment.name, leftover.field) == ("OBX", 6):
+        # A unit means nothing without a number, such as beside the name of an organism.
+        return any(map(str.isdigit, segment.peek(5, 2) or segment.source(5)))
+    return (segment.name, leftover.field) != ("TXA", 19) or leftover.value.upper() not in ("AV", "UN")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from consilium.ingest.readers.converted import Json
@@ -40,7 +40,7 @@ def document(txa: Segment, contents: Sequence[Segment], orders: Sequence[Segment
     for one in contents:
         if status_of(one) == IN_ERROR:
             one.drop("the sender withdrew it", is_clinical=False)
-    text = "\n".join(_line(one) for one in current if kind_of(one) != "ED").strip("\n")
+    text = "\n".join(_lines([one for one in current if kind_of(one) != "ED"])).strip("\n")
     files = present(text_attachment(text), *attachments([one for one in current if kind_of(one) == "ED"]))
     if not files:
         return None
@@ -85,6 +85,15 @@ def attached_files(contents: Sequence[Segment]) -> Json | None:
     )
 
 
-def _line(obx: Segment) -> str:
-    obx.use(2)
-    return as_text(obx)
+def _lines(contents: Sequence[Segment]) -> Iterator[str]:
+    """Yield a document's lines. If its sections have different names, each name precedes its section's text."""
+    has_sections, previous = len({one.peek(3, 2) for one in contents} - {""}) > 1, ""
+    for obx in contents:
+        obx.use(2)
+        name, text = obx.peek(3, 2), as_text(obx)
+        if has_sections and name and text:
+            obx.use(3, 2)
+            if name != previous and not text.lower().startswith(name.lower()):
+                yield f"{name}:"
+            previous = name
+        yield text

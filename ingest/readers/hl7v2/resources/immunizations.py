@@ -67,7 +67,7 @@ def immunization(order: Order, administration: Treatment) -> Json | None:
         expirationDate=day(rxa, 16),
         site=None if rxr is None else concept(rxr, 2),
         route=None if rxr is None else concept(rxr, 1),
-        doseQuantity=administered_amount(rxa),
+        doseQuantity=administered_amount(rxa, is_vaccine=True),
         performer=[
             {"function": coded("v2-0443", role), "actor": one}
             for role, people in (("AP", each(person, rxa, 10)), ("OP", each(person, order.common, 12)))

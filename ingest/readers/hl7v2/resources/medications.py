@@ -115,10 +115,12 @@ def medication_administration(order: Order, administration: Treatment) -> Json |
         return None
     is_period = end not in (None, start)
     per_time = rxa.whole(12)
+    is_refused = not rxa.peek(20) and rxa.has_content(rxa.source(18))
+    completion = "not-done" if is_refused else lookup(rxa, 20, _COMPLETION)
     return without_empty(
         resourceType="MedicationAdministration",
         identifier=order_numbers(order),
-        status=lookup(rxa, 21, {"D": "entered-in-error"}) or lookup(rxa, 20, _COMPLETION) or "unknown",
+        status=lookup(rxa, 21, {"D": "entered-in-error"}) or completion or "unknown",
         statusReason=each(concept, rxa, 18),
         **product,
         effectiveDateTime=None if is_period else start,
@@ -136,9 +138,9 @@ def medication_administration(order: Order, administration: Treatment) -> Json |
     )
 
 
-def administered_amount(rxa: Segment) -> Json | None:
-    """Return the amount in an RXA, or None if it is missing or marked as unknown."""
-    if rxa.peek(6) == UNKNOWN_AMOUNT and not rxa.peek(7, 0):
+def administered_amount(rxa: Segment, *, is_vaccine: bool = False) -> Json | None:
+    """Return the amount in an RXA, or None if it is missing or marked as unknown. Only a drug's 999 may be real."""
+    if rxa.peek(6) == UNKNOWN_AMOUNT and (is_vaccine or not rxa.peek(7, 0)):
         rxa.use(6)
         return None
     return quantity(rxa, 6, 7)
@@ -200,6 +202,8 @@ def _medication(treatment: Treatment, contained: list[Json]) -> Json:
     """Return `medication[x]`. A form, strength, lot or mixture needs a Medication, which is added to `contained`."""
     head, fields = treatment.head, _PRODUCTS[treatment.head.name]
     code = concept(head, fields.code)
+    if code is None and head.name == "RXO" and not head.peek(6) and head.peek(6, 2):
+        code = {"text": head.text(6, 2)}  # HL7 puts an order in free text here.
     ingredients = present(*(_ingredient(one) for one in treatment.all("RXC")))
     if code is None and not ingredients:
         return {}

@@ -40,7 +40,11 @@ _STARTING: Final = dict.fromkeys(("NW", "OK", "AF", "RL", "OE", "OR", "RO", "PY"
 
 def order_status(orc: Segment | None) -> str:
     """Return an order's status as a code of MedicationRequest."""
-    return lookup(orc, 1, _ENDING) or lookup(orc, 5, _STATUSES) or lookup(orc, 1, _STARTING) or "unknown"
+    stated = lookup(orc, 1, _ENDING) or lookup(orc, 5, _STATUSES)
+    if stated is None and orc is not None and orc.peek(5).upper() == "ER":
+        orc.report(5, "the sender says that it cannot find the order")
+        return "unknown"
+    return stated or lookup(orc, 1, _STARTING) or "unknown"
 
 
 def order_numbers(order: Order) -> list[Json]:

@@ -75,6 +75,8 @@ def report(order: Order, obr: Segment, contents: Sequence[Segment], results: Seq
             one.use(2)
             one.use(3, 1, 1, 2)
     status = lookup(obr, 25, _STATUSES) or "unknown"
+    if obr.peek(25).upper() in ("D", "W"):
+        obr.report(25, "it may retract the report, but only OBX-11 can retract a result")
     comments = [one["text"] for one in notes_of(order.common, obr, *current)]
     section = obr.peek(24).upper()
     return without_empty(

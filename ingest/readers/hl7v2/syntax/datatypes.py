@@ -141,8 +141,13 @@ def is_coded(segment: Segment, field: int, repetition: int = 1) -> bool:
 
 def notes_of(*segments: Segment | None) -> list[Json]:
     """Convert the NTE segments that follow the given segments to one Annotation, or to none."""
-    text = "\n".join(note.lines(3) for one in segments if one is not None for note in one.notes).strip()
+    text = "\n".join(_comment(note) for one in segments if one is not None for note in one.notes).strip()
     return [{"text": text}] if text else []
+
+
+def _comment(nte: Segment) -> str:
+    """Return a comment's text. Some senders omit a field, so that a sentence stands in the place of its source."""
+    return nte.lines(2 if not nte.source(3) and " " in nte.peek(2) else 3)
 
 
 def system_of(name: str) -> str | None:

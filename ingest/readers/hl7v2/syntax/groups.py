@@ -6,7 +6,7 @@ Sources: the message structures of HL7 v2.5.1 chapters 4 and 7.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
@@ -64,6 +64,14 @@ class Order:
         else:
             lists = {"TQ1": self.timings, "OBX": self.results, "SPM": self.specimens, "DG1": self.diagnoses}
             lists.get(name, []).append(segment)
+
+
+def medication_orders(order: Order) -> list[Order]:
+    """Split an order in which a sender lists several medications (RXE or RXO) under one ORC."""
+    names = {one.head.name for one in order.treatments}
+    if names in ({"RXE"}, {"RXO"}):
+        return [replace(order, treatments=[one]) for one in order.treatments]
+    return [order]
 
 
 def orders(segments: Sequence[Segment], *, is_vaccination: bool) -> list[Order]:
