@@ -48,7 +48,7 @@ DIFFERENCES_MAX: Final = 1
 """
 _AGAIN: Final = "again"
 _SHARED_LISTS: Final = ("allergies", "diagnoses")
-"""The topics in which release ef180154 mixed the entries of all applications, so that no application replaces them."""
+"""The topics in which release ef180154 mixed the entries of all applications, which `_continued_lists` handles."""
 _NO_BASE: Final = uuid.UUID(int=0)
 
 
@@ -155,6 +155,10 @@ class _Message:
             version = versions.resource_version(self._found, "", key)._replace(key="", group="", replaces=())
             outdated = self._outdated(key, kept, is_ended=words in ended, is_wrong=is_wrong)
             gone |= {name: Change(name, None, is_wrong, version=version) for name in outdated}
+        for key, earlier in self._continued_lists(kept).items():
+            version = versions.resource_version(self._found, "", key)._replace(key="", group="", replaces=())
+            gone |= {name: Change(name, None, version=version) for name in earlier - kept}
+            changed.over += sorted(earlier & kept)
         for name in sorted(stands):
             changed.changes.append(Change(name, made[name].raw, version=stated[name]))
             changed.said.append(TopicRecord(self._topic(self._about[name].topic), name))
@@ -189,6 +193,23 @@ class _Message:
             if former is None
             else version._replace(former=self._reference(name.partition("/")[0], former))
         )
+
+    def _continued_lists(self, kept: Set[str]) -> dict[ResourceKey, set[str]]:
+        """Return the entries of each list of release ef180154 that this message repeats in part.
+
+        That release did not note which application sent a list. The first one to repeat an entry takes the list over.
+        """
+        lists = {
+            key.former.topic: key
+            for key in self._about.values()
+            if key.former is not None and key.is_list and key.topic[0] in _SHARED_LISTS
+        }
+        found = {key: self._standing.of(self._topic(topic)) for topic, key in lists.items()}
+        return {
+            key: {one for one in members if not one.startswith(ORIGINAL)}
+            for key, members in found.items()
+            if not members.isdisjoint(kept)
+        }
 
     def _former_members(self, key: ResourceKey) -> set[str]:
         """Return the active records that an earlier release stored for a report, under its topic of that time."""
