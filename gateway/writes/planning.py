@@ -6,6 +6,7 @@ Source: FHIR R4 http.html#create, #ccreate, #update, #upsert, #cupdate, #concurr
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import secrets
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
@@ -180,8 +181,10 @@ class WritePlanner:
     async def _plan_create(self, step: Step) -> None:
         """Derive the record's id from the request, so that a retry finds the resource instead of repeating it."""
         requester, database = self._requester, self._writes.store.database
+        released = await self._released_record(step)
         for repeat in range(REPEATS_MAX):
             record = database.lookup("writes.record", self._digest, step.request.index or 0, repeat)
+            record = released if released is not None and not repeat else record
             kept = None if self._is_retry is False else await self._writes.queue.find(record)
             if self._is_retry is None:
                 self._is_retry = kept is not None
@@ -193,6 +196,17 @@ class WritePlanner:
                 step.before, step.patient = earlier, earlier.patient
                 return
         step.record = new_id()
+
+    async def _released_record(self, step: Step) -> bytes | None:
+        """Return the id that release ef180154 gave to the same single create, under its own idempotency key."""
+        request, requester = step.request, self._requester
+        if request.method != "POST" or request.index is not None:
+            return None
+        digest = hashlib.sha256(requester.session.identity + (requester.application or bytes(16)))
+        for part in (b"POST", step.kind.encode(), b"", request.raw):
+            digest.update(len(part).to_bytes(8, "big") + part)
+        batch = await self._writes.queue.standing(digest.digest())
+        return batch.records[0] if batch is not None and batch.records else None
 
     # --- finding the target -------------------------------------------------------------------------------------------
 

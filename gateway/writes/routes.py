@@ -32,6 +32,7 @@ from consilium.gateway.writes import incoming
 from consilium.gateway.writes.bundles import BundleProcessor
 from consilium.gateway.writes.changes import ResourceWriter
 from consilium.gateway.writes.errors import as_http_error
+from consilium.gateway.writes.pending_writes import LEDGER_ID
 from consilium.gateway.writes.requests import (
     NOT_HERE,
     SCOPE_LETTERS,
@@ -125,20 +126,28 @@ class _WriteHandler:
         await opened_anywhere(writes.charts, requester, containing(kind, identifier))
         patient = await writes.patient_of(requester, kind, identifier) or requester.patient
         newest = None if patient is None else await writes.newest(requester, patient, kind, identifier)
-        if newest is None or not newest.is_visible_to(requester):
+        if newest is None:
+            # A write that release ef180154 accepted is only in the queue until the chart has it.
+            is_queued = patient is not None and LEDGER_ID.fullmatch(identifier)
+            kept = await writes.queue.find(bytes.fromhex(identifier)) if is_queued else None
+            is_found = kept is not None and kept.patient == patient
+            record = kept.record if kept is not None and is_found else None
+        else:
+            record = newest.entry.record if newest.is_visible_to(requester) else None
+        if record is None:
             raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
-        if newest.accepted is not None:
+        if newest is not None and newest.accepted is not None:
             batch = await writes.queue.standing(newest.accepted.batch)
         else:
-            batch = kept.taken if (kept := await writes.queue.find(newest.entry.record)) else None
+            batch = kept.taken if (kept := await writes.queue.find(record)) else None
         status = QueuedBatchStatus.ANCHORED if batch is None else batch.standing
         parameters: list[dict[str, Any]] = [
             {"name": "standing", "valueCode": status.value},
-            {"name": "record", "valueString": newest.entry.record.hex()},
+            {"name": "record", "valueString": record.hex()},
         ]
         if batch is not None and batch.height is not None:
             parameters.append({"name": "height", "valuePositiveInt": batch.height})
-        parameters += await _durability(requester, newest.entry.record)
+        parameters += await _durability(requester, record)
         return await fhir_response(request, {"resourceType": "Parameters", "parameter": parameters})
 
     async def _authenticate(self, request: web.Request) -> FhirRequester:

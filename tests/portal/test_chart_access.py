@@ -13,9 +13,11 @@ from playwright.async_api import Locator, Page
 
 from consilium import sdk
 from consilium.client.operations.consent import representation
+from consilium.client.operations.network import governance
 from consilium.client.operations.network.history import events_of
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import accounting
+from consilium.contracts.network import ballot
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from tests.portal.at_work import endpoint_with, log_in
@@ -257,8 +259,21 @@ async def test_an_author_releases_a_note_for_the_guardian(consilium_cluster, vis
         await (await open_document(guardian.page, "Progress note")).get_by_text("Cast removed.").wait_for()
 
 
-async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, visitor) -> None:
+async def set_replication(cluster, factor: int) -> None:
+    proposal, counted = await governance.propose_replication(cluster.session(0), factor)
+    for node in range(1, len(cluster.clients)):
+        if counted.outcome == "open":
+            counted = await governance.vote(cluster.session(node), proposal)
+    while await cluster.session(0).state(ballot.REPLICATION) != ballot.ChangeReplication(factor):
+        await cluster.wait_level()
+
+
+async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, visitor, monkeypatch) -> None:
     cluster, page = consilium_cluster, visitor.page
+    # A replicated chart opens without one custodian, so this patient is enrolled while replication is off.
+    await set_replication(cluster, 1)
+    monkeypatch.setattr(cluster, "_patient", await cluster.new_patient())
+    await set_replication(cluster, 3)
     await import_chart(cluster, allergy("Penicillin"))
     await write_record(cluster, CLINIC, medication("Amoxicillin"))
     await grant_general(cluster)

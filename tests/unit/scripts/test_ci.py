@@ -27,6 +27,7 @@ STEPS = [
 ]
 PROGRAMS = sorted({step.split()[0] for step in STEPS})
 TOOLS = [
+    "softhsm2-util",
     "chromium-headless-shell",
     "firefox-esr",
     "geckodriver",
