@@ -12,6 +12,7 @@ that case.
 
 from __future__ import annotations
 
+import itertools
 import os
 import threading
 from collections.abc import Iterator, Sequence
@@ -135,6 +136,22 @@ def _closed(folder: Path) -> InvariantBroken:
     return InvariantBroken(f"the store in {folder} is closed")
 
 
+def _seek_first_row(rows: Any, prefix: bytes, start: bytes | None, *, reverse: bool) -> None:
+    """Position a raw iterator at the first row of a scan, or outside the prefix if the scan is empty."""
+    if not reverse:
+        rows.seek(max(prefix, start or b""))
+        return
+    after = prefix_end(prefix)
+    if start is not None and (after is None or start < after):
+        after = start + b"\0"
+    if after is not None:
+        rows.seek(after)
+    if after is not None and rows.valid():
+        rows.prev()
+    else:
+        rows.seek_to_last()
+
+
 class _Handles(dict[int, Any]):
     """The open iterators and snapshots by identity. `opened` counts all that were ever opened."""
 
@@ -175,34 +192,23 @@ class _LevelReader:
     def iterate(
         self, prefix: bytes, *, start: bytes | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        end = prefix_end(prefix)
-        low, high, high_included = prefix, end, False
-        if start is not None and not reverse:
-            low = max(prefix, start)
-        if start is not None and reverse and (end is None or start < end):
-            high, high_included = start, True
         try:
             with self._gate:
-                rows = self._source.iterator(
-                    # In every binding, a reverse scan finds nothing if the first key below the stop equals the
-                    # start.
-                    start=None if reverse else low,
-                    stop=high,
-                    include_stop=high_included,
-                    reverse=reverse,
-                    verify_checksums=True,
-                    fill_cache=False,
-                )
+                # Only the raw iterator always reports errors. The other mistakes a corrupt last block for the end.
+                rows = self._source.raw_iterator(verify_checksums=True, fill_cache=False)
                 self._handles.note(rows)
             try:
-                count = 0
-                while limit is None or count < limit:
+                step = rows.prev if reverse else rows.next
+                for index in itertools.count() if limit is None else range(limit):
                     # Enter the guard per row, so that a slow reader does not block closing.
                     with self._gate:
-                        row = next(rows, None)
-                    if row is None or (reverse and row[0] < prefix):
+                        if index:
+                            step()
+                        else:
+                            _seek_first_row(rows, prefix, start, reverse=reverse)
+                        row = rows.item() if rows.valid() else None
+                    if row is None or not row[0].startswith(prefix):
                         return
-                    count += 1
                     yield row
             finally:
                 self._let_go(rows)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -109,6 +111,26 @@ def test_a_flipped_bit_in_a_table_halts_the_reader(tmp_path: Path) -> None:
         store.check()
     assert refused.value.code == "store.corrupt"
     store.close()
+
+
+def test_a_corrupt_block_never_shortens_a_scan(tmp_path: Path) -> None:
+    """Corrupt each block in turn, including the last one and those that hold a whole prefix."""
+    rows = [(bytes((group, index)), bytes(1000)) for group in range(6) for index in range(3)]
+    level = LevelKV(tmp_path, create=True)
+    level.write(rows, sync=False)
+    level.compact(b"")
+    level.close()
+    (table,) = tmp_path.glob("*.ldb")
+    for at in range(500, 18_000, 4000):
+        flip(table, at)
+        level = LevelKV(tmp_path)
+        with pytest.raises(Refused, match="checksum"):
+            level.check()
+        for prefix, reverse in itertools.product([bytes((group,)) for group in range(6)], (False, True)):
+            with suppress(StoreFailed):
+                assert len(list(level.iterate(prefix, reverse=reverse))) == 3
+        level.close()
+        flip(table, at)
 
 
 @pytest.mark.parametrize("pattern", ["MANIFEST-*", "*.ldb", "CURRENT"])
