@@ -8,6 +8,7 @@ from consilium.appkit.cli.idempotency_entry import Kept
 from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.claims.tests import test_store as claims
 from consilium.applications.prescription.tests import test_slip_store as prescription
+from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.questions.tests import test_store as questions
 from consilium.applications.rewards.database.schema import SCHEMA as REWARDS
 from consilium.applications.trials.tests import test_store as trials
@@ -25,6 +26,7 @@ def fill(database):
         database.prepare(schema, import_module(schema.legacy).paths(database.config))
     with database.write() as transaction:
         EntryRow(transaction, REWARDS, "key").put(Kept(b"transaction", ()), 1_800_000_000.25)
+        AnswerTables(transaction).keep_values(b"table", {questions.PATIENTS[0]: {"weight": 70}})
         for patient in (None, prescription.ADA):
             slip = prescription.slips.new()
             prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code), patient)
@@ -48,6 +50,6 @@ def test_every_row_is_restored(institution, source):
         one for schema in SCHEMAS for one in schema.tables if source == "backup" or one.info["journaled"]
     ]
     expected = rows(institution.database, tables)
-    assert all(expected.values())
+    assert [name for name, found in expected.items() if not found] == []
     institution.lose_and_restore()
     assert rows(institution.database, tables) == expected

@@ -320,8 +320,8 @@ def test_a_silent_store_costs_its_callers_a_bounded_time(fault: str, monkeypatch
             refusal(lambda: at.vault.get(digest_of(SMALL)))
         assert time.monotonic() - began < 10, "who comes later does not wait"
         assert "no answer" in at.vault.problem
+        setattr(at.store.dialect, fault, False)  # First, or a health check could wait for the long timeout.
         monkeypatch.setattr(object_client, "SILENCE_MAX_S", 20.0)
-        setattr(at.store.dialect, fault, False)
         until(lambda: not at.vault.problem)
         assert at.vault.get(digest_of(SMALL)) == SMALL
 
