@@ -27,7 +27,7 @@ from consilium.client.crypto.sharing import CUSTODIANS_MAX
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.client.wallet.file import LOCAL_COST
+from consilium.client.wallet.file import LOCAL_COST, ROOT_BYTES
 from consilium.config.addresses import (
     ALL_INTERFACES as ALL_INTERFACES,
     GENESIS_FILE as GENESIS_FILE,
@@ -128,6 +128,9 @@ def create_cluster(
     progress: Callable[[str], None] = lambda step: None,
 ) -> list[NodeFolder]:
     """Create a network of `nodes` institutions in a new or empty folder.
+
+    The institutions' ids ascend in node order, so a patient's default custodians are the enrolling node and the next
+    ones.
 
     Args:
         hosts: A host name pattern such as `node-{}`. Each node then listens on all interfaces, at HOST_P2P_PORT and
@@ -334,6 +337,8 @@ def _build(
     # This import loads the whole node, which the other functions here do not need.
     from consilium.node.stores.disk import init_stores
 
+    roots = [secrets.token_bytes(ROOT_BYTES) for _ in places]
+    roots.sort(key=lambda root: Wallet.of_root(root).identity)
     cards = []
     for index, place in enumerate(places):
         path = folder / f"node-{index}"
@@ -346,6 +351,7 @@ def _build(
                 passphrase,
                 passphrase_file=PASSPHRASE_FILE,
                 cost=LOCAL_COST,
+                root=roots[index],
             )
         )
         files.create_secret(path / PASSPHRASE_FILE, passphrase)

@@ -71,8 +71,8 @@ async def section(cluster: LocalCluster, index: int, **expected: Any) -> None:
 async def test_records_survive_a_custodian_that_is_down_and_a_wiped_vault(tmp_path: Path) -> None:
     async with LocalCluster(4, tmp_path / "cluster") as cluster:
         patient, custodians = await enrolled(cluster)
-        assert (custodians[0], len(custodians)) == (0, 3)
-        second, (stranger,) = custodians[1], {0, 1, 2, 3}.difference(custodians)
+        assert custodians == [0, 1, 2]
+        second, stranger = 1, 3
         first = await written(cluster, patient, 20)
         await durability.wait_until_durable(cluster.clients[stranger], first)
         await section(cluster, 0, replicated=True, records=20, under_replicated=0)

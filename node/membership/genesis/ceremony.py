@@ -111,10 +111,13 @@ def make_folder(
     *,
     passphrase_file: str = "",
     cost: wallets.Cost = wallets.STANDARD,
+    root: bytes | None = None,
 ) -> FoundingCard:
     """Create an institution's keys, wallet, token, configuration and founding card in a new or empty folder.
 
     `passphrase_file` is relative to the folder; if it is empty, the node reads the passphrase from the environment.
+    `root` is the wallet's secret root, and None generates one.
+
     Raises Refused `founding.folder_taken`, `founding.bad_address`, `wallet.*`, `config.*`.
     """
     check_address(place.address)
@@ -122,7 +125,10 @@ def make_folder(
         raise Refused("config.invalid_value", f"a name has 1 to {NAME_CHARS_MAX} characters")
     make_empty(folder)
     node_key = files.create_node_key(folder / "node.key")
-    wallet = wallets.Wallet.create(name, INSTITUTION_ROLE)
+    if root is None:
+        wallet = wallets.Wallet.create(name, INSTITUTION_ROLE)
+    else:
+        wallet = wallets.Wallet.of_root(root, name, INSTITUTION_ROLE)
     wallets.save(wallet, folder / WALLET_FILE, passphrase, cost)
     files.create_token(folder / "rpc.token")
     given: dict[str, dict[str, Any]] = {

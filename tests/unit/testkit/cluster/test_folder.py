@@ -18,6 +18,15 @@ pytestmark = pytest.mark.integration
 COMPOSE = Path(__file__).resolve().parents[4] / "compose.yaml"
 
 
+def test_ids_ascend_in_node_order_and_nodes_repair_as_in_production(tmp_path: Path) -> None:
+    nodes = folder.create_cluster(tmp_path / "demo", 5)
+    ids = [node.card().institution for node in nodes]
+    assert ids == sorted({*ids})
+    assert {(node.config().custodian.repair, node.config().custodian.repair_delay_ms) for node in nodes} == {
+        (True, 10_000)
+    }
+
+
 def test_every_node_knows_the_others(tmp_path: Path) -> None:
     nodes = folder.create_cluster(tmp_path / "demo", 3, settings={"consensus": {"view_timeout_ms": 700}})
     configs = [node.config() for node in nodes]
