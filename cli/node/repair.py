@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.output import Answer, Report, example, plural
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import target
@@ -34,10 +34,17 @@ def wait_repaired(
 ) -> None:
     """Wait until a running node has caught up and has finished repairing envelopes and key shares.
 
-    Each node answers only for itself, so run this at every member.
+    Each node answers only for itself, so run this at every member. The command reports the envelopes that no
+    member has, and does not wait for them.
     """
     status = asyncio.run(_wait(node, timeout_s, report))
-    report.answer(Answer({"repaired": True, "height": status["height"]}, "Repair is complete."))
+    lost, text = status["repair"].get("lost_envelopes", 0), "Repair is complete."
+    if lost:
+        text = (
+            f"Repair has ended, but no member has the envelope of {plural(lost, 'record')}. List them with "
+            f"`consilium backup missing {node}`, and restore them from a backup or import them again."
+        )
+    report.answer(Answer({"repaired": True, "height": status["height"], "lost_envelopes": lost}, text))
 
 
 async def _wait(node: str, timeout_s: int, report: Report) -> dict[str, Any]:
@@ -71,7 +78,7 @@ def outstanding(status: Mapping[str, Any], height: int) -> str:
     if repair["scanning"] or repair["scanning_envelopes"] or repair["height"] < height:
         return "the node is catching up and checking what it holds"
     counts = {
-        "envelopes are missing": repair["missing_envelopes"],
+        "envelopes are missing": repair["missing_envelopes"] - repair.get("lost_envelopes", 0),
         "key shares are missing": repair["missing_shares"],
         "epochs wait for re-sharing": repair["moving"],
         "header keys are missing": repair["missing_header_keys"],

@@ -171,6 +171,7 @@ class Custody:
                 is_current=lambda: self.current,
                 confirm=freshness.confirm,
                 forget_share=opened.forget,
+                is_lost=self._replicator.repair.is_lost,
                 policy=limits.repair,
             )
             metrics.repair(self.repair_status)
@@ -221,6 +222,7 @@ class Custody:
         return report._asdict() | {
             "waiting_for": list(report.waiting_for),
             "missing_envelopes": self.missing_envelopes,
+            "lost_envelopes": self._replicator.repair.lost,
             "scanning_envelopes": self.scanning_envelopes,
         }
 

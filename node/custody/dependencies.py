@@ -16,7 +16,7 @@ from consilium.node.custody.resharing.dependents import dependents
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.vault.anchors import AnchorIndex
-from consilium.storage.vault.port import EnvelopeStore
+from consilium.storage.vault.port import EnvelopeStore, is_whole
 
 WAIT_S: Final = 2.0
 """How long one call waits for a scan."""
@@ -85,8 +85,19 @@ class DependencyScans:
             after = page[-1][0]
             custodians = await in_vault_thread(self._custodian_counts, page)
             answers = await self._durability.of(list(custodians)) if custodians else []
-            count += sum(one.status == ANCHORED and one.holders < custodians[one.record] for one in answers)
+            short = {
+                one.record
+                for one in answers
+                if one.status == ANCHORED and one.holders < custodians[one.record]
+            }
+            # The custodians can never fetch an envelope that is damaged here.
+            count += await in_vault_thread(
+                self._count_intact, [digest for digest, record in page if record in short]
+            )
         return count
+
+    def _count_intact(self, digests: list[bytes]) -> int:
+        return sum(is_whole(self._vault, digest) for digest in digests)
 
     def _custodian_counts(self, page: list[tuple[bytes, bytes]]) -> dict[bytes, int]:
         """Return the number of custodians of each record in the page whose envelope this node holds."""

@@ -43,6 +43,8 @@ EARLIER_RELEASE_DELAY_S: Final = 2.0
 """An earlier release penalises a request for a record that it has not committed yet, so it is asked this much later."""
 SILENT_PEER_S: Final = 60.0
 """How long a peer that did not answer is asked last."""
+LOST_AFTER_S: Final = 10.0
+"""How long all validators must deny having an envelope before it counts as lost, because one may be a block behind."""
 
 _log = structlog.get_logger("consilium.replication")
 
@@ -58,14 +60,26 @@ class _Wanted:
     is_taken: bool = False
     was_absent: bool = False
     streams: list[bytes] = field(default_factory=list)
+    denied_by: set[bytes] = field(default_factory=set)
+    """The peers that lacked the envelope in the current attempt."""
+    denied_since_s: float = math.inf
 
 
 class EnvelopeRepair:
-    """The queue of missing envelopes and the workers that fetch them. Use it from one event loop."""
+    """The queue of missing envelopes and the workers that fetch them. Use it from one event loop.
+
+    `other_validators` returns the keys of all validators except this node.
+    """
 
     def __init__(
-        self, state: Callable[[], StateReader], vault: EnvelopeStore, transfer: EnvelopeTransfer
+        self,
+        state: Callable[[], StateReader],
+        vault: EnvelopeStore,
+        transfer: EnvelopeTransfer,
+        other_validators: Callable[[], set[bytes]],
     ) -> None:
+        self._other_validators = other_validators
+        self._lost: set[bytes] = set()
         self._state = state
         self._vault = vault
         self._transfer = transfer
@@ -87,6 +101,19 @@ class EnvelopeRepair:
         """The number of queued envelopes that wait for their first attempt in a batch."""
         return sum(not one.failures and not one.streams for one in self._wanted.values())
 
+    @property
+    def lost(self) -> int:
+        """The number of queued envelopes that no validator has. They stay queued, because a backup may have them."""
+        return len(self._lost)
+
+    def is_lost(self, record: bytes) -> bool:
+        """Return whether waiting will not bring a record's envelope. This blocks, and any thread may call it."""
+        if record in self._lost:
+            return True
+        state = self._state()
+        holders = HolderLookup(state).of(record) if _is_replaced(state, record) else None
+        return holders is not None and not self._vault.has(holders.digest)
+
     def add(self, missing: Iterable[Holders]) -> None:
         """Queue envelopes for fetching."""
         now_s = monotonic_s()
@@ -95,7 +122,7 @@ class EnvelopeRepair:
                 known.holders = holders
                 continue
             if len(self._wanted) >= WANTED_MAX:
-                del self._wanted[next(key for key, one in self._wanted.items() if not one.is_taken)]
+                self._finish([next(one for one in self._wanted.values() if not one.is_taken)])
                 self.dropped += 1
             self._wanted[holders.digest] = _Wanted(holders, now_s)
             self._changed.set()
@@ -137,7 +164,7 @@ class EnvelopeRepair:
     async def _attempt(self, taken: Sequence[_Wanted], now_s: float) -> None:
         """Try to fetch a batch, or one envelope that waits to be streamed, and schedule the failures for a retry."""
         for one in taken:
-            one.is_taken = True
+            one.is_taken, one.denied_by = True, set()
         try:
             if len(taken) == 1 and taken[0].streams:
                 await self._stream(taken[0])
@@ -148,6 +175,7 @@ class EnvelopeRepair:
                 raise
             _log.debug("vault.not_stored", reason=str(refusal))
         finally:
+            self._note_losses(taken)
             for one in taken:
                 one.is_taken = False
                 if one.streams:
@@ -155,6 +183,16 @@ class EnvelopeRepair:
                 else:
                     one.failures += 1
                     one.due_s = monotonic_s() + BACKOFF.delay_s(one.failures)
+
+    def _note_losses(self, attempted: Sequence[_Wanted]) -> None:
+        others, now_s = self._other_validators(), monotonic_s()
+        for one in attempted:
+            is_denied = one.holders.digest in self._wanted and not one.streams and others <= one.denied_by
+            one.denied_since_s = min(one.denied_since_s, now_s) if is_denied else math.inf
+            if now_s - one.denied_since_s >= LOST_AFTER_S:
+                self._lost.add(one.holders.identifier)
+            else:
+                self._lost.discard(one.holders.identifier)
 
     async def _fetch_batch(self, taken: Sequence[_Wanted], now_s: float) -> None:
         if retried := [one for one in taken if one.failures]:
@@ -189,7 +227,9 @@ class EnvelopeRepair:
             answered = list(zip(asked, found, strict=False))
             asked = asked[len(found) :]
             for one, holding in answered:
-                if holding.size is not None and not holding.envelope:
+                if holding.size is None:
+                    one.denied_by.add(peer)
+                elif not holding.envelope:
                     one.streams.append(peer)
             received = [(one, holding.envelope) for one, holding in answered if holding.envelope]
             if not received:
@@ -259,6 +299,7 @@ class EnvelopeRepair:
         for one in done:
             one.streams = []
             self._wanted.pop(one.holders.digest, None)
+            self._lost.discard(one.holders.identifier)
 
 
 def _is_replaced(state: StateReader, record: bytes) -> bool:

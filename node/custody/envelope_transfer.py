@@ -231,8 +231,11 @@ class EnvelopeTransfer:
         """Return the first envelopes that fit in an answer.
 
         A request for an envelope that the institution should not hold is not a fault, because the peer may be a block
-        ahead of this node.
+        ahead of this node. Raises Refused `vault.behind` until the node has caught up, so that the peer does not
+        conclude that the envelopes are lost.
         """
+        if not self._current():
+            raise Refused("vault.behind")
         lookup, deadline_s = HolderLookup(self._state()), monotonic_s() + SERVING_S_MAX
         found: list[Holding] = []
         total = 0

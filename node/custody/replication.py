@@ -164,7 +164,9 @@ class Replicator:
             holds_share=holds_share,
             suspect=self.suspect,
         )
-        self.repair = EnvelopeRepair(lambda: chain.state, vault, self.transfer)
+        self.repair = EnvelopeRepair(
+            lambda: chain.state, vault, self.transfer, lambda: set(validators().keys) - {key}
+        )
         self.verification = Verification(
             institution=institution,
             state=lambda: chain.state,

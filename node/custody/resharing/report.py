@@ -34,12 +34,13 @@ class RepairReport(NamedTuple):
 def report(backlog: Backlog, survey: Survey, unsettled: int, *, is_enabled: bool) -> RepairReport:
     """Build the report. `unsettled` counts the new shares that have not replaced the old ones yet."""
     epochs = [task for task in backlog.epochs.values() if not task.is_unused]
-    tasks = [*epochs, *backlog.header_keys.values(), *backlog.conditions.values()]
+    header_keys = [task for task in backlog.header_keys.values() if task.has_records]
+    tasks = [*epochs, *header_keys, *backlog.conditions.values()]
     counts = RepairReport(
         pending=len(tasks) + len(backlog.retired) + len(backlog.removals) + backlog.set_aside + unsettled,
         missing_shares=sum(task.is_missing for task in epochs),
         moving=sum(task.is_moving for task in epochs),
-        missing_header_keys=len(backlog.header_keys),
+        missing_header_keys=len(header_keys),
         missing_conditions=len(backlog.conditions),
         unused=len(backlog.epochs) - len(epochs),
         scanning=survey.is_scanning,

@@ -75,7 +75,7 @@ class Repair:
     """Keeps this custodian's shares, header keys and conditions in line with the ledger.
 
     `is_current` says whether the node has caught up since its start, and `confirm` raises Refused unless it has
-    every decided block. `vault` must hide erased data.
+    every decided block. `vault` must hide erased data. `is_lost` says whether no node has a record's envelope.
     """
 
     def __init__(
@@ -91,8 +91,10 @@ class Repair:
         is_current: Callable[[], bool],
         confirm: Callable[[], Awaitable[None]],
         forget_share: Callable[[bytes, int], None],
+        is_lost: Callable[[bytes], bool],
         policy: RepairPolicy,
     ) -> None:
+        self._is_lost = is_lost
         self._submitter = submitter
         self._is_current = is_current
         self._confirm = confirm
@@ -181,6 +183,9 @@ class Repair:
         for record in _rotated(backlog.header_keys):
             if not self._handover.lacks_header_key(view.state, record):
                 del backlog.header_keys[record]
+            else:
+                # No header key can be verified without the envelope, whose loss the node reports separately.
+                backlog.header_keys[record].has_records = not self._is_lost(record)
         for consent in _rotated(backlog.conditions):
             if not self._handover.lacks_conditions(view.state, consent, view.time_ms):
                 del backlog.conditions[consent]

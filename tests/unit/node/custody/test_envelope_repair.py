@@ -181,6 +181,36 @@ async def test_an_envelope_that_is_lost_everywhere_is_missing_until_a_client_bri
     assert custodian.vault.has(digest)
 
 
+async def test_an_envelope_is_lost_only_while_every_validator_denies_having_it(chain, nodes, monkeypatch):
+    custodian, author, _, stranger = nodes
+    repair = custodian.replicator.repair
+
+    async def is_lost():
+        await rounds(custodian)
+        assert repair.lost == repair.is_lost(record(0))
+        return repair.is_lost(record(0))
+
+    chain.anchor(0, envelope(0))
+    monkeypatch.setattr(envelope_repair, "LOST_AFTER_S", 3_600)
+    assert not await is_lost()
+    monkeypatch.setattr(envelope_repair, "LOST_AFTER_S", 0)
+    assert await is_lost()
+
+    # A validator that is catching up, or is not connected, may have the last copy.
+    stranger.replicator._current = False
+    assert not await is_lost()
+    await rounds(stranger)
+    assert await is_lost()
+    del custodian._net[stranger.key]
+    assert not await is_lost()
+    custodian._net[stranger.key] = stranger
+    assert await is_lost()
+
+    author.put(envelope(0))
+    assert not await is_lost()
+    assert custodian.replicator.missing == 0
+
+
 async def test_a_failed_read_starts_the_repair_without_a_pass(chain: Chain, nodes: list[Node]) -> None:
     custodian, author = nodes[:2]
     (digest,) = write(chain, author, [envelope(0)])
