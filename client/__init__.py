@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from consilium.client.crypto import boxes, group, texts
     from consilium.client.crypto.envelope import HeaderFields
     from consilium.client.crypto.texts import OPEN_BYTES_MAX
-    from consilium.client.events import EventCursor, first_position, wait_until_visible
+    from consilium.client.events import Bookmark, EventCursor, first_position, wait_until_visible
     from consilium.client.format_version import refuse_newer
     from consilium.client.operations.charts import charts, research
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
@@ -77,6 +77,7 @@ __all__ = [
     "SECRET_MODE",
     "THING_LETTER_BYTES_MAX",
     "Act",
+    "Bookmark",
     "Carried",
     "CertifiedState",
     "Committed",

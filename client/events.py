@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.client.rpc.own_writes import BEHIND
@@ -20,6 +20,48 @@ from consilium.runtime.retry import Retry
 
 EVENTS_PER_CALL: Final = 1_000
 VISIBLE_TIMEOUT_S: Final = 60.0
+
+
+class Bookmark(NamedTuple):
+    """A stored event position that stays valid if a recovery from a lost quorum discards blocks.
+
+    New blocks then take the heights of the discarded ones, so a plain position would skip their events. `generation`
+    identifies the latest such recovery that the position takes into account. The text is that of the position,
+    followed by `@generation` if there has been one.
+    """
+
+    position: Cursor
+    generation: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.position}@{self.generation}" if self.generation else str(self.position)
+
+    @classmethod
+    async def resume(cls, rpc: RpcClient, stored: str | None) -> Bookmark:
+        """Parse a stored bookmark, and rewind it if its block was discarded. None starts before the first event.
+
+        Raises:
+            ValueError: `stored` is not the text of a bookmark or of a position.
+            Refused: `rpc.*`.
+        """
+        text, _, generation = (stored or "").partition("@")
+        known = cls(Cursor.parse(text) if stored else BEFORE_ALL, int(generation or 0))
+        fork = await fork_since(rpc, known.generation)
+        return known if fork is None else fork.at(min(known.position, fork.position))
+
+    def at(self, position: Cursor) -> Bookmark:
+        """Return the bookmark for another position that was read after this one was resumed."""
+        return self._replace(position=position)
+
+
+async def fork_since(rpc: RpcClient, generation: int) -> Bookmark | None:
+    """Return the position after which the recoveries since a generation may have discarded events, or None."""
+    recoveries = ((await rpc.status()).get("recovery") or {}).get("lost_after", ())
+    later = [one for one in recoveries if one["generation"] > generation]
+    if not later:
+        return None
+    height = min(one["height"] for one in later)
+    return Bookmark(Cursor(height + 1, -1), max(one["generation"] for one in later))
 
 
 class EventCursor:

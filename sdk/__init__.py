@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consilium.appkit import plugins
 from consilium.client.custody import institutions
-from consilium.client.events import EventCursor, wait_until_visible
+from consilium.client.events import Bookmark, EventCursor, wait_until_visible
 from consilium.client.operations.charts import (
     access,
     accounting_export,
@@ -92,6 +92,7 @@ __all__ = [
     "NODES",
     "OPERATIONS",
     "SUBJECTS",
+    "Bookmark",
     "EventCursor",
     "Refused",
     "RpcClient",

@@ -12,7 +12,7 @@ from typing import Final
 
 import structlog
 
-from consilium.client.events import EventCursor
+from consilium.client.events import EventCursor, fork_since
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.rpc.results import EventAt
 from consilium.gateway.consent.drafts import Drafts, ProposalEntry
@@ -84,6 +84,8 @@ class EventCollector:
         silent = False
         while True:
             try:
+                if fork := await fork_since(self._rpc, await self._database.query(self._store.generation)):
+                    await self._database.run(self._store.rewind, fork)
                 after = await self._database.run(self._store.start, await self._after_tip())
                 cursor = EventCursor(self._rpc, topics.KINDS, after=after)
                 self._begun.set()

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 import sqlalchemy as sa
 
+from consilium.client.events import Bookmark
 from consilium.client.rpc import Cursor
 from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.shared import rows
@@ -48,6 +49,7 @@ QUEUE_MAX: Final = 10_000
 EVENTS_KEPT_MAX: Final = 1_000
 """The number of delivered events kept for `$events`."""
 LEDGER: Final = "ledger"
+GENERATION: Final = "generation"
 PROPOSALS: Final = "proposals"
 _NOT_RECORDS: Final = ("AuditEvent/", "Consent/proposed-")
 """The references of the resources that never change."""
@@ -164,6 +166,23 @@ class Store:
                 transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(tip)})
                 return tip
         return saved
+
+    def generation(self) -> int:
+        """Return the generation of the latest recovery for which the cursors have been rewound, or 0."""
+        with self.database.read() as transaction:
+            return int(_progress(transaction, GENERATION) or 0)
+
+    def rewind(self, fork: Bookmark) -> None:
+        """Move every cursor that names a discarded block back to the fork, unless another gateway has done so."""
+        with self.database.write() as transaction:
+            if fork.generation <= self.generation():
+                return
+            transaction.upsert(PROGRESS, {"name": GENERATION, "value": str(fork.generation)})
+            if (saved := self.heard()) is not None and saved > fork.position:
+                transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(fork.position)})
+            for one in _subscriptions(transaction, sa.true()):
+                if Cursor.parse(one.since) > fork.position:
+                    save_subscription(transaction, msgspec.structs.replace(one, since=str(fork.position)))
 
     def hear(self, cursor: Cursor, news: Iterable[str], patient: bytes, about: bytes, time_ms: int) -> None:
         """Queue an event for the subscriptions in `news` and save the cursor, unless another gateway has done so."""

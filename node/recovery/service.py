@@ -101,6 +101,11 @@ class RecoveryService:
             "quorum": context.validators.quorum,
             "latest": self._describe(state.recoveries[-1]) if state.recoveries else None,
             "may_have_lost_blocks": any(one.may_have_lost_blocks for one in state.recoveries),
+            "lost_after": [
+                {"generation": one.plan.generation, "height": one.plan.height}
+                for one in state.recoveries
+                if one.may_have_lost_blocks
+            ],
             "confirmation_due": self._coordinator.confirmation_due,
             "refused": self._refused,
             "warning": self.hold(),

@@ -19,7 +19,7 @@ from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, C
 from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
-from consilium.client import EventCursor, Session, in_parts
+from consilium.client import Bookmark, EventCursor, Session, in_parts
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 
@@ -35,7 +35,8 @@ class SyncResult:
 
 async def catch_up(session: Session, book: ClaimsDatabase) -> SyncResult:
     """Bring an institution's claims database up to date. Raises Refused `rpc.*`."""
-    cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=await book.cursor())
+    bookmark = await Bookmark.resume(session.rpc, await book.cursor())
+    cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=bookmark.position)
     claims: dict[bytes, None] = {}
     payments: defaultdict[bytes, list[bytes]] = defaultdict(list)
     async for item in cursor.read():
@@ -68,7 +69,7 @@ async def catch_up(session: Session, book: ClaimsDatabase) -> SyncResult:
 
     await in_parts([*states, *payments], read)
     await book.keep_seen(
-        states, payments, str(cursor.position), news.unread, before.keys() - news.unread.keys()
+        states, payments, str(bookmark.at(cursor.position)), news.unread, before.keys() - news.unread.keys()
     )
     return news
 

@@ -24,7 +24,7 @@ from consilium.applications.devices.store import alerts, minutes
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.store.pruning import KEPT_MS, prune
 from consilium.applications.devices.workflows.recording import DailyRecordResult, all_of, record_due
-from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session
+from consilium.client import Bookmark, RefusedByLedger, Session
 from consilium.contracts.api import identity
 from consilium.database import TRANSIENT
 from consilium.ledger.api import Refused
@@ -197,11 +197,11 @@ async def external_alerts(session: Session, book: DeviceDatabase, owner: Owner) 
     Only the institution that raised an alert knows the patient.
     """
     for who in dict.fromkeys((owner.who, session.identity)):
-        seen = await book.ask(partial(alerts.cursor_of, subject=who))
-        named, cursor = await client.asked(session, who, Cursor.parse(seen) if seen else BEFORE_ALL)
+        seen = await Bookmark.resume(session.rpc, await book.ask(partial(alerts.cursor_of, subject=who)))
+        named, cursor = await client.asked(session, who, seen.position)
         if named:
             await book.change(
-                partial(alerts.store_external_alerts, subject=who, named=named, cursor=str(cursor))
+                partial(alerts.store_external_alerts, subject=who, named=named, cursor=str(seen.at(cursor)))
             )
     named = await book.ask(alerts.asked)
     found = await client.looks(session, named)

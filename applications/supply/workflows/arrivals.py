@@ -12,7 +12,7 @@ from consilium.applications.supply.model.transfers import OutgoingShipment
 from consilium.applications.supply.store import stock, tally
 from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.store.records import Lot, Note, Pack, PackQuantity, Shipment
-from consilium.client import BEFORE_ALL, Cursor, EventCursor, RpcClient, Session, private_data
+from consilium.client import Bookmark, EventCursor, RpcClient, Session, private_data
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 if TYPE_CHECKING:
@@ -35,8 +35,9 @@ async def look(session: Session, book: InventoryDatabase, others: Sequence[RpcCl
 
     Raises Refused `rpc.*` or `database.*`.
     """
-    after, unread = await book.ask(_seen)
-    cursor = EventCursor(session.rpc, [contract.SENT.name], session.identity, after=after)
+    seen, unread = await book.ask(_seen)
+    bookmark = await Bookmark.resume(session.rpc, seen)
+    cursor = EventCursor(session.rpc, [contract.SENT.name], session.identity, after=bookmark.position)
     ids = unread + [
         codec.decode(one.event.data, contract.Moved, EVENT_BYTES_MAX).shipment
         async for one in cursor.read()
@@ -50,8 +51,8 @@ async def look(session: Session, book: InventoryDatabase, others: Sequence[RpcCl
 
     standing = zip(ids, await session.states(contract.SHIPMENTS, ids), strict=True) if ids else ()
     found = await asyncio.gather(*(fetch(one, known) for one, known in standing if known is not None))
-    if found or cursor.position != after:
-        await book.ask(lambda store: _write(store, found, cursor.position))
+    if found or cursor.position != bookmark.position:
+        await book.ask(lambda store: _write(store, found, bookmark.at(cursor.position)))
     return found
 
 
@@ -72,12 +73,12 @@ async def _list(
         return None
 
 
-def _seen(store: Inventory) -> tuple[Cursor, list[bytes]]:
+def _seen(store: Inventory) -> tuple[str | None, list[bytes]]:
     seen, unread = store.notes.get(_SEEN), store.shipments.where(is_mine=False, is_read=False)
-    return BEFORE_ALL if seen is None else Cursor.parse(seen.text), [one.id for one in unread]
+    return None if seen is None else seen.text, [one.id for one in unread]
 
 
-def _write(store: Inventory, found: Sequence[Arrival], position: Cursor) -> None:
+def _write(store: Inventory, found: Sequence[Arrival], bookmark: Bookmark) -> None:
     for one in found:
         known = store.shipments.get(one.id) or Shipment(
             one.id, one.known.sender, False, one.known.back, False
@@ -85,7 +86,7 @@ def _write(store: Inventory, found: Sequence[Arrival], position: Cursor) -> None
         store.shipments.put(known._replace(is_read=one.listed is not None))
         if one.listed is not None:
             announce(store, one.id, one.listed)
-    store.notes.put(Note(_SEEN, str(position)))
+    store.notes.put(Note(_SEEN, str(bookmark)))
 
 
 def announce(store: Inventory, shipment: bytes, listed: packing_lists.ShipmentList) -> None:

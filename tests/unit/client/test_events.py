@@ -7,7 +7,7 @@ from contextlib import aclosing
 import pytest
 
 from consilium.client import events
-from consilium.client.events import EventCursor, first_position, wait_until_visible
+from consilium.client.events import Bookmark, EventCursor, first_position, wait_until_visible
 from consilium.client.operations.network import history
 from consilium.client.rpc import BEFORE_ALL, Cursor, RpcClient, failover, own_writes
 from consilium.ledger.errors import Refused
@@ -28,6 +28,7 @@ class Replica(FakeNode):
         super().__init__()
         self.polled = asyncio.Event()
         self.base = 0
+        self.lost_after = []
         self.move(tip)
 
     def move(self, tip):
@@ -38,7 +39,11 @@ class Replica(FakeNode):
 
     def status(self):
         self.polled.set()
-        return {"height": self.tip, "sync": {"base_height": self.base}}
+        return {
+            "height": self.tip,
+            "sync": {"base_height": self.base},
+            "recovery": {"lost_after": self.lost_after},
+        }
 
     async def state(self, key):
         return (b"found" if key[0] < self.tip else None), self.tip - 1
@@ -183,3 +188,21 @@ async def test_events_begin_after_the_snapshot_from_which_a_node_started():
         assert await first_position(rpc) == BEFORE_ALL
         node.base = 4
         assert await first_position(rpc) == Cursor(5, -1)
+
+
+async def test_a_bookmark_is_rewound_once_after_a_recovery_that_lost_blocks():
+    node = Replica(9)
+    async with served(node) as running, RpcClient(running.url) as rpc:
+
+        async def resumed(stored):
+            return str(await Bookmark.resume(rpc, stored))
+
+        assert [await resumed(one) for one in (None, "20.4")] == ["-1.-1", "20.4"]
+        node.lost_after = [{"generation": 100, "height": 3}]
+        assert [await resumed(one) for one in (None, "3.1", "20.4")] == ["-1.-1@100", "3.1@100", "4.-1@100"]
+        bookmark = await Bookmark.resume(rpc, "20.4")
+        cursor = EventCursor(rpc, KINDS, after=bookmark.position)
+        assert await positions(cursor.read()) == ["5.0", "8.0"]
+        assert await resumed(str(bookmark.at(cursor.position))) == "8.0@100"
+        node.lost_after.append({"generation": 200, "height": 6})
+        assert [await resumed(one) for one in ("20.4", "8.0@100")] == ["4.-1@200", "7.-1@200"]

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.unit.gateway.subscriptions.desk import desk
+from tests.unit.gateway.subscriptions.desk import FakeRpc, desk, hook
 
 pytestmark = pytest.mark.integration
 
@@ -28,3 +28,28 @@ async def test_an_event_from_before_a_subscription_is_not_news_when_it_is_certif
         one.rpc.certifying.set()
         await one.happens(new := one.record(2))
         assert (await one.hook.next())["events"] == [(1, f"{new.type}/{new.id}")]
+
+
+class RecoveredRpc(FakeRpc):
+    """A node whose network was recovered from block 10, and which has discarded the later blocks."""
+
+    async def status(self):
+        return await super().status() | {"recovery": {"lost_after": [{"generation": 100, "height": 10}]}}
+
+
+async def test_a_subscriber_gets_the_events_that_replace_discarded_blocks(database, monkeypatch):
+    async with hook() as at:
+        async with desk(database, monkeypatch, at=at) as one:
+            await one.happens(one.record(1))
+            await one.until(await one.subscribe(), "active")
+            await one.happens(one.record(2))
+            await one.hook.next()
+        recovered = RecoveredRpc()
+        async with desk(database, monkeypatch, recovered, at=at) as one:
+            await one.happens(new := one.record(3))
+            # The first notification may be repeated, because the gateway can stop before it notes the delivery.
+            while (2, f"{new.type}/{new.id}") not in (await one.hook.next())["events"]:
+                pass
+        async with desk(database, monkeypatch, recovered, at=at) as one:
+            await one.parts._hearing.position()
+            assert one.parts._hearing._store.heard() == recovered.events[0].cursor
