@@ -316,7 +316,7 @@ class ChainStore:
         Raises Refused `chain.before_snapshot` if the range includes events up to `base`, which this store lacks.
         """
         self._check_after_base(after)
-        return read_events(self._store, after, limit)
+        return self._up_to_tip(read_events(self._store, after, limit))
 
     def events_of_kinds(
         self, after: Place, limit: int, kinds: Iterable[str]
@@ -326,18 +326,28 @@ class ChainStore:
         Raises like `events`.
         """
         self._check_after_base(after)
-        return read_events_of_kinds(self._store, after, limit, kinds)
+        found, upto = read_events_of_kinds(self._store, after, limit, kinds)
+        upto = max(after, min(upto, Place(self._tip.height, EVENT_INDEX_LAST)))
+        return [one for one in found if one[0] <= upto], upto
 
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
         """Like `events`, but only for one 16-byte subject id."""
         self._check_after_base(after)
-        return read_events_of(self._store, subject, after, limit)
+        return self._up_to_tip(read_events_of(self._store, subject, after, limit))
 
     def close(self) -> None:
         """Close the underlying key-value store."""
         self._store.close()
 
     # --- internals ----------------------------------------------------------------------------------------------------
+
+    def _up_to_tip(self, found: list[tuple[Place, Event]]) -> list[tuple[Place, Event]]:
+        """Drop the events of a block that another thread is committing.
+
+        They are on disk a moment before `state` includes the block, so a follower could not look up what they name.
+        """
+        height = self._tip.height
+        return [one for one in found if one[0].height <= height]
 
     def _at(self, kind: bytes, height: int) -> bytes:
         """Return the row that is stored for a height under the key prefix `kind`, such as the block.

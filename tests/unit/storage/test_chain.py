@@ -437,3 +437,24 @@ def test_an_empty_state_is_a_state() -> None:
     value, proof = chain.prove(b"key", 0)
     assert value is None
     assert verify_state(chain.tip.state_root, b"key", None, proof)
+
+
+def test_a_blocks_events_appear_only_once_the_state_includes_the_block(run, monkeypatch):
+    """Another thread can read between a commit's write and its update of the state's caches."""
+    run.add([])
+    write, seen = type(run.store).write, []
+
+    def follow(after):
+        page, upto = run.chain.events_of_kinds(after, 100, ["test.kind"])
+        pages = (page, run.chain.events(after, 100), run.chain.events_of(PATIENTS[1], after, 100))
+        return [{place.height for place, _ in one} for one in pages], upto
+
+    def write_and_follow(store, writes, sync):
+        write(store, writes, sync=sync)
+        seen.append(follow(Place(-1, -1)))
+
+    monkeypatch.setattr(type(run.store), "write", write_and_follow)
+    run.add([(b"new", b"value")])
+    ((heights, upto),) = seen
+    assert heights == [{1}] * 3
+    assert follow(upto) == ([{2}] * 3, Place(2, 1))
