@@ -51,6 +51,7 @@ from consilium.ingest.matching.patient_matching import (
 )
 from consilium.ingest.matching.reconciliation import reconcile
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.review.unresolved import hold_unresolved
 from consilium.ingest.revisions import Eraser, RevisionResolver, categories_of
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey
@@ -417,6 +418,9 @@ class Intake:
             await asyncio.to_thread(self._whose.opened, file, patient)
         await self._follow_moves(patient, found, run.move if run else self._withdraw)
         await self._revisions.resolve(patient, found, class_map, run.erase if run else None)
+        if found.unresolved:
+            database = self._journal.database
+            await asyncio.to_thread(hold_unresolved, database, str(file.path), patient, found.unresolved)
         if wallet is None:
             notes += await self._delivery_notes(patient, found.payloads)
         result = partial(FileImportResult, file.path, known=found.known, same=found.same)

@@ -31,8 +31,9 @@ from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
 from consilium.ingest.classification.classifier import classify
 from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.classification.table import Table
-from consilium.ingest.matching.deduplication import DeduplicationResult
-from consilium.ingest.matching.fingerprints import RecordFingerprint, Withdrawal, parse
+from consilium.ingest.matching.deduplication import DeduplicationResult, RecordCopy, UnresolvedChange
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Withdrawal, parse
+from consilium.ingest.matching.order_status import with_status
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.payloads import FHIR_JSON
 from consilium.ingest.validation.sender_addresses import base_in
@@ -86,6 +87,8 @@ class RevisionResolver:
         for position, (payload, new) in enumerate(zip(found.payloads, found.noted, strict=True)):
             if new.record in before:
                 found.payloads[position] = await self._protected(payload, new, before[new.record], class_map)
+        for copy in found.copies:
+            await self._copy(patient, copy, _categories(before[copy.new.record], class_map), found)
         for new in [one for one in found.noted if one.record in before and base_in(one.reference) is None]:
             if before[new.record].number == VERSIONS_MAX - 1:
                 self._continue_in_new_record(patient, new, before[new.record], found, class_map)
@@ -102,6 +105,25 @@ class RevisionResolver:
             else:
                 await erase(patient, [old.identifier])
                 found.observed.append(final._replace(record=old.identifier, withdrawal=Withdrawal.ERASED))
+
+    async def _copy(
+        self, patient: bytes, copy: RecordCopy, classes: tuple[int, ...], found: DeduplicationResult
+    ) -> None:
+        """Add the version that repeats an earlier record, unless that would change nothing."""
+        new, own = copy.new, await read_own_record(self._session, copy.origin)
+        if own is None:
+            reason = (
+                "A message changes this record, but the record cannot be read. Ask the sender to resend it."
+            )
+            found.unresolved.append(UnresolvedChange(new.record, f"{new.kind} {copy.origin.hex()}", reason))
+            found.drop({new.record})
+            return
+        raw = with_status(own.raw, new.kind, copy.status) if copy.status else own.raw
+        if copy.status and raw == own.raw:
+            found.drop({new.record})
+            return
+        found.payloads.append(Payload(raw, own.header, classes, new.record))
+        found.noted.append(Fingerprinter(self._session.wallet.root, patient).rewritten(new, own.header, raw))
 
     def _continue_in_new_record(
         self,

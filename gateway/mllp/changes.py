@@ -168,7 +168,7 @@ class _Message:
             changed.changes.append(original)
             changed.said += [TopicRecord(self._topic(words), original.reference) for words in topics]
             gone.pop(original.reference, None)
-        elif version.replaces:
+        elif version.replaces or version.statuses:
             changed.changes.append(Change("", None, version=version, patient=self._patient))
         changed.over += sorted(gone)
         changed.changes += [replace(gone[name], patient=self._patient) for name in sorted(gone)]
@@ -235,6 +235,7 @@ class _Message:
         It replaces an earlier original about the same records.
         """
         about = sorted(stands) or sorted("\n".join(words) for words in topics)
+        about += [f"{one.group} {one.status}" for one in version.statuses]
         while self._standing.is_spent(name := self._names.original(self._patient, self._found.kind, *about)):
             about.append(_AGAIN)
         original = original_document(raw, MEDIA_TYPE, "", self._patient, sorted(stands))

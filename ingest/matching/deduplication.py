@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import new_id
+from consilium.ingest.matching import order_status, retimed_corrections
 from consilium.ingest.matching.conversions import obsolete_conversions, overlap, pair_conversions
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
@@ -61,6 +62,22 @@ class Deletion(NamedTuple):
     is_error: bool = False
 
 
+class RecordCopy(NamedTuple):
+    """A new version with the content of the record `origin`, and with another `status` if one is given."""
+
+    new: RecordFingerprint
+    origin: bytes
+    status: str = ""
+
+
+class UnresolvedChange(NamedTuple):
+    """A change that matches no record or several. `key` identifies it, and `label` names it for a reviewer."""
+
+    key: bytes
+    label: str
+    reason: str
+
+
 @dataclass(slots=True)
 class DeduplicationResult:
     """The changes to make in a chart, and counts of what was skipped.
@@ -69,6 +86,8 @@ class DeduplicationResult:
         payloads: The records to write.
         noted: The fingerprint of each payload.
         withdrawn: The fingerprints of the final versions that must be written for withdrawn resources.
+        copies: The new versions that must be made from earlier records.
+        unresolved: The changes that a person must check.
         observed: Fingerprints that need no record: later times of known versions, and replaced groups.
         to_erase: Records that were withdrawn before, and that their source now says were entered in error.
         corrected: Maps each new version to the record that it replaces.
@@ -83,6 +102,8 @@ class DeduplicationResult:
     payloads: list[Payload] = field(default_factory=list)
     noted: list[RecordFingerprint] = field(default_factory=list)
     withdrawn: list[RecordFingerprint] = field(default_factory=list)
+    copies: list[RecordCopy] = field(default_factory=list)
+    unresolved: list[UnresolvedChange] = field(default_factory=list)
     observed: list[RecordFingerprint] = field(default_factory=list)
     to_erase: list[bytes] = field(default_factory=list)
     corrected: dict[bytes, bytes] = field(default_factory=dict)
@@ -103,6 +124,7 @@ class DeduplicationResult:
         self.payloads = [one for one in self.payloads if one.record not in identifiers]
         self.noted = [one for one in self.noted if one.record not in identifiers]
         self.withdrawn = [one for one in self.withdrawn if one.record not in identifiers]
+        self.copies = [one for one in self.copies if one.new.record not in identifiers]
         self.corrected = {new: old for new, old in self.corrected.items() if new not in identifiers}
         return count - len(self.payloads)
 
@@ -133,7 +155,8 @@ class DeduplicationResult:
                 "They stay visible until `consilium erasure request` removes them",
             ),
         )
-        return tuple(text.format(count) for count, text in notes if count)
+        unresolved = tuple(f"{one.label} needs review. {one.reason}" for one in self.unresolved)
+        return tuple(text.format(count) for count, text in notes if count) + unresolved
 
 
 class _Incoming(NamedTuple):
@@ -191,9 +214,9 @@ class RecordDeduplicator:
         if any(one.condition.unless or one.condition.instead for one in incoming):
             for versions in self._index.resources:
                 self._identify(versions)
-        replaced = self._replace_groups(
-            [*(one.version for one in incoming), *(one.version for one in deletions)]
-        )
+        stated = [*(one.version for one in incoming), *(one.version for one in deletions if one.version)]
+        replaced, changed = self._replace_groups(stated), self._note_statuses(stated)
+        self._restore_serial_results(incoming)
         replacing = {
             self._marks.mark("group", name): (position, one.version)
             for position, one in enumerate(incoming)
@@ -209,14 +232,17 @@ class RecordDeduplicator:
             elif one.new.kind == "DiagnosticReport" and one.new.group:
                 reports.append((one, pairs.get(position)))
             else:
-                self._take(one, pairs.get(position))
+                self._take(self._with_latest_status(one), pairs.get(position))
+        self._change_statuses(changed)
         for deletion in deletions:
             self._delete(deletion)
         self._withdraw_omitted(replaced, "Observation")
         for final, versions in settled_preliminaries(self._index.resources):
             self._withdraw(_bare(sent_ms=final.sent_ms, sequence=final.sequence), versions)
+        self._replace_retimed("Observation")
         self._take_reports(reports, incoming, deletions)
         self._withdraw_omitted(replaced)
+        self._replace_retimed("DiagnosticReport")
         for versions in obsolete_conversions([one.new for one in incoming], self._index.resources):
             if id(versions) not in self._current:
                 self._withdraw(_bare(), versions)
@@ -253,7 +279,8 @@ class RecordDeduplicator:
             if source := sources.get(one.new.reference):
                 new = self._marks.converted(one.new, one.resource, source)
                 incoming[position] = one._replace(new=new)
-        return incoming
+        flagged = retimed_corrections.flag_corrections([one.new for one in incoming])
+        return [one._replace(new=new) for one, new in zip(incoming, flagged, strict=True)]
 
     def _paired(self, incoming: Sequence[_Incoming]) -> dict[int, _Pair]:
         """Pair the converted resources whose names are unknown with records that this batch does not name."""
@@ -348,9 +375,11 @@ class RecordDeduplicator:
                 self._delete(Deletion(one.new.kind, one.new.reference, b"", one.version, is_error=True))
                 self._skip(one, None)
             else:
-                new = self._marks.of(one.new.record, one.payload.header, parse(raw), one.version)
-                new = one.new._replace(content=new.content, essence=new.essence)
-                self._take(one._replace(payload=replace(one.payload, raw=raw), new=new), pair)
+                self._take(self._rewritten(one, raw), pair)
+
+    def _rewritten(self, one: _Incoming, raw: bytes) -> _Incoming:
+        new = self._marks.rewritten(one.new, one.payload.header, raw)
+        return one._replace(payload=replace(one.payload, raw=raw), new=new)
 
     def _versions_of(self, one: _Incoming) -> Versions:
         """Return the known versions of an incoming resource."""
@@ -374,11 +403,15 @@ class RecordDeduplicator:
 
     def _add(self, one: _Incoming, versions: Versions) -> None:
         found, new = self._found, one.new
+        if (previous := retimed_corrections.last_stated(versions)) is not None:
+            new = new._replace(lacks_original=previous.lacks_original)
         while versions and versions[-1].record in self._added:
             # The batch has two versions of this resource, and only the newer one is recorded.
-            older = versions.pop().record
-            found.older += found.drop({older})
-            found.same[older] = new.record
+            older = versions.pop()
+            found.older += found.drop({older.record})
+            found.same[older.record] = new.record
+            if older.essence and older.reference not in ("", new.reference):
+                self._renamed[older.reference] = new.reference
         before = last_record(versions)
         outdated = one.condition.record if before is None else before.record
         new = new._replace(earlier=b"" if before is None else before.record)
@@ -425,17 +458,107 @@ class RecordDeduplicator:
         """Make a converted resource's references to skipped resources point to the records in the chart."""
 
         def relink(match: re.Match[bytes]) -> bytes:
-            name = self._renamed.get(match[2][1:-1].decode())
-            return match[0] if name is None else match[1] + json.dumps(name).encode()
+            name, seen = match[2][1:-1].decode(), set()
+            while name in self._renamed and name not in seen:
+                seen.add(name)
+                name = self._renamed[name]
+            return match[1] + json.dumps(name).encode() if seen else match[0]
 
         return replace(payload, raw=_REFERENCE.sub(relink, payload.raw))
 
+    def _copy(self, old: RecordFingerprint, versions: Versions, status: str = "") -> None:
+        """Add a new version of a resource with the content of its `old` one, which is on the ledger."""
+        before = last_record(versions) or old
+        new = old._replace(record=self._new_id(f"copy of {before.record.hex()}"), earlier=before.record)
+        self._found.copies.append(RecordCopy(new, old.record, status))
+        self._found.corrected[new.record] = before.record
+        self._found.history[new.record] = [one for one in versions if one.record]
+        self._added.add(new.record)
+        self._index.add(new, versions)
+
+    # --- status changes -----------------------------------------------------------------------------------------------
+
+    def _note_statuses(self, stated: Sequence[SourceVersion]) -> dict[bytes, str]:
+        """Note each order's latest status change. Return the numbers of the orders that have a new one, by group."""
+        changed = {}
+        for version, change in [(one, change) for one in stated for change in one.statuses]:
+            group = self._marks.mark("group", change.group)
+            name = order_status.status_key(group)
+            note = _bare(name=name, status=change.status, withdrawal=Withdrawal.WITHDRAWN)
+            note = note._replace(sent_ms=version.sent_ms, sequence=version.message_ms)
+            known = self._index.find(name)
+            if not known or (note != known[-1] and note.sent_at >= known[-1].sent_at):
+                self._observe(note, known)
+                changed[group] = change.number
+        return changed
+
+    def _with_latest_status(self, one: _Incoming) -> _Incoming:
+        notes = self._index.find(order_status.status_key(one.new.group))
+        if not notes or not order_status.applies_to(notes[-1], one.new):
+            return one
+        return self._rewritten(one, order_status.with_status(one.payload.raw, one.new.kind, notes[-1].status))
+
+    def _change_statuses(self, changed: Mapping[bytes, str]) -> None:
+        """Give the orders on the ledger their new status, and report each change whose order is unknown."""
+        unknown = dict(changed)
+        for versions in filter(None, self._index.resources if changed else ()):
+            order = versions[-1]
+            if order.group in changed and order.kind in order_status.ORDERS:
+                unknown.pop(order.group, None)
+                note = self._index.find(order_status.status_key(order.group))[-1]
+                if order.record not in self._added and order_status.applies_to(note, order):
+                    self._copy(order, versions, note.status)
+        for group, number in unknown.items():
+            status = self._index.find(order_status.status_key(group))[-1].status
+            reason = (
+                f"The sender changed its status to {status}, but the chart has no such order from this sender. "
+                "The change applies if the order arrives."
+            )
+            self._found.unresolved.append(
+                UnresolvedChange(group + status.encode(), f"Order {number}", reason)
+            )
+
+    # --- corrections that change a time -------------------------------------------------------------------------------
+
+    def _replace_retimed(self, kind: str) -> None:
+        for correction, replaced in retimed_corrections.replacements(self._index, kind, self._added):
+            if replaced is None:
+                reason = (
+                    "The correction has a new time, and the earlier result that it replaces is uncertain. All results "
+                    "stay in the chart. Ask the sender to retract the wrong one."
+                )
+                label = f"{kind} {correction.record.hex()}"
+                self._found.unresolved.append(UnresolvedChange(correction.key, label, reason))
+            gone = _bare(sent_ms=correction.sent_ms, sequence=correction.sequence, replaced_by=correction.key)
+            for versions in replaced or ():
+                old = versions[-1]
+                self._withdraw(gone, versions)
+                if not versions:  # It was never recorded, but the correction must not replace another one.
+                    note = old._replace(
+                        record=b"", withdrawal=Withdrawal.WITHDRAWN, replaced_by=correction.key
+                    )
+                    self._observe(note, versions)
+
+    def _restore_serial_results(self, incoming: Sequence[_Incoming]) -> None:
+        """Restore what a correction replaced, if the version that it really corrects has arrived after it."""
+        matched = set()
+        for key, sent_at in retimed_corrections.original_times([one.new for one in incoming]).items():
+            versions = self._index.find(key)
+            known = retimed_corrections.last_stated(versions)
+            if known is not None and known.lacks_original and sent_at <= known.sent_at:
+                self._observe(known._replace(lacks_original=False), versions)
+                matched.add(key)
+        for versions in filter(None, self._index.resources if matched else ()):
+            old = retimed_corrections.last_stated(versions)
+            if versions[-1].replaced_by in matched and old is not None and old.record:
+                self._copy(old, versions)
+
     # --- withdrawals --------------------------------------------------------------------------------------------------
 
-    def _replace_groups(self, stated: Sequence[SourceVersion | None]) -> dict[bytes, tuple[int, int]]:
+    def _replace_groups(self, stated: Sequence[SourceVersion]) -> dict[bytes, tuple[int, int]]:
         """Note the groups that the batch carries completely, and return the time of each."""
         replaced: dict[bytes, tuple[int, int]] = {}
-        for version in filter(None, stated):
+        for version in stated:
             for group in (self._marks.mark("group", name) for name in version.replaces):
                 replaced[group] = max(replaced.get(group, (0, 0)), (version.sent_ms, version.message_ms))
         for group, (sent_ms, sequence) in replaced.items():
@@ -505,6 +628,7 @@ class RecordDeduplicator:
             sequence=gone.sequence if gone.sent_ms else newest.sequence,
             stage=Stage.RETRACTED if is_error else min(newest.stage, Stage.FINAL),
             withdrawal=max(gone.withdrawal, newest.withdrawal, Withdrawal.WITHDRAWN),
+            replaced_by=gone.replaced_by,
         )
         if newest.record in self._added:
             self._found.drop({versions.pop().record})
@@ -552,6 +676,8 @@ def _restated(known: RecordFingerprint, new: RecordFingerprint) -> RecordFingerp
         updated_ms=known.updated_ms if new.key else new.updated_ms,
         key=new.key or known.key,
         group=new.group or known.group,
+        series=new.series or known.series,
+        source=new.source if new.key and new.source else known.source,
         sent_ms=new.sent_ms,
         sequence=new.sequence,
     )

@@ -76,6 +76,9 @@ class RecordFingerprint(NamedTuple):
         period: The start and end of the time that the resource is about.
         birth_date: A Patient's birth date, which the classification of later records needs.
         series: The hash of `SourceVersion.series`.
+        lacks_original: Whether the resource began with a correction, so that its first version may have another key.
+        replaced_by: The key of the correction with another time that withdrew the resource.
+        status: The new status of an order, in a note of a status change. Such a note has no record.
     """
 
     record: bytes
@@ -99,6 +102,14 @@ class RecordFingerprint(NamedTuple):
     period: tuple[int | None, int | None] = (None, None)
     birth_date: str = ""
     series: bytes = b""
+    lacks_original: bool = False
+    replaced_by: bytes = b""
+    status: str = ""
+
+    @property
+    def sent_at(self) -> tuple[int, int]:
+        """The version's place in its sender's order."""
+        return self.sent_ms, self.sequence
 
     @property
     def identifiers(self) -> list[bytes]:
@@ -161,6 +172,12 @@ class Fingerprinter:
         if original := self.mark("original", _original_text(resource)):
             return found._replace(source=original, essence=original)
         return self.converted(found, resource, b"") if key else found
+
+    def rewritten(self, one: RecordFingerprint, header: HeaderFields, raw: bytes) -> RecordFingerprint:
+        """Return a converted resource's fingerprint after the importer has changed its content to `raw`."""
+        resource = parse(raw)
+        new = self.converted(self.of(one.record, header, resource), resource, b"")
+        return one._replace(content=new.content, essence=new.essence)
 
     def converted(
         self, one: RecordFingerprint, resource: Mapping[str, Any], source: bytes

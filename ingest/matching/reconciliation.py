@@ -48,6 +48,7 @@ class OwnRecord(NamedTuple):
 
     header: HeaderFields
     resource: Mapping[str, Any]
+    raw: bytes = b""
 
 
 async def read_own_record(session: Session, identifier: bytes) -> OwnRecord | None:
@@ -63,7 +64,9 @@ async def read_own_record(session: Session, identifier: bytes) -> OwnRecord | No
         raise
     header = opened.header.fields
     try:
-        return OwnRecord(header, parse(opened.payload) if header.media_type == _FHIR_JSON else {})
+        return OwnRecord(
+            header, parse(opened.payload) if header.media_type == _FHIR_JSON else {}, opened.payload
+        )
     except (ValueError, RecursionError):
         return OwnRecord(header, {})
 

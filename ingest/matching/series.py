@@ -15,12 +15,13 @@ from consilium.ingest.matching.record_index import Versions
 def settled_preliminaries(resources: Sequence[Versions]) -> Iterator[tuple[RecordFingerprint, Versions]]:
     """Yield the latest final result of a series with each preliminary result from an older message."""
     current = [one for one in resources if one and one[-1].series and not one[-1].withdrawal]
-    by_time = sorted((one[-1] for one in current), key=_time)
+    current = [one for one in current if one[-1].kind == "Observation"]
+    by_time = sorted((one[-1] for one in current), key=lambda one: one.sent_at)
     finals = {one.series: one for one in by_time if one.stage in (Stage.FINAL, Stage.CORRECTED)}
     for versions in current:
         newest = versions[-1]
         final = finals.get(newest.series)
-        if newest.stage is Stage.PRELIMINARY and final is not None and _time(newest) < _time(final):
+        if newest.stage is Stage.PRELIMINARY and final is not None and newest.sent_at < final.sent_at:
             yield final, versions
 
 
@@ -30,7 +31,3 @@ def only_measurement(resources: Sequence[Versions], key: bytes, series: bytes) -
         return []
     members = [one for one in resources if one and one[-1].series == series and not one[-1].withdrawal]
     return members[0] if len(members) == 1 else []
-
-
-def _time(one: RecordFingerprint) -> tuple[int, int]:
-    return one.sent_ms, one.sequence

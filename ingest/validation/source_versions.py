@@ -5,6 +5,14 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
+class StatusChange(NamedTuple):
+    """A new status for the order with this `group`, as a code of MedicationRequest. `number` is the order's number."""
+
+    group: str
+    status: str
+    number: str
+
+
 class SourceVersion(NamedTuple):
     """The sender's name and time for one version of a resource, or for its deletion.
 
@@ -18,6 +26,7 @@ class SourceVersion(NamedTuple):
         replaces: The groups that this message carries completely. Their older members are withdrawn.
         former: The reference under which an earlier release stored the resource, if it differs.
         series: The `key` without the result's own time, which the measurements of one test in one order share.
+        statuses: The orders whose status this message changes without repeating them.
     """
 
     key: str = ""
@@ -27,3 +36,4 @@ class SourceVersion(NamedTuple):
     replaces: tuple[str, ...] = ()
     former: str = ""
     series: str = ""
+    statuses: tuple[StatusChange, ...] = ()

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from consilium.ingest.readers.hl7v2 import confidentiality, identity, message_types
+from consilium.ingest.readers.hl7v2 import confidentiality, identity, message_types, status_changes
 from consilium.ingest.readers.hl7v2.drafts import Draft
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
@@ -137,7 +137,10 @@ class Conversion:
 
     def _order(self, order: Order) -> Iterator[Draft]:
         kind, obr = self._message.kind, order.request
-        if order.treatments:
+        if kind in message_types.ORDERS and status_changes.new_status(order):
+            status_changes.report_rest(order)
+            yield from self._results.observations(order, self._order_key(order), {})
+        elif order.treatments:
             yield from self._treatments(order)
         elif obr is None:
             if order.common is not None and kind in message_types.ORDERS:

@@ -27,7 +27,7 @@ class ResourceKey:
     Attributes:
         is_list: Whether the message carries the whole topic, so that omitted members are retracted.
         version_ms: When the sender issued this version, if the message says so.
-        series: The name without its time, which a result shares with other measurements of the same test.
+        series: The key without its time, which a result or report shares with other measurements of the same test.
         former: The key under which release ef180154 stored the resource, if it differs.
     """
 
@@ -66,9 +66,11 @@ def report(header: Segment, order: Order) -> ResourceKey:
         _value(one, place) for one, place in ((order.request, 7), *((one, 17) for one in order.specimens))
     )
     collected = next(filter(None, times), "")
+    # The last part of the key is the day of collection. Without an order number, nothing connects two reports.
+    series = former[:-1] if former[0].startswith("order") else ()
     if not collected:
-        return ResourceKey(former)
-    return ResourceKey((*former, minute_of(collected)), former=ResourceKey(former))
+        return ResourceKey(former, series=series)
+    return ResourceKey((*former, minute_of(collected)), series=series, former=ResourceKey(former))
 
 
 def result(obx: Segment, owner: ResourceKey) -> ResourceKey:
@@ -89,6 +91,12 @@ def request(header: Segment, order: Order) -> KeyParts:
             if _value(one, place):
                 return (f"request {place}", _value(one, place), _value(one, place, 2))
     return ("request of", *message(header))
+
+
+def order_number(order: Order) -> str:
+    """Return the number that `request` uses, or an empty string."""
+    numbers = (_value(one, place) for place in (2, 3) for one in (order.common, order.request))
+    return next(filter(None, numbers), "")
 
 
 def treatment(one: Segment, topic: KeyParts) -> ResourceKey:

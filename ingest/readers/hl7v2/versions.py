@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from typing import Final
 
-from consilium.ingest.readers.hl7v2 import retractions
+from consilium.ingest.readers.hl7v2 import identity, retractions, status_changes
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import is_about_merge
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
-from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ingest.validation.source_versions import SourceVersion, StatusChange
 
 _BEFORE_ANY_ADT_MS: Final = 1
 """Dates the demographics in other messages, because an ADT message is authoritative whenever it was sent."""
@@ -18,13 +18,14 @@ _BEFORE_ANY_ADT_MS: Final = 1
 def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> SourceVersion:
     """Return the version of the resource with this type and key."""
     group = _group(message, key.topic)
+    series = (key.series,) if kind == "DiagnosticReport" else (key.topic, key.series)
     return SourceVersion(
         _name(message.sender, kind, key.topic, key.name),
         group,
         key.version_ms or message.issued_ms or 0,
         message.sent_ms or 0,
         (group,) if key.is_list else (),
-        series=_name(message.sender, kind, key.topic, key.series) if key.series else "",
+        series=_name(message.sender, kind, *series) if key.series else "",
     )
 
 
@@ -36,7 +37,15 @@ def message_version(message: ParsedMessage) -> SourceVersion:
     """
     topics = {**retractions.lists(message), **retractions.retracted_topics(message)}
     groups = tuple(_group(message, one) for one in topics)
-    return SourceVersion(sent_ms=message.issued_ms or 0, message_ms=message.sent_ms or 0, replaces=groups)
+    statuses = tuple(
+        StatusChange(
+            _group(message, identity.request(message.header, order)), status, identity.order_number(order)
+        )
+        for order, status in status_changes.of_message(message)
+    )
+    return SourceVersion(
+        sent_ms=message.issued_ms or 0, message_ms=message.sent_ms or 0, replaces=groups, statuses=statuses
+    )
 
 
 def patient_version(message: ParsedMessage, number: tuple[str, str]) -> SourceVersion:

@@ -83,7 +83,10 @@ def test_the_status_of_an_order(control, status, service, medication):
 
 
 def test_a_change_that_names_no_medication_goes_to_review():
-    assert Converted(message("RDE^O11", "ORC|DC|P1")).for_review == {"ORC[1]": "ORC|DC|P1"}
+    assert Converted(message("RDE^O11", "ORC|XO|P1")).for_review == {"ORC[1]": "ORC|XO|P1"}
+    assert Converted(message("RDE^O11", "ORC|DC")).for_review == {"ORC[1]": "ORC|DC"}
+    assert Converted(message("RDE^O11", "ORC|DC|P1")).for_review == {}
+    assert Converted(message("RDE^O11", "ORC|DC|P1", "NTE|1||Rash")).for_review["NTE[1]"] == "NTE|1||Rash"
 
 
 def test_a_medication_order():

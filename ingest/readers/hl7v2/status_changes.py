@@ -1,0 +1,53 @@
+"""Detect orders that a message cancels, discontinues, holds, releases or completes without repeating them.
+
+Source: HL7 v2.5.1 chapter 4.5.1 (ORC-1, ORC-5).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.ingest.readers.hl7v2 import identity, message_types
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage
+from consilium.ingest.readers.hl7v2.resources.orders import order_status
+from consilium.ingest.readers.hl7v2.syntax import groups
+from consilium.ingest.readers.hl7v2.syntax.groups import Order
+
+_NEEDS_CONTENT: Final = frozenset({"NW", "RO", "XO", "XX", "CH", "PA"})
+"""The order control codes that create or modify an order, so that a status alone would not convey them."""
+_PRODUCTS: Final = {"RXO": (1, 6), "RXE": (2,)}
+_REASON, _CONFIDENTIALITY = 16, 28
+
+
+def of_message(message: ParsedMessage) -> list[tuple[Order, str]]:
+    """Return each order of which the message changes only the status, with that status."""
+    grouped = (
+        groups.orders(message.segments, is_vaccination=False) if message.kind in message_types.ORDERS else []
+    )
+    return [(order, status) for order in grouped if (status := new_status(order))]
+
+
+def new_status(order: Order) -> str | None:
+    """Return the status of a numbered order that names no service or medication, or else None."""
+    orc, obr = order.common, order.request
+    if orc is None or orc.peek(1).upper() in _NEEDS_CONTENT or not identity.order_number(order):
+        return None
+    if obr is not None and obr.has_content(obr.source(4)):
+        return None
+    for one in order.treatments:
+        fields = _PRODUCTS.get(one.head.name)
+        if (
+            fields is None
+            or one.all("RXC")
+            or any(one.head.has_content(one.head.source(at)) for at in fields)
+        ):
+            return None
+    status = order_status(orc)
+    return None if status == "unknown" else status
+
+
+def report_rest(order: Order) -> None:
+    """List the segments of a status change. A reason, a comment or a confidentiality code needs review."""
+    for one in filter(None, (order.common, order.request, *(one.head for one in order.treatments))):
+        has_more = one.name == "ORC" and any(one.peek(field, 0) for field in (_REASON, _CONFIDENTIALITY))
+        one.drop("only the order's new status is applied", is_clinical=has_more or bool(one.notes))
