@@ -19,6 +19,7 @@ from consilium.ingest.readers.cda.concepts import (
 )
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import INTENTS, REQUEST_STATUSES, related, take_frame, templates
+from consilium.ingest.readers.cda.times import stated_start
 from consilium.ingest.readers.converted import Json
 
 _PROCEDURE_STATUSES: Final = {
@@ -39,6 +40,7 @@ _ENCOUNTER_STATUSES: Final = {
 _ENDED: Final = ("aborted", "cancelled")
 _SERVICE_STATUSES: Final = REQUEST_STATUSES | dict.fromkeys(_ENDED, "revoked")
 _GOAL_STATUSES: Final = REQUEST_STATUSES | {"new": "proposed"} | dict.fromkeys(_ENDED, "cancelled")
+_DAY_DIGITS: Final = 8
 _ENCOUNTER_CLASSES: Final = frozenset(
     {"AMB", "EMER", "FLD", "HH", "IMP", "ACUTE", "NONAC", "OBSENC", "PRENC", "SS", "VR"}
 )
@@ -63,33 +65,90 @@ def procedure(builder: Builder, node: Node) -> Json:
         "note": statements.notes(node, [code.get("text")]),
         "usedCode": [concept(one) for one in node.children("participant/participantRole/playingDevice/code")],
     }
-    return builder.add(value, code.get("coding") or code, when)
+    return builder.add(value, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
 
 def encounter(builder: Builder, node: Node, diagnoses: Sequence[Json] = ()) -> Json:
-    """Add an Encounter, from an entry or from the document's header."""
+    """Add an Encounter, from the document's header, from an entry, or from both if they describe the same visit."""
     if statements.is_negated(node):
         raise NotConvertedError("an Encounter cannot say that a visit did not happen")
-    kind = min(codes(node.child("code")) & _ENCOUNTER_CLASSES, default=None)
-    period = builder.times.period(node.child("effectiveTime"))
-    roles = ("performer", "responsibleParty", "encounterParticipant")
-    value = {
+    value, visit = _encounter(builder, node, diagnoses), builder.visit
+    start = stated_start(node.child("effectiveTime"))
+    if visit is None or builder.encounter or not _is_same_visit(node, visit):
+        return builder.add(value, start)
+    extra = None if visit is node else _from_header(builder, value, visit)
+    builder.encounter = builder.add(value, start, extra=extra)
+    return builder.encounter
+
+
+def _encounter(builder: Builder, node: Node, diagnoses: Sequence[Json]) -> Json:
+    return {
         "resourceType": "Encounter",
         "identifier": identifiers(node),
         "status": statements.status(node, _ENCOUNTER_STATUSES) or "unknown",
-        "class": {"system": f"{HL7}v3-ActCode", "code": kind} if kind else absent(node.child("code")),
+        "class": _encounter_class(node) or absent(node.child("code")),
         "type": [concept(node.child("code")), {"text": text(node.child("text"))}],
         "subject": builder.patient,
-        "participant": [
-            {"individual": party(one)} for role in roles for one in node.children(f"{role}/assignedEntity")
-        ],
-        "period": period,
+        "participant": _participants(node),
+        "period": builder.times.period(node.child("effectiveTime")),
         "reasonCode": statements.reasons(node),
         "diagnosis": [{"condition": one} for one in diagnoses],
         "hospitalization": {"dischargeDisposition": concept(node.child("dischargeDispositionCode"))},
         "location": [{"location": one} for one in _locations(node)],
     }
-    return builder.add(value, period.get("start"))
+
+
+def _is_same_visit(node: Node, visit: Node) -> bool:
+    """Return whether an encounter is the header's: the starts agree, and the ids agree or one of them has none."""
+    ours, theirs = (_ids(one) for one in (node, visit))
+    start, other = (stated_start(one.child("effectiveTime")) for one in (node, visit))
+    if ours and theirs:
+        # Some systems give all encounters the same id, so the days must not differ.
+        return bool(ours & theirs) and start[:_DAY_DIGITS] in ("", other[:_DAY_DIGITS])
+    return start == other and (node is visit or len(start) > _DAY_DIGITS)
+
+
+def _ids(node: Node) -> set[tuple[str, str]]:
+    found = (one for one in node.children("id") if one.peek("root") and not one.peek("nullFlavor"))
+    return {(one.peek("root").lower(), one.peek("extension")) for one in found}
+
+
+def _from_header(builder: Builder, value: Json, visit: Node) -> Json:
+    """Return an entry's members, completed from the header. A header's value that contradicts them stays unused."""
+    lists = {
+        "identifier": identifiers(visit),
+        "type": [concept(visit.child("code"))],
+        "participant": _participants(visit),
+        "location": [{"location": one} for one in _locations(visit)],
+    }
+    extra: Json = {
+        name: value[name] + [one for one in more if one not in value[name]] for name, more in lists.items()
+    }
+    if "code" not in value["class"]:
+        extra["class"] = _encounter_class(visit)
+    if not value["hospitalization"]["dischargeDisposition"]:
+        extra["hospitalization"] = {"dischargeDisposition": concept(visit.child("dischargeDispositionCode"))}
+    used = len(visit.source.used)
+    own, period = value["period"], builder.times.period(visit.child("effectiveTime"))
+    pairs = {
+        name: sorted((own.get(name) or "", period.get(name) or ""), key=len) for name in ("start", "end")
+    }
+    if all(precise.startswith(rough) for rough, precise in pairs.values()):
+        extra["period"] = {name: precise for name, (_, precise) in pairs.items()}
+    else:
+        visit.source.forget_since(used)
+        visit.child("effectiveTime").explain("the entry for the same encounter has another time")
+    return extra
+
+
+def _encounter_class(node: Node) -> Json:
+    kind = min(codes(node.child("code")) & _ENCOUNTER_CLASSES, default=None)
+    return {"system": f"{HL7}v3-ActCode", "code": kind} if kind else {}
+
+
+def _participants(node: Node) -> list[Json]:
+    roles = ("performer", "responsibleParty", "encounterParticipant")
+    return [{"individual": party(one)} for role in roles for one in node.children(f"{role}/assignedEntity")]
 
 
 def plan(builder: Builder, node: Node) -> Json:
@@ -110,7 +169,7 @@ def plan(builder: Builder, node: Node) -> Json:
         "bodySite": [concept(one) for one in node.children("targetSiteCode")],
         "note": statements.notes(node, [code.get("text")]),
     }
-    return builder.add(value, code.get("coding") or code, when)
+    return builder.add(value, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
 
 def goal(builder: Builder, node: Node) -> Json:

@@ -21,7 +21,7 @@ from consilium.ingest.readers.cda.concepts import (
 )
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import related, take_frame, templates
-from consilium.ingest.readers.cda.times import has_ended
+from consilium.ingest.readers.cda.times import has_ended, stated_start
 from consilium.ingest.readers.converted import Json
 
 _OBSERVED_STATUSES: Final = {
@@ -111,7 +111,9 @@ def problem(builder: Builder, node: Node, concern: Node, category: str) -> Json:
         **_recorded(builder, node, concern),
         "note": _notes(node, concern, said, code),
     }
-    return builder.add(value, code.get("coding") or code)
+    # Without an id, the onset tells two episodes of one illness apart.
+    onset = None if value["identifier"] else stated_start(when)
+    return builder.add(value, code.get("coding") or code, onset)
 
 
 def allergy(builder: Builder, node: Node, concern: Node) -> Json:

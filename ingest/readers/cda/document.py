@@ -17,7 +17,7 @@ from consilium.ingest.readers.cda.entries import convert_section
 from consilium.ingest.readers.cda.leftovers import leftovers
 from consilium.ingest.readers.cda.narrative import narrative
 from consilium.ingest.readers.cda.patient import patient
-from consilium.ingest.readers.cda.times import Times
+from consilium.ingest.readers.cda.times import Times, stated_start
 from consilium.ingest.readers.converted import Json, names
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.unconverted import Unconverted
@@ -58,16 +58,16 @@ def convert(text: bytes, labels: Sequence[Json], local_zone: tzinfo | None) -> C
     except NotConvertedError as error:
         raise Refused("bundle.invalid_resource", f"/ClinicalDocument/recordTarget: {error}") from None
     visit = root.child("componentOf/encompassingEncounter")
-    encounter = None
-    if visit.child("effectiveTime").peek("value") or visit.child("effectiveTime/low").peek("value"):
-        with builder.attempt(visit):
-            encounter = activities.encounter(builder, visit)
+    builder.visit = visit if stated_start(visit.child("effectiveTime")) else None
     sections = [_section(builder, one) for one in root.children("component/structuredBody/component/section")]
+    if builder.visit and not builder.encounter:
+        with builder.attempt(visit):
+            activities.encounter(builder, visit)
     if body := root.child("component/nonXMLBody"):
         with builder.attempt(body):
             _unstructured(builder, root, body.child("text"))
     else:
-        _composition(builder, root, encounter, sections)
+        _composition(builder, root, sections)
     return Conversion(builder.made, leftovers(source))
 
 
@@ -92,7 +92,7 @@ def _section(builder: Builder, node: Node, *, is_others: bool = False) -> _Secti
     return _Section(node, entries, inner)
 
 
-def _composition(builder: Builder, root: Node, encounter: Json | None, sections: Sequence[_Section]) -> None:
+def _composition(builder: Builder, root: Node, sections: Sequence[_Section]) -> None:
     with builder.attempt(root.child("component")):
         kind = concepts.concept(root.child("code"))
         date = builder.times.point(root.child("effectiveTime"))
@@ -106,14 +106,14 @@ def _composition(builder: Builder, root: Node, encounter: Json | None, sections:
             "status": "preliminary" if root.child("statusCode").take("code") == "active" else "final",
             "type": kind or missing,
             "subject": builder.patient,
-            "encounter": encounter,
+            "encounter": builder.encounter,
             **({"date": date} if date else {"_date": missing}),
             "author": authors or [missing],
             **({"title": title} if title else {"_title": missing}),
             "custodian": {"display": root.child(_CUSTODIAN).take_text()},
             "section": [_composed(one) for one in sections],
         }
-        builder.add(value, date, kind)
+        builder.add(value, root.child("effectiveTime").peek("value"), kind)
 
 
 def _composed(section: _Section) -> Json:
@@ -154,4 +154,4 @@ def _unstructured(builder: Builder, root: Node, body: Node) -> None:
         "author": [concepts.party(one) for one in root.children("author/assignedAuthor")],
         "content": [{"attachment": attachment}],
     }
-    builder.add(value, attachment["creation"])
+    builder.add(value, root.child("effectiveTime").peek("value"))

@@ -10,7 +10,7 @@ from consilium.ingest.readers.cda.concepts import concept, identifiers, named, p
 from consilium.ingest.readers.cda.dosage import dosage, instructions, span
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import INTENTS, REQUEST_STATUSES, related, take_frame, templates
-from consilium.ingest.readers.cda.times import has_ended
+from consilium.ingest.readers.cda.times import has_ended, stated_start
 from consilium.ingest.readers.converted import Json
 
 _MATERIAL: Final = "manufacturedProduct/manufacturedMaterial"
@@ -102,9 +102,7 @@ def medication(builder: Builder, node: Node) -> Json:
             value["note"] = [*shared["note"], {"text": instructions(order)}]
     else:
         raise NotConvertedError(f"the mood {mood} has no mapping for a medication")
-    reference = builder.add(
-        value, product.get("coding") or product, (when.child("low") or when).peek("value")
-    )
+    reference = builder.add(value, product.get("coding") or product, stated_start(when))
     for one in supplies:
         if one not in orders:
             with builder.attempt(one):
@@ -132,7 +130,9 @@ def dispense(builder: Builder, node: Node, ordered: Json) -> Json:
         "whenHandedOver": builder.times.start(when) or builder.times.point(when.child("high")),
         "note": statements.notes(node),
     }
-    return builder.add(value, product.get("coding") or product, value["whenHandedOver"])
+    return builder.add(
+        value, product.get("coding") or product, stated_start(when) or when.child("high").peek("value")
+    )
 
 
 def immunization(builder: Builder, node: Node) -> Json:
@@ -165,7 +165,7 @@ def immunization(builder: Builder, node: Node) -> Json:
     }
     if node.child("code").peek("code") == "IMMUNIZ":
         node.child("code").take_all()
-    return builder.add(value, vaccine.get("coding") or vaccine, when)
+    return builder.add(value, vaccine.get("coding") or vaccine, stated_start(span(node)))
 
 
 def _product(node: Node, role: str) -> Json:

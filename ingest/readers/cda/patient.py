@@ -15,6 +15,7 @@ _NATIONAL: Final = re.compile(
     r"|https?://hl7\.org/fhir/sid/.*"
 )
 """Matches identifier systems of states and insurers, which are never medical record numbers."""
+_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
 _SSN: Final = "http://hl7.org/fhir/sid/us-ssn"
 _GENDERS: Final = {"F": "female", "M": "male", "UN": "other"}
 _USES: Final = {
@@ -61,6 +62,11 @@ def patient(role: Node, times: Times) -> Json:
 def _numbers(role: Node) -> list[Json]:
     """Mark the first identifier that is not national as the medical record number, because CDA gives no type."""
     found = identifiers(role)
+    # A root that is no OID or UUID still names the number's issuer. Without it, every export would open a new chart.
+    issuers = {one.peek("extension"): one for one in role.children("id") if _NAME.fullmatch(one.peek("root"))}
+    for one in found:
+        if not one["system"] and one["value"] in issuers:
+            one["system"] = issuers[one["value"]].take("root")
     local = [one for one in found if one["system"] and not _NATIONAL.fullmatch(one["system"])]
     for one in found:
         kind = "MR" if local and one is local[0] else "SS" if one["system"] == _SSN else None

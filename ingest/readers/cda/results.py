@@ -18,6 +18,7 @@ from consilium.ingest.readers.cda.concepts import (
     text,
 )
 from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.times import stated_start
 from consilium.ingest.readers.converted import Json
 
 _STATUSES: Final = {
@@ -42,9 +43,11 @@ def observation(builder: Builder, node: Node, category: str | None, organizer: N
     if not code and is_empty and not said:
         raise NotConvertedError("it has neither a code nor a value")
     code = code or ({"text": said} if said else absent(node.child("code")))
-    when = builder.times.choice("effective", node.child("effectiveTime"))
+    time = node.child("effectiveTime")
+    when = builder.times.choice("effective", time)
     if not any(when.values()):
-        when = builder.times.choice("effective", organizer.child("effectiveTime"))
+        time = organizer.child("effectiveTime")
+        when = builder.times.choice("effective", time)
     components = [{"code": code, **one} for one in values] if len(values) > 1 else []
     value = {
         "resourceType": "Observation",
@@ -67,7 +70,9 @@ def observation(builder: Builder, node: Node, category: str | None, organizer: N
         "referenceRange": [_range(one) for one in node.children("referenceRange/observationRange")],
         "component": components + _components(builder, node),
     }
-    return builder.add(value, code.get("coding") or code, when)
+    # If an observation has neither an id nor a value, only its text tells it from others.
+    words = said if is_empty and not value["identifier"] else None
+    return builder.add(value, code.get("coding") or code, stated_start(time), words)
 
 
 def report(builder: Builder, node: Node, results: Sequence[Json]) -> Json:
@@ -85,7 +90,7 @@ def report(builder: Builder, node: Node, results: Sequence[Json]) -> Json:
         "result": list(results),
         "conclusion": "\n".join(one["text"] for one in statements.notes(node)),
     }
-    return builder.add(value, code.get("coding") or code, when)
+    return builder.add(value, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
 
 def _values(builder: Builder, node: Node) -> list[Json]:

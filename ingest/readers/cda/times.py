@@ -85,6 +85,11 @@ class Times:
         return {f"{name}Period": period}
 
 
+def stated_start(node: Node) -> str:
+    """Return a point in time or the start of an interval as the document writes it, which no time zone changes."""
+    return node.peek("value") or node.child("center").peek("value") or node.child("low").peek("value")
+
+
 def has_ended(node: Node) -> bool:
     """Return whether an interval has an end. The null flavor UNK means that it ended at an unknown time."""
     high = node.child("high")
