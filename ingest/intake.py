@@ -40,7 +40,7 @@ from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
-from consilium.ingest.matching.fingerprints import Fingerprinter
+from consilium.ingest.matching.fingerprints import Fingerprinter, holds_original, parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import lost_records
 from consilium.ingest.matching.patient_matching import (
@@ -318,13 +318,14 @@ class Intake:
         """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not
         set.
 
-        A file that was already imported is accepted if its patient has records that no node has any more.
+        A file that was already imported is accepted if its patient has records that no node has any more, or
+        if only an earlier release has converted it, whose records may be wrong.
         Calling this for all files before importing any also checks the files against each other.
         """
         if self._whose.named:
             # Report a wrong wallet first, because it matters more than a duplicate file.
             await asyncio.to_thread(self._whose.owner, file)
-        if not again and not await self._may_restore(file):
+        if not again and not await self._may_restore(file) and not await self._may_correct(file):
             await self.require_new(file)
         await asyncio.to_thread(self._whose.owner, file)
 
@@ -335,6 +336,17 @@ class Intake:
             if await lost_records(self._session, await asyncio.to_thread(self._journal.recorded, patient)):
                 return True
         return False
+
+    async def _may_correct(self, file: ValidatedFile) -> bool:
+        """Return whether a file needs conversion, and all its imports were made by an earlier release."""
+
+        def check() -> bool:
+            started = self._journal.imports(file.sha256)
+            if not started or not all(one.done and self._journal.is_legacy(one) for one in started):
+                return False
+            return any(holds_original(parse(one.raw)) for one in file.bundle.entries)
+
+        return await asyncio.to_thread(check)
 
     async def require_new(self, file: ValidatedFile) -> None:
         """Check that the file has not been imported.

@@ -13,9 +13,11 @@ from typing import Final
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.record_index import Versions
 
-_REGROUPED: Final = ("Observation", "DiagnosticReport")
+GROUPED_KINDS: Final = ("Observation", "DiagnosticReport")
+"""The resource types that converters group differently."""
 
 Evidence = Callable[[RecordFingerprint], Iterable[Hashable]]
+Condition = Callable[[RecordFingerprint, RecordFingerprint], bool]
 
 
 def pair_conversions(
@@ -29,6 +31,8 @@ def pair_conversions(
         for one in reversed(versions)
         if one.source and not one.is_original
     ]
+    # If several documents gave the same entry a record, the newest one continues.
+    earlier.sort(key=lambda pair: -pair[1].updated_ms if pair[1].successor else 0)
     if not earlier:
         return {}
     # Some systems give many entries the same identifier, which then identifies nothing.
@@ -38,17 +42,24 @@ def pair_conversions(
     def unique(one: RecordFingerprint) -> list[bytes]:
         return [mark for mark in one.identifiers[::2] if uses[mark] == 1 == earlier_uses[mark]]
 
-    rules: list[tuple[Evidence, bool]] = [
-        (lambda one: [(one.source, one.essence)], False),
-        (lambda one: [(one.source, mark) for mark in unique(one)], False),
-        (lambda one: [(one.source, one.kind, one.concept)] if one.concept else [], False),
-        (lambda one: [one.essence], False),
-        (unique, True),
-        (lambda one: [(one.source, one.kind)], True),
+    def coded(one: RecordFingerprint) -> list[Hashable]:
+        return [(one.source, one.kind, code) for code in sorted(one.codes)]
+
+    rules: list[tuple[Evidence, Condition | None]] = [
+        (lambda one: [(one.source, one.kind, one.successor or one.name)], None),
+        (lambda one: [(one.kind, one.successor or one.name)], None),
+        (lambda one: [(one.source, one.essence)], None),
+        (lambda one: [(one.source, mark) for mark in unique(one)], None),
+        (coded, overlap),
+        (coded, None),
+        (lambda one: [(one.source, mark) for mark in one.identifiers[::2]], _resembles),
+        (lambda one: [one.essence], None),
+        (unique, _resembles),
+        (lambda one: [(one.source, one.kind)], _resembles),
     ]
     pairs: dict[int, tuple[Versions, RecordFingerprint]] = {}
     taken: set[int] = set()
-    for evidence, must_resemble in rules:
+    for evidence, condition in rules:
         candidates: dict[Hashable, deque[tuple[Versions, RecordFingerprint]]] = {}
         for versions, old in earlier:
             for value in () if id(versions) in taken else evidence(old):
@@ -60,7 +71,7 @@ def pair_conversions(
                 if waiting and position not in pairs:
                     free = (pair for pair in waiting if id(pair[0]) not in taken)
                     found = next(
-                        (pair for pair in free if not must_resemble or _resembles(one, pair[1])), None
+                        (pair for pair in free if condition is None or condition(one, pair[1])), None
                     )
                     if found is not None:
                         pairs[position] = found
@@ -72,10 +83,12 @@ def obsolete_conversions(new: Sequence[RecordFingerprint], resources: Sequence[V
     """Return the earlier conversions of the originals that are converted again. Unpaired ones must be withdrawn.
 
     Converters group measurements and text differently, so those are always included. Other records are included only if
-    the new conversion has their type, so that an allergy never goes because a converter cannot read it.
+    the new conversion has their type, so that an allergy never goes because a converter cannot read it. A record is
+    also included if its successor arrives, from a document that is not older.
     """
     kinds = {(one.source, one.kind) for one in new if one.source and not one.is_original}
-    kinds |= {(source, kind) for source, _ in kinds for kind in _REGROUPED}
+    kinds |= {(source, kind) for source, _ in kinds for kind in GROUPED_KINDS}
+    arriving = {one.name: one.updated_ms for one in new}
     return [
         versions
         for versions in (resources if kinds else ())
@@ -84,6 +97,7 @@ def obsolete_conversions(new: Sequence[RecordFingerprint], resources: Sequence[V
         and not newest.is_original
         and newest.kind != "Patient"
         if (newest.source, newest.kind) in kinds
+        or (newest.successor in arriving and not 0 < arriving[newest.successor] < newest.updated_ms)
     ]
 
 
@@ -95,4 +109,5 @@ def overlap(one: RecordFingerprint, other: RecordFingerprint) -> bool:
 
 def _resembles(new: RecordFingerprint, old: RecordFingerprint) -> bool:
     """Return whether neither the code nor the time contradicts a pairing. An earlier converter may have lost both."""
-    return old.concept in (b"", new.concept) and (new.source == old.source or overlap(new, old))
+    is_same_code = not old.concept or bool(old.codes & new.codes)
+    return is_same_code and (new.source == old.source or overlap(new, old))

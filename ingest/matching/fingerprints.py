@@ -72,13 +72,14 @@ class RecordFingerprint(NamedTuple):
         sequence: `SourceVersion.message_ms`, or else the number in `meta.versionId`.
         source: The hash of the original that the resource was converted from, or that it holds.
         essence: The hash of a converted resource's content without ids and references, which differ by route.
-        concept: The hash of a converted resource's main code.
+        concept: The concatenated hashes of a converted resource's main code and its translations.
         period: The start and end of the time that the resource is about.
         birth_date: A Patient's birth date, which the classification of later records needs.
         series: The hash of `SourceVersion.series`.
         lacks_original: Whether the resource began with a correction, so that its first version may have another key.
         replaced_by: The key of the correction with another time that withdrew the resource.
         status: The new status of an order, in a note of a status change. Such a note has no record.
+        successor: The `name` of the resource that replaces this conversion by an earlier release.
     """
 
     record: bytes
@@ -105,6 +106,7 @@ class RecordFingerprint(NamedTuple):
     lacks_original: bool = False
     replaced_by: bytes = b""
     status: str = ""
+    successor: bytes = b""
 
     @property
     def sent_at(self) -> tuple[int, int]:
@@ -114,7 +116,12 @@ class RecordFingerprint(NamedTuple):
     @property
     def identifiers(self) -> list[bytes]:
         """The hashes of the record's identifiers."""
-        return [self.marks[start : start + MARK_BYTES] for start in range(0, len(self.marks), MARK_BYTES)]
+        return _split(self.marks)
+
+    @property
+    def codes(self) -> set[bytes]:
+        """The hashes in `concept`."""
+        return set(_split(self.concept))
 
     @property
     def is_original(self) -> bool:
@@ -157,7 +164,7 @@ class Fingerprinter:
             self.mark("content", (base_in(header.full_url) or "") + content),
             self.mark("version", number),
             time_ms(meta.get("lastUpdated")),
-            b"".join(self.mark("identifier", f"{kind} {one}") for one in _identifiers(resource)),
+            self.identifiers(kind, resource),
             kind=kind,
             reference=header.full_url or local,
             key=key,
@@ -179,6 +186,10 @@ class Fingerprinter:
         new = self.converted(self.of(one.record, header, resource), resource, b"")
         return one._replace(content=new.content, essence=new.essence)
 
+    def identifiers(self, kind: str, resource: Mapping[str, Any]) -> bytes:
+        """Return the concatenated hashes of the identifiers of a resource of this type."""
+        return b"".join(self.mark("identifier", f"{kind} {one}") for one in _identifiers(resource))
+
     def converted(
         self, one: RecordFingerprint, resource: Mapping[str, Any], source: bytes
     ) -> RecordFingerprint:
@@ -188,7 +199,7 @@ class Fingerprinter:
         return one._replace(
             source=source,
             essence=one.essence or self.mark("essence", canonical_content(_without_names(resource))),
-            concept=self.mark("concept", _concept(resource)),
+            concept=b"".join(self.mark("concept", code) for code in _codes(resource)),
         )
 
 
@@ -211,6 +222,11 @@ def derived_references(original: Mapping[str, Any]) -> list[str]:
     related = [one for context in contexts for one in values.parts(context.get("related"))]
     named = (one.get("reference") for one in (*related, *values.parts(original.get("subject"))))
     return [one for one in named if isinstance(one, str)]
+
+
+def holds_original(resource: Mapping[str, Any]) -> bool:
+    """Return whether a resource holds the original of converted resources."""
+    return bool(_original_text(resource))
 
 
 def is_address(url: str) -> bool:
@@ -243,9 +259,13 @@ def _codings(concept: Any) -> Iterable[Mapping[str, Any]]:
     return values.parts(concept.get("coding")) if isinstance(concept, dict) else ()
 
 
-def _concept(resource: Mapping[str, Any]) -> str:
+def _split(marks: bytes) -> list[bytes]:
+    return [marks[start : start + MARK_BYTES] for start in range(0, len(marks), MARK_BYTES)]
+
+
+def _codes(resource: Mapping[str, Any]) -> list[str]:
     codes = (one.get("code") for name in _CONCEPTS for one in _codings(resource.get(name)))
-    return next((one for one in codes if isinstance(one, str)), "")
+    return list(dict.fromkeys(one for one in codes if isinstance(one, str)))
 
 
 def _without_names(value: Any) -> Any:

@@ -315,6 +315,18 @@ class IntakeJournal:
             rows = (transaction.execute(_IMPORT, {"of": self._bundle(one)}).first() for one in bundles)
             return all(row is not None and row.is_done for row in rows)
 
+    def is_legacy(self, started: StartedImport) -> bool:
+        """Return whether release ef180154 made an import. Its fingerprints have no resource type."""
+        query = sa.select(FINGERPRINTS.c.fingerprints).where(
+            FINGERPRINTS.c.patient == self.database.patient_ref(started.patient),
+            FINGERPRINTS.c.bundle == self._bundle(started.bundle),
+        )
+        with self.database.read() as transaction:
+            row = transaction.execute(query).scalar()
+            return row is not None and not any(
+                one.kind for one in transaction.unpack(row, list[RecordFingerprint])
+            )
+
     def count_imports(self, identity: bytes) -> int:
         """Return the number of an account's imports."""
         query = sa.select(sa.func.count()).where(IMPORTS.c.patient == self.database.patient_ref(identity))

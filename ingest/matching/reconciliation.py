@@ -26,6 +26,7 @@ from consilium.ingest.matching.fingerprints import (
     derived_references,
     parse,
 )
+from consilium.ingest.matching.legacy_cda import LegacyDocuments
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -115,16 +116,19 @@ async def fingerprint_records(
     if not missing:
         return []
     marks, found, sources = Fingerprinter(session.wallet.root, patient), {}, {}
+    legacy = LegacyDocuments(marks)
     for start in range(0, len(missing), READ_AT_ONCE_MAX):
         some = [one.record for one in missing[start : start + READ_AT_ONCE_MAX]]
         for record, own in zip(
             some, await in_parts(some, lambda one: read_own_record(session, one)), strict=True
         ):
             if own is not None:
-                found[record] = one = await asyncio.to_thread(_fingerprint, marks, record, own)
+                found[record] = one = await asyncio.to_thread(_fingerprint, marks, legacy, record, own)
                 if one.is_original:
                     sources[record] = derived_references(own.resource)
-    return await asyncio.to_thread(_completed, lines, missing, known, found, sources)
+    completed = await asyncio.to_thread(_completed, lines, missing, known, found, sources)
+    linked = await asyncio.to_thread(legacy.link, [one for _, one in completed])
+    return [(line, linked.get(one.record, one)) for line, one in completed]
 
 
 def _by_record(journal: IntakeJournal, patient: bytes) -> dict[bytes, RecordFingerprint]:
@@ -143,10 +147,13 @@ def _oldest_first(lines: Sequence[RecordLine]) -> list[RecordLine]:
     return ordered
 
 
-def _fingerprint(marks: Fingerprinter, record: bytes, own: OwnRecord) -> RecordFingerprint:
+def _fingerprint(
+    marks: Fingerprinter, legacy: LegacyDocuments, record: bytes, own: OwnRecord
+) -> RecordFingerprint:
     if not own.resource:
         return RecordFingerprint(record, record, record, b"", 0, b"", own.header.resource_type)
     one = marks.converted(marks.of(record, own.header, own.resource), own.resource, b"")
+    legacy.note(one, own.resource)
     is_final = one.stage is Stage.RETRACTED and "id" not in own.resource
     # Whether an erasure is pending is unknown, so a resource that returns starts a new record.
     return one._replace(withdrawal=Withdrawal.ERASED) if is_final else one

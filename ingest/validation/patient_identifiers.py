@@ -189,6 +189,7 @@ def says_who(
         for key in (
             _key("identifier", system, normalise_number(one["value"])),
             released_key({"identifier": [one]}),
+            *_root_keys(one),
         ):
             found.setdefault(key, RecordNumber(key, mark))
     others = [
@@ -247,6 +248,14 @@ def is_placeholder_number(value: str) -> bool:
     rises = digits in (_RISING[: len(digits)], _RISING[1 : len(digits) + 1])
     falls = digits in _FALLING and digits[-1] in "01"
     return len(digits) >= _SEQUENCE_MIN and (rises or falls or digits == _FALLING[: len(digits)])
+
+
+def _root_keys(identifier: Mapping[str, Any]) -> list[PatientKey]:
+    """Return the key that release ef180154 gave a C-CDA id without an extension, whose root it used as the system."""
+    urn = identifier["value"]
+    if identifier["system"] != "urn:ietf:rfc:3986" or not urn.startswith(("urn:uuid:", "urn:oid:")):
+        return []
+    return [_key("identifier", normalise_system(urn), normalise_number(urn.removeprefix("urn:oid:")))]
 
 
 def _counts(identifier: Mapping[str, Any], named: frozenset[str]) -> bool:
