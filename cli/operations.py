@@ -22,6 +22,7 @@ COMMANDS: Final[dict[str, str]] = {
     "emergency.declare": "emergency declare",
     "emergency.report_overdue": "emergency report",
     "emergency.review": "emergency review",
+    "erasure.attest": "erasure attest",
     "erasure.carry_out": "erasure enact",
     "erasure.contest": "erasure contest",
     "erasure.request": "erasure request",

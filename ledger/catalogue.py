@@ -2347,6 +2347,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The sender may not order, contest or carry out this erasure.",
             "The patient orders it, a guardian for the general class, an author for its own records.",
         ),
+        "erasure.still_a_member": _entry(
+            "The institution still runs a validator, so only its node may attest an erasure.",
+            "Start the node, which attests once it has deleted the data. `consilium node status` shows what delays it.",
+        ),
         "erasure.too_large": _entry(
             "The patient's compartments have more epochs than one erasure or one transaction can process.",
             "Erase the compartments one by one, each in a transaction of its own.",

@@ -132,6 +132,18 @@ async def enact(session: Session, erasure: ErasureArgument) -> Answer:
 
 
 @app.command(
+    "attest", epilog=example("consilium erasure attest 4be0… --node demo/node-0 --wallet west.wallet")
+)
+@signed(by=anybody)
+async def attest(session: Session, erasure: ErasureArgument) -> Answer:
+    """As an institution that has left the network, attest that you have destroyed your copies of the erased data.
+
+    Sign with the institution's wallet, and use any member's node. A member's own node attests by itself.
+    """
+    return _became("is attested", erasure, await erasing.attest(session, erasure))
+
+
+@app.command(
     "hold",
     epilog=example(
         "consilium erasure hold --node demo/node-0 --patient 5b0c… --basis legal-obligation --until 10y"
@@ -180,7 +192,9 @@ async def lift(
 @unsigned
 async def status(session: Session, erasure: ErasureArgument) -> Answer:
     """Show an erasure's status: what is held and why, and which holders have yet to attest."""
-    value = erasure_value(erasure, await erasing.status(session, erasure))
+    known = await erasing.status(session, erasure)
+    departed = [one.hex() for one in await erasing.departed(session, known.missing)]
+    value = erasure_value(erasure, known) | {"departed": departed}
     return Answer(value, describe_status(value))
 
 

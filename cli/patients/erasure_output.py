@@ -112,7 +112,10 @@ def describe_status(value: dict[str, Any]) -> str:
         *_kept_words(value),
         f"{len(value['attested'])} of {len(value['attested']) + len(value['missing'])} holders attested",
     ]
-    return "\n".join([*lines, *(f"missing: {one}" for one in value["missing"])])
+    for one in value["missing"]:
+        hint = " (it has left the network, and must run `consilium erasure attest`)"
+        lines.append(f"missing: {one}{hint if one in value['departed'] else ''}")
+    return "\n".join(lines)
 
 
 def describe_certificate(value: dict[str, Any]) -> str:

@@ -110,6 +110,39 @@ async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.Era
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
 
 
+async def departed(session: Session, holders: Sequence[bytes]) -> list[bytes]:
+    """Return those of an erasure's holders that no longer run a validator, and so may never attest.
+
+    Args:
+        holders: The institutions' ids.
+
+    Returns:
+        The ids of the institutions that have left the network.
+    """
+    members = {one["institution"] for one in (await session.rpc.status())["validators"]}
+    return [one for one in holders if one.hex() not in members]
+
+
+async def attest(session: Session, erasure: bytes) -> Committed:
+    """Attest that an institution that has left the network has destroyed its copies. A member's node attests by itself.
+
+    Args:
+        session: The departed institution's session on any member's node.
+        erasure: The erasure's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `erasure.unknown`, `erasure.not_a_holder`, `erasure.attested_already`, `erasure.still_a_member`, and as
+            `Session.submit`.
+    """
+    if not await departed(session, [session.identity]):
+        raise Refused("erasure.still_a_member", session.identity.hex())
+    body = erasure_types.AttestErasure(erasure)
+    return await session.submit([operation("erasure.attest", body)], certified=True)
+
+
 async def require_unneeded(session: Session, patient: bytes) -> None:
     """Check that the session's institution may destroy its mapping from a pseudonym to a patient.
 
