@@ -3,25 +3,43 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
 
 from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import when
 from consilium.appkit.cli.output import Answer, example, plural
-from consilium.appkit.cli.parameters import argument
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config
 from consilium.cli.inspect import decoder
+from consilium.contracts.access import consent
 from consilium.contracts.kernel.operation import Rank
+from consilium.contracts.registry import Registry
 from consilium.ledger.transaction import Operation
 from consilium.node.recovery.startup import first_discarded
 from consilium.node.recovery.state import RecoveryFile
 from consilium.node.stores.disk import open_chain
 from consilium.storage.chain import ChainStore
+
+ORDINARY_RESTRICTIONS: Final = frozenset(
+    {
+        "corrections.correct",
+        "documents.withdraw",
+        "governance.replace_key",
+        "keys.begin_epochs",
+        "keys.replace",
+        "keys.replace_patient",
+        "records.begin_epoch",
+        "retention.hold",
+        "writing.hide",
+    }
+)
+"""The operations that retire a key or restrict data, although they do not run first in their block."""
 
 
 def add_to(app: typer.Typer) -> None:
@@ -30,39 +48,61 @@ def add_to(app: typer.Typer) -> None:
 
 
 @reported
-def lost_changes(folder: Annotated[Path, argument("DIR", "The folder of the stopped node.")]) -> Answer:
+def lost_changes(
+    folder: Annotated[Path, argument("DIR", "The folder of the stopped node.")],
+    everything: Annotated[
+        bool, option("--all", "List every lost operation, not only the restrictions.")
+    ] = False,
+) -> Answer:
     """List the revocations, erasures and other restrictions that only this node holds after a recovery.
 
     Run it on a node that stopped with `recovery.diverged`, before you resynchronise it. The institutions must enter
-    these changes again.
+    these changes again. It counts the other lost operations by name.
     """
     config = node_config(folder)
+    changes: list[dict[str, Any]] = []
+    others: Counter[str] = Counter()
     with open_chain(config) as chain:
+        contracts = plugins.rulebook().at(chain.state, chain.tip.time_ms)
         heights = range(
             first_discarded(chain, RecoveryFile(config.data_dir).load().plans), chain.tip.height + 1
         )
-        changes = [change for height in heights for change in _restrictions(chain, height)]
-    lines = [
+        for change in (change for height in heights for change in _operations(chain, height)):
+            if everything or _is_restriction(contracts, change["operation"], change["body"]):
+                changes.append(change)
+            else:
+                others[change["operation"]] += 1
+    listed = plural(len(changes), "operation" if everything else "restriction")
+    lines = [f"{plural(len(heights), 'discarded block')} with {listed}"]
+    lines += [
         f"{when(one['time_ms'])}  {one['operation']} by {one['sender']}: {json.dumps(one['body'])}"
         for one in changes
     ]
-    summary = f"{plural(len(heights), 'discarded block')} with {plural(len(changes), 'restriction')}"
-    return Answer({"blocks": len(heights), "changes": changes}, "\n".join([summary, *lines]))
+    if others:
+        counts = ", ".join(f"{count} {name}" for name, count in sorted(others.items()))
+        lines.append(f"These operations are lost too, and --all lists them: {counts}")
+    return Answer({"blocks": len(heights), "changes": changes, "others": dict(others)}, "\n".join(lines))
 
 
-def _restrictions(chain: ChainStore, height: int) -> Iterator[dict[str, Any]]:
-    """Yield a block's successful operations that can remove rights. Raises Refused `chain.height_pruned`."""
-    contracts = plugins.rulebook().at(chain.state, chain.tip.time_ms)
+def _is_restriction(contracts: Registry, name: str, body: Any) -> bool:
+    """Return whether the loss of an operation can give somebody a right again."""
+    if name == "consent.grant":
+        return any(one["effect"] == consent.DENY for one in body["provisions"])
+    return name in ORDINARY_RESTRICTIONS or contracts.rank(Operation(name, b"")) == Rank.TAKES_RIGHTS
+
+
+def _operations(chain: ChainStore, height: int) -> Iterator[dict[str, Any]]:
+    """Yield a block's successful operations. Raises Refused `chain.height_pruned`."""
     leaves = [decoder.named("ReceiptLeaf", raw) for raw in chain.leaves(height)]
     batches = [decoder.named("Batch", raw) for raw in chain.batches(height)]
     transactions = {one["id"]: one for batch in batches for one in batch["transactions"]}
+    time_ms = chain.header(height).time_ms
     for transaction in (transactions[leaf["transaction"]] for leaf in leaves if leaf["code"] == "ok"):
         for operation in transaction["operations"]:
-            if contracts.rank(Operation(operation["name"], b"")) == Rank.TAKES_RIGHTS:
-                yield {
-                    "height": height,
-                    "time_ms": chain.header(height).time_ms,
-                    "sender": transaction["sender"],
-                    "operation": operation["name"],
-                    "body": operation["body"],
-                }
+            yield {
+                "height": height,
+                "time_ms": time_ms,
+                "sender": transaction["sender"],
+                "operation": operation["name"],
+                "body": operation["body"],
+            }

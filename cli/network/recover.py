@@ -128,9 +128,14 @@ async def _approve(node: _Node, without: Sequence[str], from_image: bool) -> Sta
         }
         return {reason: names for reason, names in found.items() if names}
 
+    count = len((await node.status(lambda section: True))["validators"])
+
+    def lacks_quorum(section: Status) -> bool:
+        return bool(count - len(section["absent"]) < section["quorum"])
+
     def is_settled(section: Status) -> bool:
-        is_known = section["halted"] or section["latest"] is not None or not section["absent"]
-        return is_known and not awaited(section)
+        has_recovered = section["latest"] is not None and not lacks_quorum(section)
+        return (section["halted"] or has_recovered or not section["absent"]) and not awaited(section)
 
     status = await node.status(is_settled)
     section = status["recovery"]
@@ -142,7 +147,7 @@ async def _approve(node: _Node, without: Sequence[str], from_image: bool) -> Sta
             "recovery.incomplete", "; ".join(f"{', '.join(names)}: {why}" for why, names in waiting.items())
         )
     if not section["halted"]:
-        if section["latest"] is None:
+        if section["latest"] is None or lacks_quorum(section):
             raise Refused("recovery.not_needed", str(status["reason"]) or "the chain is running")
         return status
     return await node.request(
@@ -154,7 +159,11 @@ async def _approve(node: _Node, without: Sequence[str], from_image: bool) -> Sta
 
 
 async def _confirm(node: _Node) -> Status:
-    status = await node.status(lambda section: section["latest"] is not None and not section["unheard"])
+    status = await node.status(
+        lambda section: section["latest"] is not None and not (section["unheard"] or section["problem"])
+    )
+    if problem := status["recovery"]["problem"]:
+        raise Refused("recovery.refused", f"the recovery is not complete: {problem}")
     if status["recovery"]["latest"] is None:
         raise Refused("recovery.refused", "this node knows of no completed recovery")
     if not status["recovery"]["confirmation_due"]:

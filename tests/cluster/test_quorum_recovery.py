@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -20,6 +21,8 @@ from consilium.node.membership.genesis import ceremony
 from consilium.node.stores.disk import request_staging
 from consilium.testkit.cluster import processes
 from consilium.testkit.local_cluster import LocalCluster
+from scripts import _portal
+from tests.architecture.rules import PROJECT
 from tests.cluster.founded_network import WITHIN_S, command, founded, session_at, wait_healthy
 from tests.cluster.newcomers import until_base
 from tests.cluster.test_deployed_network import NAMES, import_chart, permit
@@ -76,7 +79,7 @@ class Operators:
 
     async def restore(self, names):
         for name in names:
-            self.network.kill(name)
+            await self.type(name, "systemctl stop consilium")
         for name in names:
             shutil.rmtree(self.network.folders[name])
         await asyncio.gather(*(self.follow(name, RECOVER) for name in names))
@@ -180,15 +183,25 @@ async def test_two_and_then_three_institutions_restore_backups_and_continue(netw
 
     # Three institutions restore older backups, while the only member that holds a later revocation is offline.
     await command("consent", "revoke", consent, "--node", west, *wallet)
+    denial = ("consent", "grant", "--node", west, *wallet, "--grantee", "south", "--deny", "--yes")
+    denied = (await command(*denial))["consent"]
     height = (await operators.until("west", bool))["height"]
     await operators.until("east", lambda now: now["height"] >= height)
     network.kill("east")
+    for name in NAMES[1:3]:
+        network.kill(name)
+    await operators.until("west", lambda now: len(now["recovery"]["absent"]) == 3)
+    assert "recovery.not_needed" in await attempt("network", "recover", west, "--timeout", "1"), (
+        "the first recovery is no answer while the others are still restoring"
+    )
     await operators.restore(NAMES[:3])
     await operators.until(
         "west", lambda now: now["recovery"]["halted"] and now["recovery"]["absent"] == ["east"]
     )
     assert "east: not connected" in await attempt("network", "recover", west, "--timeout", "1")
-    for name in NAMES[:3]:
+    await operators.follow("west", RECOVER, 1, " --without east")
+    assert "is not complete" in await attempt("network", "recover", west, "--confirm", "--timeout", "1")
+    for name in NAMES[1:3]:
         await operators.follow(name, RECOVER, 1, " --without east")
     for name in NAMES[:3]:
         status = await operators.until(name, lambda now: now["healthy"] and now["recovery"]["warning"])
@@ -202,9 +215,12 @@ async def test_two_and_then_three_institutions_restore_backups_and_continue(netw
     await asyncio.to_thread(network.running.pop("east").wait, WITHIN_S)
     assert "recovery.diverged" in (folders["east"] / processes.LOG_FILE).read_text()
     assert "recovery.diverged" in await operators.type("east", "consilium doctor node")
+    everything = await command("network", "lost-changes", folders["east"], "--all")
     listed = await operators.follow("east", DIVERGED)
-    assert "consent.revoke" in listed
-    assert consent in listed
+    assert re.search(f"consent.revoke .*{consent}", listed)
+    assert re.search(f"consent.grant .*{denied}", listed)
+    grants = [one for one in everything["changes"] if one["operation"] == "consent.grant"]
+    assert f"{len(grants) - 1} consent.grant" in listed, "the lost permits are only counted"
     await command("consent", "revoke", consent, "--node", west, *wallet)
     await wait_healthy(folders["east"])
 
@@ -225,8 +241,20 @@ async def test_two_and_then_three_institutions_restore_backups_and_continue(netw
     await permit(folders["east"], bob, "north")
     assert len(json.loads(await read(bob))["records"]) == 3
     async with session_at(folders["east"]) as session:
-        for receipt in (old_receipt, await session.rpc.state_receipt(key)):
-            verify_receipt(receipt, genesis)
+        receipts = (old_receipt, await session.rpc.state_receipt(key))
+    for receipt in receipts:
+        verify_receipt(receipt, genesis)
+    assert await verified_in_browser(receipts, west / "genesis.json", tmp_path) == [key.hex()] * 2
+
+
+async def verified_in_browser(receipts, genesis, scratch):
+    """Return the state key that the browser's verifier reads from each receipt."""
+    entries = [{"genesis": "own", "trusted": None, "receipt": one.hex()} for one in receipts]
+    file = scratch / "receipts.json"
+    file.write_text(json.dumps({"genesis": {"own": genesis.read_text()}, "receipts": entries}))
+    script = (PROJECT / "tests/web/receipts.mjs", PROJECT / "web/receipt.js", file, "1000000")
+    process = await asyncio.create_subprocess_exec(_portal.node(), *script, stdout=asyncio.subprocess.PIPE)
+    return [one["proves"]["key"] for one in json.loads((await process.communicate())[0])]
 
 
 async def attempt_text(*words):
