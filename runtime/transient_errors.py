@@ -8,8 +8,10 @@ from consilium.ledger.errors import Refused
 
 AREAS: Final = frozenset({"custodian", "mempool", "quota", "rpc", "vault"})
 """The error code prefixes that count as transient."""
+CODES: Final = frozenset({"recovery.unconfirmed"})
+"""The transient errors with other prefixes."""
 
 
 def is_transient_error(refusal: Refused) -> bool:
     """Return whether an error is transient."""
-    return refusal.code.partition(".")[0] in AREAS
+    return refusal.code.partition(".")[0] in AREAS or refusal.code in CODES

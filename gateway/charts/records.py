@@ -39,7 +39,7 @@ OPENING_S: Final = 20.0
 """The timeout for the access decision and the custodians' responses."""
 REPAIR_WAIT_S: Final = 1.0
 """How long to wait for the repair of an older record's envelope. A new record gets longer to be copied."""
-OUTAGES: Final = ("rpc.", "custodian.stale")
+OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed")
 """Prefixes of the errors of a custodian that may answer the next request."""
 
 Read = tuple[Opened, tuple[bytes, int] | None]

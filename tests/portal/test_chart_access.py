@@ -12,9 +12,11 @@ import pytest
 from playwright.async_api import Locator, Page
 
 from consilium import sdk
+from consilium.client.crypto.envelope import envelope_digest
 from consilium.client.operations.consent import representation
 from consilium.client.operations.network import governance
 from consilium.client.operations.network.history import events_of
+from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import accounting
 from consilium.contracts.network import ballot
@@ -294,3 +296,24 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
             await retry.evaluate_all("(buttons) => buttons.forEach((button) => button.click())")
             await retry.or_(loaded).first.wait_for()
         await section(page, "immunizations.current").get_by_text("None recorded in the general").wait_for()
+
+
+async def test_a_chart_says_that_a_lost_record_is_missing(consilium_cluster, visitor, monkeypatch) -> None:
+    cluster, lee = consilium_cluster, Wallet.create("Dr Lee", "practitioner")
+    await import_chart(cluster, allergy("Penicillin"))
+    await grant_general(cluster)
+
+    async def lose(_, envelopes):
+        return [envelope_digest(one) for one in envelopes]
+
+    with monkeypatch.context() as patched:
+        patched.setattr(RpcClient, "put_envelopes", lose)
+        await write_record(cluster, HOSPITAL, allergy("Latex"))
+    await cluster.wait_level()
+    patient = await visitor.somebody_else()
+    await patient.log_in(cluster, cluster.patient.wallet)
+    async with endpoint_with(cluster, CLINIC, lee):
+        await open_chart(visitor, cluster)
+        for page in (patient.page, visitor.page):
+            await page.get_by_text("Penicillin").first.wait_for()
+            await page.get_by_text("This chart may be incomplete").wait_for()

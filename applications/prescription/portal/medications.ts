@@ -14,7 +14,7 @@ import { readSlip } from "./slip.js";
 import { became, isOpen, left } from "./words.js";
 
 /** With these errors the institution that keeps the prescription does not respond, and the patient can still show its code. */
-const UNREACHABLE = new Set(["custodian.stale", "letters.not_here"]);
+const UNREACHABLE = new Set(["custodian.stale", "letters.not_here", "recovery.unconfirmed"]);
 const CONTAINED_ID = "prescribed-medication";
 
 /** A kept prescription. `refusal` says why nobody can fill it, although it exists. */

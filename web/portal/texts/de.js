@@ -483,6 +483,7 @@ export default {
   "refused.transaction.unknown_operation": "Das kann dieses Netzwerk noch nicht: Seine Krankenhäuser müssen es erst einschalten. Es hat sich nichts geändert.",
   "refused.letters.wrong_answer": { one: "Das ist nicht der Code. Sie haben noch einen Versuch.", other: "Das ist nicht der Code. Sie haben noch {count} Versuche." },
   "refused.custodian.stale": "Im Moment antworten zu wenige Krankenhäuser des Netzwerks. Darum wird nichts herausgegeben. Versuchen Sie es in ein paar Minuten noch einmal.",
+  "refused.recovery.unconfirmed": "Das Netzwerk wurde nach einem Ausfall wiederhergestellt. Unterlagen lassen sich erst öffnen, wenn die Krankenhäuser ihre letzten Änderungen geprüft haben. Versuchen Sie es später noch einmal.",
   "refused.letters.not_here": "Das ist gerade nicht zu finden. Versuchen Sie es später noch einmal. Kam es über einen Link, bitten Sie um einen neuen.",
   "refused.letters.locked": "Der Code war zu oft falsch, deshalb öffnet dieser Link nichts mehr. Bitten Sie um einen neuen.",
   "refused.guest.bad_link": "Dieser Link ist nicht vollständig. Öffnen Sie ihn noch einmal aus der Nachricht, oder scannen Sie den Code noch einmal.",

@@ -483,6 +483,7 @@ export default {
   "refused.transaction.unknown_operation": "This network cannot do that yet: its hospitals have to switch it on first. Nothing was changed.",
   "refused.letters.wrong_answer": { one: "This is not the passcode. You have one more try.", other: "This is not the passcode. You have {count} more tries." },
   "refused.custodian.stale": "Too few hospitals in the network are responding, so records cannot be opened. Try again in a few minutes.",
+  "refused.recovery.unconfirmed": "The network was restored after an outage. No records can be opened until the hospitals have checked their recent changes. Try again later.",
   "refused.letters.not_here": "What you asked for cannot be found at the moment. Try again later. If it came by a link, ask for another one.",
   "refused.letters.locked": "This link is locked because the wrong passcode was entered too often. Ask the sender for another one.",
   "refused.guest.bad_link": "This link is incomplete. Open it again from the message, or scan the code again.",

@@ -276,6 +276,16 @@ async def test_a_chart_is_not_shown_as_empty_if_its_custodians_are_down(care: Me
     assert await code_of(charts.open(FhirRequester(care.south), care.petra.identity)) == "gateway.unreachable"
 
 
+async def test_a_chart_opens_as_soon_as_a_recovery_is_confirmed(care: MemoryNetwork) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    charts, asker = charts_of(care), FhirRequester(care.south)
+    care.rpc.fail["release"] = [Refused("recovery.unconfirmed")]
+    assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.unreachable"
+    chart = await charts.open(asker, care.petra.identity)
+    assert ([one.type for one in chart], chart.is_incomplete) == (["Patient", "Condition"], False)
+
+
 async def test_a_token_for_one_patient_opens_no_other(care: MemoryNetwork) -> None:
     await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south, patient=bytes(16))
