@@ -38,9 +38,13 @@ def token_passphrase(config: Config, *, create: bool = False) -> str:
     except ImportError:
         raise Refused("wallet.no_token", "the library is missing; install `consilium[pkcs11]`") from None
     pin = read_secret(config.folder / section.pkcs11_pin_file) if section.pkcs11_pin_file else _pin_variable()
+    # A process can initialise a library only once, so all paths to it must have one spelling.
+    library = (
+        os.path.realpath(section.pkcs11_module) if "/" in section.pkcs11_module else section.pkcs11_module
+    )
     try:
         with _LOGIN:
-            token = pkcs11.lib(section.pkcs11_module).get_token(token_label=section.pkcs11_token)
+            token = pkcs11.lib(library).get_token(token_label=section.pkcs11_token)
             with token.open(user_pin=pin, rw=create) as session:
                 key = _key(session, section.pkcs11_key, create=create)
                 return bytes(key.sign(MESSAGE, mechanism=pkcs11.Mechanism.SHA256_HMAC)).hex()

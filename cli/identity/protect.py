@@ -20,6 +20,7 @@ from consilium.config.layout import CONFIG_FILE, PASSPHRASE_FILE, wallet_path
 from consilium.config.loader import Config
 from consilium.config.pkcs11_token import token_passphrase
 from consilium.config.sections import CustodianSection
+from consilium.ledger.errors import Refused
 from consilium.runtime import files
 from consilium.runtime.hardening import PIN_VARIABLE
 
@@ -77,7 +78,7 @@ def protect(
         passphrase_file=PASSPHRASE_FILE if in_folder else "",
         passphrase_command=command or [],
         passphrase_command_timeout_s=config.custodian.passphrase_command_timeout_s,
-        pkcs11_module=module,
+        pkcs11_module=str(Path(module).absolute()) if "/" in module else module,
         pkcs11_token=token,
         pkcs11_key=key,
         pkcs11_pin_file=str(pin_file.resolve()) if module and pin_file else "",
@@ -100,4 +101,10 @@ def _new_passphrase(config: Config, wanted: CustodianSection) -> str:
         return token_passphrase(changed, create=True)
     if wanted.passphrase_file and not (config.folder / wanted.passphrase_file).exists():
         files.create_secret(config.folder / wanted.passphrase_file, secrets.token_hex(PASSPHRASE_BYTES))
-    return sources.wallet_passphrase(changed)
+    secret = sources.wallet_passphrase(changed)
+    if wanted.passphrase_command and sources.wallet_passphrase(changed) != secret:
+        raise Refused(
+            "wallet.command_failed",
+            f"{wanted.passphrase_command[0]} prints something else each time, so the wallet could not be opened again",
+        )
+    return secret

@@ -75,6 +75,13 @@ def test_a_command_replaces_the_file_for_commands_and_for_a_running_process(fold
     assert node_config(folder).custodian.passphrase_command == []
 
 
+def test_a_command_whose_output_varies_changes_nothing(folder):
+    done = consilium("keys", "protect", folder, "--", "sh", "-c", "echo the secret of request $$")
+    assert "sh prints something else each time" in " ".join(done.output.split())
+    assert wallet_passphrase(node_config(folder)) == FIRST
+    wallets.load(folder / "institution.wallet", FIRST)
+
+
 @pytest.mark.parametrize(
     ("command", "timeout_s", "problem"),
     [
@@ -130,7 +137,9 @@ def test_a_copy_of_the_folder_does_not_open_without_the_token(folder, tmp_path):
     protect = ["keys", "protect", folder, "--pkcs11-module", SOFTHSM, "--pkcs11-token", "west"]
     assert run(own, *protect).returncode == 0
     assert not (folder / "passphrase").exists()
+    protect[protect.index(SOFTHSM)] = os.path.relpath(SOFTHSM)
     assert run(own, *protect, "--pkcs11-key", "second").returncode == 0
+    assert Path(node_config(folder).custodian.pkcs11_module).is_absolute()
     assert run(own, "database", "check", folder).returncode == 0
     show = ["keys", "show", folder / "institution.wallet"]
     assert "identity" in json.loads(run(own, *show).stdout)
