@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded, write_atomically
@@ -29,6 +32,7 @@ class BackupStatus(msgspec.Struct, frozen=True):
         verified: The id of the newest backup that passed verification.
         verified_ms: When that backup was taken, so that verifying an old backup again does not make it look recent.
         damaged: The names of the objects that the last verification found damaged or missing.
+        keys: The `keys_digest` of the newest backup.
     """
 
     newest: str = ""
@@ -36,6 +40,7 @@ class BackupStatus(msgspec.Struct, frozen=True):
     verified: str = ""
     verified_ms: int = 0
     damaged: tuple[str, ...] = ()
+    keys: str = ""
 
 
 def read_status(data_dir: Path) -> BackupStatus:
@@ -66,6 +71,23 @@ def overdue(since_ms: int | None, now_ms: int) -> str:
     if since_ms is None or now_ms - since_ms <= OVERDUE_MS:
         return ""
     return f"a backup is overdue: none from the last {OVERDUE_MS // HOUR_MS} hours has been verified"
+
+
+def keys_digest(config: Config) -> str:
+    """Return a digest of the wallet file and the node key file. It skips a file that cannot be read."""
+    digest = hashlib.sha256()
+    for path in (wallet_path(config), config.key_path):
+        with suppress(Refused):
+            digest.update(hashlib.sha256(read_bounded(path, BYTES_MAX)).digest())
+    return digest.hexdigest()
+
+
+def lacks_keys(config: Config) -> str:
+    """Return a warning if the wallet or the node key has changed since the newest backup, or an empty string."""
+    saved = read_status(config.data_dir).keys if config.backup.target else ""
+    if not saved or saved == keys_digest(config):
+        return ""
+    return "a backup is overdue: the wallet or the node key has changed since the newest one"
 
 
 def update_status(data_dir: Path, **changes: object) -> None:

@@ -26,8 +26,9 @@ def recovery(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets))
 def backups(node: Examined) -> Iterator[Finding]:
-    """If backups are configured, a backup from the last 26 hours has been verified."""
-    if reason := backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms()):
+    """If backups are configured, a backup from the last 26 hours has been verified, and the newest has the keys."""
+    overdue = backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms())
+    if reason := overdue or backup_status.lacks_keys(node.config):
         command = shell_command(["consilium", "backup", "create", node.folder, "--verify"])
         yield Finding("backup.overdue", reason, command)
 

@@ -321,6 +321,8 @@ def summary(value: Mapping[str, Any]) -> str:
             condition += "; still scanning for credentials that expire soon"
     if value.get("replication", {}).get("overdue"):
         condition += f"; {value['replication']['note']}"
+    if shares := value.get("repair", {}).get("warning"):
+        condition += f"; {shares}"
     if waiting := value.get("review", {}).get("open"):
         condition += f"; open review items: {waiting}"
     if stuck := value.get("pending_writes", {}).get("stuck"):

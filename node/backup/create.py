@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.appkit import plugins
-from consilium.config.backup_status import read_status, update_status
+from consilium.config.backup_status import keys_digest, read_status, update_status
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config
@@ -68,7 +68,9 @@ def set_up(config: Config, database: Database, target: str, recovery_key: Path) 
             on_failure.pop_all()
             keys.save_backup_key(config.folder / config.backup.key_file, repository.keys)
             if not repository.backups():
-                update_status(config.data_dir, newest="", newest_ms=0, verified="", verified_ms=0, damaged=())
+                update_status(
+                    config.data_dir, newest="", newest_ms=0, verified="", verified_ms=0, damaged=(), keys=""
+                )
         change_config(config.folder / CONFIG_FILE, {"backup.target": target})
     return is_new
 
@@ -101,6 +103,7 @@ def create_backup(
             height = tip_of(chain).height
             definitions = tables.save_tables(writer, snapshot, schemas)
             reading.close()  # An open snapshot keeps the database from reclaiming space.
+            saved_keys = keys_digest(config)
             folders.save_files(writer, config, owners)
             stores.save_vault(writer, vault, owners)
             stores.save_shares(writer, shares, owners)
@@ -118,7 +121,7 @@ def create_backup(
             repository.seal(definitions),
         )
         repository.write(manifest_name(number), manifest)
-        update_status(config.data_dir, newest=str(number), newest_ms=time_ms)
+        update_status(config.data_dir, newest=str(number), newest_ms=time_ms, keys=saved_keys)
         key_store.destroy_other_copies(repository, copy, segment)
         journal.prune(repository, segment)
         database.keys.forget_destroyed(destroyed)

@@ -59,6 +59,7 @@ class BackupService:
         self._is_current: Callable[[], bool] = lambda: False
         self._verified_ms = 0
         self._covered_ms: int | None = None
+        self._lacks_keys = ""
         self._shipped_s = monotonic_s()
         self._reconfigured = asyncio.Event()
 
@@ -81,10 +82,11 @@ class BackupService:
     def status(self) -> dict[str, Any]:
         """Return the `backup` section of `NodeApi.status`."""
         is_configured = bool(self._config.backup.target)
+        overdue = backup_status.overdue(self._covered_ms if is_configured else None, wall_ms())
         return {
             "configured": is_configured,
             "verified_ms": self._verified_ms or None,
-            "warning": backup_status.overdue(self._covered_ms if is_configured else None, wall_ms()),
+            "warning": overdue or self._lacks_keys,
         }
 
     async def watch_status(self) -> None:
@@ -172,11 +174,13 @@ class BackupService:
     def _read_status(self) -> None:
         self._verified_ms = backup_status.read_status(self._config.data_dir).verified_ms
         self._covered_ms = backup_status.verified_or_configured_ms(self._config)
+        self._lacks_keys = backup_status.lacks_keys(self._config)
 
     def _create(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
         from consilium.node.backup.create import create_backup
 
         result = create_backup(config, self._open_database(), self._stores, wall_ms, progress)
+        self._read_status()
         _log.info("backup.created", backup=result["backup"], bytes=result["bytes_written"])
         return result
 

@@ -13,7 +13,7 @@ from consilium.runtime.clock import wall_ms
 
 
 @pytest.mark.integration
-def test_a_backup_is_overdue_26_hours_after_the_setup_or_the_last_verified_one(sick, tmp_path):
+def test_a_backup_is_overdue_after_26_hours_or_a_change_of_keys(sick, tmp_path):
     def reports():
         service = BackupService(sick.config, None, None)
         service._read_status()
@@ -27,6 +27,11 @@ def test_a_backup_is_overdue_26_hours_after_the_setup_or_the_last_verified_one(s
     long_ago_ms = wall_ms() - 27 * backup_status.HOUR_MS
     os.utime(sick.folder / "backup.key", (long_ago_ms / 1000,) * 2)
     assert reports() == (["backup.overdue"], True)
+    sick.type(sick.findings()[0].command)
+    assert reports() == ([], False)
+    (tmp_path / "secret").write_text("a secret of the manager\n")
+    sick.type(f"consilium keys protect {sick.folder} -- cat {tmp_path / 'secret'}")
+    assert reports() == (["backup.overdue"], True), "the backup has the wallet as it was before"
     sick.type(sick.findings()[0].command)
     assert reports() == ([], False)
     backup_status.update_status(sick.config.data_dir, verified_ms=long_ago_ms)

@@ -20,3 +20,9 @@ def test_only_an_overdue_shortfall_is_reported(overdue: bool) -> None:
     found = [(one.code, one.detail) for one in records.replication(node)]
     assert found == [("records.under_replicated", NOTE)] * overdue
     assert summary(node.status).endswith(NOTE) == overdue
+
+
+def test_the_status_line_reports_missing_key_shares() -> None:
+    status = {"name": "west", "height": 3, "validators": [], "healthy": True}
+    warning = "9 key shares are missing"
+    assert summary(status | {"repair": {"warning": warning}}).endswith(f"healthy; {warning}")
