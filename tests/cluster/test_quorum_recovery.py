@@ -183,8 +183,8 @@ async def test_two_and_then_three_institutions_restore_backups_and_continue(netw
 
     # Three institutions restore older backups, while the only member that holds a later revocation is offline.
     await command("consent", "revoke", consent, "--node", west, *wallet)
-    denial = ("consent", "grant", "--node", west, *wallet, "--grantee", "south", "--deny", "--yes")
-    denied = (await command(*denial))["consent"]
+    denial = ("consent", "grant", "--node", west, *wallet, "--grantee", "south", "--deny")
+    denied = (await command(*denial, "--until", "30d", "--yes"))["consent"]
     height = (await operators.until("west", bool))["height"]
     await operators.until("east", lambda now: now["height"] >= height)
     network.kill("east")
