@@ -7,7 +7,6 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -33,6 +32,7 @@ class Builder:
     """The resources that have been converted so far.
 
     Attributes:
+        made: The resources. The `place` of each is its type.
         patient: The Reference to the document's patient, once there is one.
         visit: The header's encounter, if it has a time.
         encounter: The Reference to the Encounter that was converted from `visit`, once there is one.
@@ -61,8 +61,9 @@ class Builder:
         kind, value = value["resourceType"], _pruned(value)
         key = (value.get("identifier") or _pruned(_lasting(value)), _pruned(list(identity)))
         name = f"{kind} {msgspec.json.encode(key).decode()}"
-        self._repeats[name] += 1
-        url = resource_urn(self._base, name, self._repeats[name])
+        first = resource_urn(self._base, name, 1)
+        self._repeats[first] += 1
+        url = resource_urn(self._base, name, self._repeats[first])
         # The Patient stays unlabelled, because every chart needs it.
         meta = {"lastUpdated": self._written, "security": [] if kind == "Patient" else list(self._labels)}
         head = _pruned({"resourceType": kind, "id": url.removeprefix("urn:uuid:"), "meta": meta})
@@ -70,7 +71,8 @@ class Builder:
         checked = check(made)
         if checked.faults:
             raise NotConvertedError(f"{checked.faults[0].path}: {checked.faults[0].reason}")
-        self.made.append(replace(made, checked=checked))
+        # The parsed form takes ten times the memory, so only the bytes are kept.
+        self.made.append(Resource(made.raw, kind, url))
         return {"reference": url}
 
     @contextmanager

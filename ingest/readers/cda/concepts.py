@@ -5,14 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.formats.fhir.oids import system_of
-from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.elements import Node, collapsed
 from consilium.ingest.readers.converted import Json
-from consilium.ledger.errors import Refused
 
 SNOMED: Final = "http://snomed.info/sct"
 HL7: Final = "http://terminology.hl7.org/CodeSystem/"
-COPIED_CHARS_MAX: Final = 12 * 1024**2
-"""The limit on the narrative that all entries of a document reference together."""
 
 _ABSENT: Final = "http://hl7.org/fhir/StructureDefinition/data-absent-reason"
 _ABSENT_REASONS: Final = {
@@ -34,13 +31,12 @@ def text(node: Node) -> str:
     target = node.source.targets.get(link.peek("value").removeprefix("#"))
     if target is None:
         return own
+    if node.source.copyable_chars <= 0:
+        link.explain("the entries reference too much text; it is kept in the section's narrative")
+        return own
     link.take("value")
     referenced = Node(node.source, target).peek_text()
-    node.source.copied_chars += len(referenced)
-    if node.source.copied_chars > COPIED_CHARS_MAX:
-        raise Refused(
-            "bundle.oversized", f"the entries reference more than {COPIED_CHARS_MAX} characters of text"
-        )
+    node.source.copyable_chars -= len(referenced)
     if referenced in own:
         return own
     return referenced if own in referenced else f"{own} {referenced}"
@@ -56,7 +52,7 @@ def concept(node: Node) -> Json:
             system = system_of(one.peek("codeSystem"))
             if system:
                 one.take("codeSystem")
-            codings.append({"system": system, "code": " ".join(code.split()), "display": display})
+            codings.append({"system": system, "code": collapsed(code), "display": display})
         else:
             texts.append(display)
     said = "; ".join(dict.fromkeys(filter(None, texts))) or next(

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from consilium.ingest.readers.cda import activities, concepts
 from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
-from consilium.ingest.readers.cda.elements import Node, Source
+from consilium.ingest.readers.cda.elements import Node, Source, collapsed
 from consilium.ingest.readers.cda.entries import convert_section
 from consilium.ingest.readers.cda.leftovers import leftovers
 from consilium.ingest.readers.cda.narrative import narrative
@@ -135,7 +135,11 @@ def _unstructured(builder: Builder, root: Node, body: Node) -> None:
         raise NotConvertedError("the body is compressed, or is not inside the document")
     try:
         is_encoded = body.peek("representation") == "B64"
-        data = base64.b64decode("".join(content.split()), validate=True) if is_encoded else content.encode()
+        data = (
+            base64.b64decode(collapsed(content).replace(" ", ""), validate=True)
+            if is_encoded
+            else content.encode()
+        )
     except (binascii.Error, ValueError):
         raise NotConvertedError("the body is not valid base64") from None
     body.take_text()

@@ -12,13 +12,27 @@ from xml.etree.ElementTree import Element
 
 TEXT: Final = ""
 """The name under which an element's character data is marked as used."""
+COPIED_CHARS_ALWAYS_ALLOWED: Final = 256 * 1024
 _TYPE: Final = "{http://www.w3.org/2001/XMLSchema-instance}type"
+_INDEXED_CHILDREN_MIN: Final = 64
+_CHUNK_CHARS: Final = 4_096
 _BLOCKS: Final = frozenset({"br", "td", "th", "tr", "item", "paragraph", "caption"})
 
 
 def local_name(name: str) -> str:
     """Return an element's or attribute's name without its namespace."""
     return name.rpartition("}")[2]
+
+
+def collapsed(text: str) -> str:
+    """Collapse white space. A long text is split in chunks, because a list of all its words takes too much memory."""
+    parts, is_gap = [], False
+    for start in range(0, len(text), _CHUNK_CHARS):
+        chunk = text[start : start + _CHUNK_CHARS]
+        if words := " ".join(chunk.split()):
+            parts.append(f" {words}" if parts and (is_gap or chunk[0].isspace()) else words)
+        is_gap = chunk[-1].isspace()
+    return "".join(parts)
 
 
 class Source:
@@ -30,8 +44,19 @@ class Source:
         self.targets = {one.attrib["ID"]: one for one in self.root.iter() if "ID" in one.attrib}
         self.used: dict[tuple[Element, str], None] = {}
         self.reasons: dict[Element, tuple[str, bool]] = {}
-        self.copied_chars = 0
-        """The length of all narrative that entries have referenced. Many entries can reference one long text."""
+        self.copyable_chars = COPIED_CHARS_ALWAYS_ALLOWED + len(text)
+        """How much more narrative the entries may reference. Many entries can reference one long text."""
+        self._indexes: dict[Element, dict[str, list[Element]]] = {}
+
+    def children(self, element: Element, name: str) -> list[Element]:
+        """Return the children with a name. A large group is indexed, because each member looks up its parent's time."""
+        if len(element) < _INDEXED_CHILDREN_MIN:
+            return [one for one in element if local_name(one.tag) == name]
+        if element not in self._indexes:
+            index = self._indexes[element] = {}
+            for one in element:
+                index.setdefault(local_name(one.tag), []).append(one)
+        return self._indexes[element].get(name, [])
 
     def forget_since(self, count: int) -> None:
         """Mark every value as unused again, except the first `count`."""
@@ -71,10 +96,10 @@ class Node:
 
     def children(self, path: str) -> list[Node]:
         """Return the descendants at a path of names such as `participant/participantRole`."""
-        found = [self]
+        found = [] if self.element is None else [self.element]
         for name in path.split("/"):
-            found = [child for one in found for child in one if child.name == name]
-        return found
+            found = [child for one in found for child in self.source.children(one, name)]
+        return [Node(self.source, one) for one in found]
 
     def child(self, path: str) -> Node:
         """Return the first descendant at a path, or an absent node."""
@@ -92,7 +117,7 @@ class Node:
 
     def peek_text(self) -> str:
         """Return the text inside the element, with white space collapsed and deleted revisions left out."""
-        return "" if self.element is None else " ".join("".join(_texts(self.element)).split())
+        return "" if self.element is None else collapsed("".join(_texts(self.element)))
 
     def take_text(self) -> str:
         """Return the text inside the element and mark it as used."""

@@ -14,6 +14,9 @@ from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import INTENTS, STATEMENTS, inner_statements, templates
 from consilium.ingest.readers.converted import Json
 
+WRAPPED_MAX: Final = 100
+"""The limit on the statements in one concern or list, each of which is compared with the others."""
+
 _SECTIONS: Final = {
     "problem": ("11450-4", "11348-0"),
     "diagnosis": ("11535-2", "46241-6", "78375-3", "29548-5", "10219-4", "10218-6", "59769-0"),
@@ -145,9 +148,12 @@ def _wrapped(builder: Builder, node: Node, context: str | None) -> list[Json]:
     if node.templates & _DIAGNOSES:
         context = "diagnosis"
         node.child("statusCode").take_all()
+    inner = inner_statements(node)
+    if len(inner) > WRAPPED_MAX:
+        raise NotConvertedError(f"it groups more than {WRAPPED_MAX} entries")
     subjects = [
         one
-        for one in inner_statements(node)
+        for one in inner
         if one.name in ("observation", "substanceAdministration")
         and one.child("code").peek("code") != "33999-4"
         and (one.name != "observation" or _is_subject(node, one))
@@ -186,10 +192,9 @@ def _organizer(builder: Builder, node: Node, kind: str | None) -> list[Json]:
             node.child("code").explain("the observations have their own codes", is_clinical=False)
             node.child("effectiveTime").explain("the observations have their own times", is_clinical=False)
         return found
-    observations = {
-        one.full_url for one in builder.made[before:] if one.value["resourceType"] == "Observation"
-    }
+    observations = {one.full_url for one in builder.made[before:] if one.place == "Observation"}
     members = [one for one in found if one["reference"] in observations]
+    others = [one for one in found if one["reference"] not in observations]
     if not members and not node.child("code").peek("code"):
         raise NotConvertedError("it has neither a code nor a result")
-    return [results.report(builder, node, members), *(one for one in found if one not in members)]
+    return [results.report(builder, node, members), *others]

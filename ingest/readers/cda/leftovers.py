@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 from xml.etree.ElementTree import Element
 
-from consilium.ingest.readers.cda.elements import TEXT, Source, local_name
+from consilium.ingest.readers.cda.elements import TEXT, Source, collapsed, local_name
 from consilium.ingest.readers.unconverted import Unconverted
 
 SEPARATE_SIBLINGS_MAX: Final = 1_000
@@ -119,10 +119,10 @@ def _values(source: Source, element: Element, *, is_deep: bool) -> Iterator[str]
         listed = " ".join(f'{key}="{value}"' for key, value in attributes.items())
         yield f"{name}({listed})"
     has_text = (element, TEXT) not in source.used
-    if has_text and (text := " ".join((element.text or "").split())):
+    if has_text and (text := collapsed(element.text or "")):
         yield text
     for child in element:
         if is_deep:
             yield from _values(source, child, is_deep=True)
-        if has_text and (text := " ".join((child.tail or "").split())):
+        if has_text and (text := collapsed(child.tail or "")):
             yield text

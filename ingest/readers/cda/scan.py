@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from consilium.formats.fhir.xml import parse, parser_for
+from consilium.ingest.readers.cda.statements import STATEMENTS
 from consilium.ledger.errors import Refused
 
 NAMESPACE: Final = "urn:hl7-org:v3"
@@ -24,9 +25,16 @@ NODE_BYTES_MIN: Final = 12
 NODES_ALWAYS_ALLOWED: Final = 10_000
 ENTRY_NODES: Final = 5
 """An entry counts as this many nodes, because each becomes a resource or a report."""
+STATEMENT_BYTES_MIN: Final = 240
+"""Real documents have over 500 bytes for each statement or section. Each may become a resource, or part of one."""
+STATEMENTS_ALWAYS_ALLOWED: Final = 200
+ATTRIBUTES_MAX: Final = 100
+NAME_CHARS_MAX: Final = 200
+"""The limit on a name with its namespace, of which the parser keeps a copy for every distinct name."""
 DEPTH_MAX: Final = 100
 """The deepest real documents nest about forty levels."""
 
+_SHOWN_LEVELS: Final = 6
 _STRICTER: Final = {"R": 1, "V": 2}
 _PRIVACY: Final = re.compile(r"2\.16\.840\.1\.113883\.3\.3251\.1\..*")
 """Matches the DS4P templates that label an entry or section."""
@@ -47,14 +55,23 @@ class CdaScanResult:
 
 def scan(text: bytes) -> CdaScanResult:
     """Scan a UTF-8 document. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
-    scanner = _Scanner(min(NODES_MAX, NODES_ALWAYS_ALLOWED + len(text) // NODE_BYTES_MIN))
-    parse(parser_for(scanner.begin, scanner.end), text)
+    scanner = _Scanner(len(text))
+    try:
+        parse(parser_for(scanner.begin, scanner.end), text)
+    except Refused as refusal:
+        if not scanner.path:
+            raise
+        place = "/".join(f"{name:.40}" for name in scanner.path[-_SHOWN_LEVELS:])
+        raise Refused(refusal.code, f"{refusal.detail}, in the element {place}") from None
     return scanner.found
 
 
 class _Scanner:
-    def __init__(self, nodes_max: int) -> None:
-        self._nodes_max = nodes_max
+    def __init__(self, size_bytes: int) -> None:
+        self._nodes_max = min(NODES_MAX, NODES_ALWAYS_ALLOWED + size_bytes // NODE_BYTES_MIN)
+        self._statements_max = STATEMENTS_ALWAYS_ALLOWED + size_bytes // STATEMENT_BYTES_MIN
+        self._statements = 0
+        self.path: list[str] = []
         self.found = CdaScanResult()
         self._count = 0
         self._open: list[bool] = []
@@ -62,18 +79,11 @@ class _Scanner:
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
         space, _, local = name.rpartition("|")
-        self._count += (ENTRY_NODES if local == "entry" else 1) + len(attributes)
         if not self._open and (space, local) != (NAMESPACE, ROOT):
             raise Refused(
                 "bundle.not_xml", f"{local:.40} is not a ClinicalDocument in the namespace {NAMESPACE}"
             )
-        if self._count > self._nodes_max:
-            raise Refused(
-                "bundle.oversized",
-                f"the document has more than {self._nodes_max} elements and attributes, the limit for its size",
-            )
-        if len(self._open) == DEPTH_MAX:
-            raise Refused("bundle.too_deep", f"the document nests more than {DEPTH_MAX} levels deep")
+        self._check_limits(name, local, attributes)
         code = attributes.get("code", "")
         if local == "confidentialityCode" and code in _STRICTER:
             known = _STRICTER.get(self.found.confidentiality, 0)
@@ -85,6 +95,28 @@ class _Scanner:
         elif local == "value" and attributes.get("codeSystem") == _SENSITIVITIES and any(self._open):
             self.found.sensitivities.update(_CODE.findall(code)[:1])
         self._open.append(False)
+        self.path.append(local)
 
     def end(self, name: str) -> None:
         self._open.pop()
+        self.path.pop()
+
+    def _check_limits(self, name: str, local: str, attributes: dict[str, str]) -> None:
+        self._count += (ENTRY_NODES if local == "entry" else 1) + len(attributes)
+        if self._count > self._nodes_max:
+            raise Refused(
+                "bundle.oversized",
+                f"the document has more than {self._nodes_max} elements and attributes, the limit for its size",
+            )
+        self._statements += local in STATEMENTS or local == "section"
+        if self._statements > self._statements_max:
+            raise Refused(
+                "bundle.oversized",
+                f"the document has more than {self._statements_max} statements and sections, the limit for its size",
+            )
+        if len(attributes) > ATTRIBUTES_MAX:
+            raise Refused("bundle.oversized", f"{local:.40} has more than {ATTRIBUTES_MAX} attributes")
+        if max(map(len, (name, *attributes))) > NAME_CHARS_MAX:
+            raise Refused("bundle.oversized", f"a name and its namespace exceed {NAME_CHARS_MAX} characters")
+        if len(self._open) == DEPTH_MAX:
+            raise Refused("bundle.too_deep", f"the document nests more than {DEPTH_MAX} levels deep")

@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from consilium.ingest.readers.cda.elements import collapsed
 from consilium.ingest.readers.cda.reader import ClinicalDocuments
 from consilium.ingest.readers.content import in_memory
 from consilium.ledger.errors import Refused
@@ -283,7 +284,18 @@ def test_the_narrative_stays_text():
     )
 
 
-@pytest.mark.parametrize("filler", ["<a/>", '<a b="some value" c="d"/>', "<entry><act>x</act></entry>"])
+@pytest.mark.parametrize(
+    "filler",
+    [
+        "<a/>",
+        '<a b="some value" c="d"/>',
+        "<entry><act>x</act></entry>",
+        '<entry><observation><code code="1"/></observation></entry>'.ljust(110),
+        f"<entry><act><text>{'ab ' * 150_000}</text></act></entry>",
+        f'<a xmlns="{"u" * 20_000}">' + "".join(f"<a{at}/>".ljust(20) for at in range(20_000)) + "</a>",
+    ],
+    ids=["elements", "attributes", "acts", "results", "words", "namespace"],
+)
 def test_memory_stays_within_twenty_times_the_document(filler):
     text = document([section("2.9", "51847-2", "Plan", filler * (512 * 1024 // len(filler)))])
     read(document())
@@ -296,6 +308,33 @@ def test_memory_stays_within_twenty_times_the_document(filler):
         assert tracemalloc.get_traced_memory()[1] < 20 * len(text)
     finally:
         tracemalloc.stop()
+
+
+def test_references_to_too_much_narrative_are_reported():
+    entry = (
+        '<entry><observation><code code="1"/><text><reference value="#long"/></text></observation></entry>'
+    )
+    text = document([section("2.3.1", "30954-2", "Results", entry * 10)])
+    resources, missing = read(
+        text.replace("see the entries", f'<content ID="long">{"a" * 100_000}</content>')
+    )
+    noted = ["note" in one for one in resources if one["resourceType"] == "Observation"]
+    assert noted == [True] * 4 + [False] * 6
+    assert [one.value for one in missing] == ['reference(value="#long")'] * 6
+
+
+@pytest.mark.parametrize("shift", range(4))
+def test_white_space_is_collapsed_across_chunks(shift):
+    text = "x" * shift + "ab \n" * 3_000 + " " * 9_000 + "end "
+    assert collapsed(text) == " ".join(text.split())
+
+
+def test_a_large_panel_gives_its_time_to_every_result():
+    head, rest = result(5).split("<component>")
+    member = "<component>" + rest.removesuffix("</organizer></entry>")
+    untimed = member.replace('<effectiveTime value="20220105083000+0100"/>', "")
+    found, _ = convert("Observation", f"{head}{untimed * 70}</organizer></entry>")
+    assert [one["effectiveDateTime"] for one in found] == ["2022-01-05T08:30:00+01:00"] * 70
 
 
 def test_a_value_beside_a_null_flavor_is_a_placeholder():

@@ -184,6 +184,13 @@ def test_bad_documents_are_refused(text, code):
     assert refusal.value.code == code
 
 
+def test_a_refusal_names_the_element():
+    with pytest.raises(
+        Refused, match=r"line \d+ column \d+: .* in the element .*organizer/component/observation"
+    ):
+        read(document().replace("Hemoglobin", "A & B"))
+
+
 def test_elements_are_bounded(monkeypatch):
     monkeypatch.setattr("consilium.ingest.readers.cda.scan.NODES_MAX", 50)
     with pytest.raises(Refused, match="more than 50 elements"):

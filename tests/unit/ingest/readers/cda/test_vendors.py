@@ -83,7 +83,7 @@ def check(raw):
     values = [json.loads(one.raw, parse_float=Decimal) for one in found.items]
     resources = [one for one in values if one["resourceType"] not in ("DocumentReference", "Composition")]
     output = [leaf for one in resources for leaf in leaves(one)]
-    dates = {one[:10].replace("-", "") for _, one in output if re.match(r"\d{4}(-|$)", str(one))}
+    dates = {str(one)[:10].replace("-", "") for _, one in output if re.match(r"\d{4}(-|$)", str(one))}
     numbers = {
         Decimal(one) for _, one in output if isinstance(one, int | Decimal) and not isinstance(one, bool)
     }
