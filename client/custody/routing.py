@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from typing import Final
 
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.proxy import ProxyClient
@@ -12,6 +13,21 @@ from consilium.contracts.records import records
 
 EpochId = tuple[bytes, int]
 """A compartment's id and an epoch number."""
+_LOCAL_FAULTS: Final = (
+    "custodian.disabled",
+    "custodian.no_conditions",
+    "custodian.no_share",
+    "custodian.not_ours",
+    "sealing.",
+    "vault.damaged",
+    "vault.unavailable",
+    "vault.unknown",
+)
+
+
+def is_local_fault(code: str) -> bool:
+    """Return whether an error means that one custodian lacks data that the record's other custodians may have."""
+    return code.startswith(_LOCAL_FAULTS)
 
 
 def relayed(clients: Sequence[RpcClient]) -> dict[bytes, int]:
@@ -42,14 +58,15 @@ async def further_custodians(
 ) -> list[RpcClient]:
     """Return clients that reach, through the session's node, the custodians that a caller did not name.
 
-    `answered` has the share indexes that have answered for each epoch that is still below its threshold.
+    `answered` has the share indexes that have answered for each epoch that is still below its threshold. A direct
+    client that released nothing has no known index, so its institution may be asked a second time.
     """
     known = relayed(asked)
     lacking = {
         custodian: None
         for place, epoch in (await _epochs(session, answered)).items()
         for index, custodian in enumerate(epoch.custodians, 1)
-        if index not in answered[place] and custodian not in known
+        if len(epoch.custodians) > 1 and index not in answered[place] and custodian not in known
     }
     entries = await session.states(identities.IDENTITIES, list(lacking)) if lacking else []
     return [

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from consilium.cli.main import app
 from consilium.client.crypto.envelope import HeaderFields
-from consilium.client.operations.charts import access, files
+from consilium.client.operations.charts import access, files, own_records
 from consilium.client.operations.network import governance
 from consilium.client.operations.records import durability, records
 from consilium.client.wallet import Wallet
@@ -115,6 +115,35 @@ async def test_records_survive_a_custodian_that_is_down_and_a_wiped_vault(tmp_pa
         await cluster.wait_level()
         assert len((await enrolled(cluster))[1]) == 4
         assert {one.needed for one in await durability.durability_of(cluster.clients[0], first)} == {4}
+
+
+async def test_records_open_although_the_only_named_custodian_has_lost_its_shares(tmp_path: Path) -> None:
+    async with LocalCluster(4, tmp_path / "cluster") as cluster:
+        patient, _ = await enrolled(cluster)
+        doctor = Wallet.create("doctor", "practitioner")
+        await records.enrol(cluster.session(0), "practitioner", doctor)
+        wanted, notes = await written(cluster, patient, 2), [b"note 0", b"note 1"]
+        await durability.wait_until_durable(cluster.clients[0], wanted)
+        await cluster.stop_node(0)
+        shutil.rmtree(cluster.nodes[0].config().data_dir / SHARES_FOLDER)
+        assert replace_lost_stores(cluster.nodes[0].config()) == ["shares"]
+        await cluster.restart(0)
+        others = {("anchored", 2)}
+        assert await POLL.poll(lambda: statuses(cluster, wanted), others.__eq__) == others
+
+        assert await read(cluster, patient, wanted, 0) == notes
+        own, named = cluster.session(0, patient), cluster.clients[0]
+        general, _, _ = await records.general_compartment(own, patient.identity)
+        asked = await access.request(own, "PATRQT", compartments=[general])
+        assert [one.payload for one in await access.fetch(own, asked, named)] == notes
+        found = await files.read(own, [named], "PATRQT", wanted[1], tmp_path / "note")
+        assert found.path.read_bytes() == notes[1]
+
+        # The author needs neither a share nor any other node.
+        for index in (1, 2, 3):
+            await cluster.kill(index)
+        opened = await own_records.read_own(cluster.session(0, doctor), "TREAT", patient.identity, wanted)
+        assert [one.payload for one in opened] == notes
 
 
 async def test_a_network_of_two_works_and_says_that_it_does_not_replicate(tmp_path: Path) -> None:

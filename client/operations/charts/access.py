@@ -433,7 +433,7 @@ async def _collect(
 
         if (found := await wait(spare)) is not None:
             return found
-        indexes, lacking = await _below_threshold(known, answers)
+        indexes, lacking = await _below_threshold(known, asked, answers)
         clients += await routing.further_custodians(session, clients, indexes)
         further = range(len(custodians), len(clients))
         ask(further[:lacking])
@@ -471,13 +471,13 @@ async def _wait(
 
 
 async def _below_threshold(
-    known: _LedgerCache, answers: Mapping[int, Answer | Refused]
+    known: _LedgerCache, asked: Asked, answers: Mapping[int, Answer | Refused]
 ) -> tuple[dict[routing.EpochId, set[int]], int]:
-    """Return the share indexes that have answered for each epoch with a released record that needs more of them.
+    """Return the share indexes that have answered for each epoch with a record that needs more of them.
 
     Also return the most partial decryptions that any such record lacks.
     """
-    indexes: dict[bytes, set[int]] = {}
+    indexes: dict[bytes, set[int]] = {one: set() for one in await _lacked(known, asked, _in_order(answers))}
     for answer in answers.values():
         for identifier, partial in answer.partials.items() if isinstance(answer, Answer) else ():
             indexes.setdefault(identifier, set()).add(partial.index)
@@ -489,6 +489,33 @@ async def _below_threshold(
             place = record.compartment, record.epoch
             short[place], most = short.get(place, answered) & answered, max(most, lacking)
     return short, most
+
+
+async def _lacked(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Refused]) -> list[bytes]:
+    """Return the unreleased records that other custodians may release, because those asked lack a share or envelope."""
+    heard = [answer for answer in answers if isinstance(answer, Answer)]
+    has_fault = any(routing.is_local_fault(one.code) for one in answers if isinstance(one, Refused))
+    reasons: dict[tuple[int, bytes | None], list[str]] = {}
+    for one in (one for answer in heard for one in answer.withheld):
+        reasons.setdefault((one.verdict, one.record), []).append(one.code)
+    released = {identifier for answer in heard for identifier in answer.partials}
+    # A custodian omits the listed records that it does not keep, without a reason.
+    omitted = {
+        identifier
+        for verdict in asked.decision.verdicts
+        if heard and verdict.allow and not verdict.obligations
+        for identifier in verdict.records or ()
+        if identifier not in released
+    }
+    if not (has_fault or omitted or reasons):
+        return []
+    lacked = []
+    for identifier, (_, index) in _decided(asked, await known.allowed(asked)).items():
+        codes = [*reasons.get((index, identifier), ()), *reasons.get((index, None), ())]
+        is_lacked = all(map(routing.is_local_fault, codes)) if codes else has_fault or identifier in omitted
+        if is_lacked and identifier not in released:
+            lacked.append(identifier)
+    return lacked
 
 
 async def _unanswered(

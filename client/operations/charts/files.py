@@ -407,15 +407,16 @@ async def _sources(
 ) -> tuple[list[_Source], tuple[RpcClient, ...]]:
     """Return the first custodians whose responses decrypt the record, and those still pending.
 
-    If only some of the needed custodians release the record, those that `further` returns are asked too. Raises the
-    most relevant custodian error if there are still too few.
+    If only some of the needed custodians release the record, or one lacks its share or envelope, those that `further`
+    returns are asked too. Raises the most relevant custodian error if there are still too few.
     """
     sources: list[_Source] = []
     refusals: list[Refused] = []
     async with ConcurrentRequests[RpcClient, _Source]() as asking:
         for is_named in (True, False):
             if not is_named:
-                custodians = await further(sources) if 0 < len(sources) < threshold else ()
+                may_help = bool(sources) or any(routing.is_local_fault(one.code) for one in refusals)
+                custodians = await further(sources) if may_help and len(sources) < threshold else ()
             for custodian in custodians:
                 asking.ask(custodian, _ask(asked, custodian, record, signature))
             while (answer := await asking.next()) is not None:
