@@ -184,10 +184,9 @@ class ChartReader:
             | (denied & before.failed if before else set())
         )
         until_ms = min(until_ms, theirs.until_ms or until_ms)
-        chart = OpenChart(
-            patient, made.entries, until_ms, made.older, is_incomplete=bool(failed or unreached)
-        )
         large = theirs.large | denied.intersection(one.record for one in (before.large if before else ()))
+        is_incomplete = bool(failed or unreached or large & standing)
+        chart = OpenChart(patient, made.entries, until_ms, made.older, is_incomplete=is_incomplete)
         readable = large.union(one.record for one, _ in read)
         return ReadChart(
             chart,

@@ -26,7 +26,8 @@ MISSING: Final = (
     "allergy, medication or condition is absent."
 )
 MISSING_REMEDY: Final = (
-    "Try again in a few minutes. If the warning stays, tell your institution's node operator."
+    "Try again in a few minutes. Another institution's record of more than 4 MiB is available only in the portal "
+    "or with `consilium records read`. If there is none and the warning stays, tell your node operator."
 )
 NO_INFORMATION: Final[dict[str, Any]] = {
     "coding": [

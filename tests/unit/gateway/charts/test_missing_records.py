@@ -41,3 +41,12 @@ async def test_only_a_lost_record_that_the_reader_may_read_makes_a_chart_incompl
         await corrections.correct(care.north, {await record(care, care.petra, "AllergyIntolerance"): allergy})
         await care.tick()
         assert await opened() == (["Patient", "Condition", "AllergyIntolerance"], False)
+
+
+async def test_a_record_that_is_too_large_makes_a_chart_incomplete(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("consilium.client.operations.charts.charts.WHOLE_BYTES_MAX", 16)
+    async with network() as care:
+        await record(care, care.petra, "AllergyIntolerance")
+        await permit(care, care.petra)
+        chart = await charts_of(care).open(FhirRequester(care.south), care.petra.identity)
+        assert ([one.type for one in chart], chart.is_incomplete) == (["Patient"], True)
