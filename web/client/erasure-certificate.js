@@ -8,7 +8,7 @@ import { tagged } from "./hash.js";
 import { require } from "./refused.js";
 
 export const MAGIC = "consilium erasure certificate ";
-const VERSION = "1";
+const VERSIONS = ["1", "2"];
 const BYTES_MAX = 64 * 1024 * 1024;
 const RECEIPT_BYTES_MAX = 16 * 1024 * 1024;
 const [HOLDERS_MAX, EPOCHS_MAX, RECIPIENTS_MAX] = [256, 1024, 10_000];
@@ -36,7 +36,7 @@ const recipient = (r) => {
 export async function verifyCertificate(bytes, genesis) {
   const end = bytes.indexOf(10);
   const version = new TextDecoder().decode(bytes.subarray(MAGIC.length, Math.max(end, 0)));
-  require(version === VERSION, /^\d+$/.test(version) ? "codec.newer_version" : CODE, "of another version");
+  require(VERSIONS.includes(version), /^\d+$/.test(version) ? "codec.newer_version" : CODE, "of another version");
   const body = bytes.subarray(end + 1);
   const made = whole(body, BYTES_MAX, certificate);
   require(same(made.checksum, tagged("consilium/erasure-certificate/1", body.subarray(0, -34))), CODE, "the checksum is wrong");

@@ -8,7 +8,6 @@ import { tagged } from "./hash.js";
 import { require } from "./refused.js";
 import { newId } from "./session.js";
 
-const MAGIC = new TextEncoder().encode("consilium erasure certificate 1\n");
 const RECIPIENTS_MAX = 10_000;
 
 /**
@@ -64,9 +63,11 @@ export async function erasureCertificate(session, id) {
     if (hasFormer) shared.push(await receipt({ kind: "state", key: stateKey("sharing", ...place) }));
   }
   const recipients = await recipientsOf(session, known, new Set(places.map(([compartment]) => compartment)));
-  const body = packed([1n, fromHex(id), orders[0], carried[0] ?? null, attestations, shared, recipients, new Uint8Array(32)]);
+  const version = shared.length > epochs.length ? 2n : 1n; // Version 2 names former custodians.
+  const magic = new TextEncoder().encode(`consilium erasure certificate ${version}\n`);
+  const body = packed([version, fromHex(id), orders[0], carried[0] ?? null, attestations, shared, recipients, new Uint8Array(32)]);
   // The checksum is the last field: two bytes that announce it, then 32.
-  return join(MAGIC, body.subarray(0, -32), tagged("consilium/erasure-certificate/1", body.subarray(0, -34)));
+  return join(magic, body.subarray(0, -32), tagged("consilium/erasure-certificate/1", body.subarray(0, -34)));
 }
 
 // The compartments that are meant, each with the last epoch whose key is destroyed; null where none is.

@@ -8,6 +8,7 @@ from typing import Final
 from consilium.client.operations.network.history import accesses_of, events_of
 from consilium.client.operations.records.erasure_certificate import (
     CERTIFICATE_VERSION,
+    FIRST_VERSION,
     Certificate,
     Recipient,
     encode_certificate,
@@ -16,6 +17,7 @@ from consilium.client.operations.records.erasure_certificate import (
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
 from consilium.contracts.erasure import erasure_types, retention
+from consilium.contracts.kernel import keys
 from consilium.contracts.people import identity
 from consilium.contracts.records import (
     records,
@@ -287,14 +289,16 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
             carried_out = receipt
     if order is None:
         raise Refused("erasure.unknown", erasure.hex())
+    epochs = await _epochs(session, known)
+    has_former = any(key.startswith(keys.SHARING) for key in epochs)
     return encode_certificate(
         Certificate(
-            version=CERTIFICATE_VERSION,
+            version=CERTIFICATE_VERSION if has_former else FIRST_VERSION,
             erasure=erasure,
             order=order,
             carried_out=carried_out,
             attestations=attestations,
-            epochs=[await session.rpc.state_receipt(key) for key in await _epochs(session, known)],
+            epochs=[await session.rpc.state_receipt(key) for key in epochs],
             recipients=await _recipients(session, known),
             checksum=bytes(32),
         )

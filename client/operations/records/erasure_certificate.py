@@ -37,7 +37,9 @@ from consilium.ledger.receipt import Proved, verify_receipt
 from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 
-CERTIFICATE_VERSION: Final = 1
+CERTIFICATE_VERSION: Final = 2
+FIRST_VERSION: Final = 1
+"""The version of a certificate that names no former custodians, which earlier releases can verify."""
 CERTIFICATE_BYTES_MAX: Final = 64 * 1024 * 1024
 EPOCHS_MAX: Final = 1_024
 """The limit of receipts for 512 epochs, each of which may have one for its former custodians."""
@@ -153,7 +155,7 @@ def encode_certificate(certificate: Certificate) -> bytes:
     """
     raw = _with_checksum(codec.encode(certificate))
     codec.decode(raw, Certificate, CERTIFICATE_BYTES_MAX)
-    return MAGIC + raw
+    return _magic(certificate.version) + raw
 
 
 def decode_certificate(raw: bytes) -> Certificate:
@@ -172,14 +174,15 @@ def decode_certificate(raw: bytes) -> Certificate:
         number = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
         stated = int(number) if number.isdigit() else None
         codec.require_known("the certificate", stated, CERTIFICATE_VERSION)
-    if not raw.startswith(MAGIC):
+    version = FIRST_VERSION if raw.startswith(MAGIC) else CERTIFICATE_VERSION
+    if not raw.startswith(_magic(version)):
         raise Refused(
             "erasure.bad_certificate", "the file is not an erasure certificate of a supported version"
         )
-    body = raw[len(MAGIC) :]
+    body = raw[len(_magic(version)) :]
     codec.require_known("the certificate", codec.leading_version(body), CERTIFICATE_VERSION)
     certificate = codec.decode(body, Certificate, CERTIFICATE_BYTES_MAX)
-    if certificate.version != CERTIFICATE_VERSION or _with_checksum(body) != body:
+    if certificate.version != version or _with_checksum(body) != body:
         raise Refused("erasure.bad_certificate", "the checksum is wrong: the file was damaged or changed")
     return certificate
 
@@ -301,6 +304,10 @@ def recipients_of(lines: Sequence[Recipient]) -> list[Recipient]:
         count = line.requests + (earlier.requests if earlier is not None else 0)
         merged[line.reader] = msgspec.structs.replace(line, requests=count)
     return list(merged.values())[-RECIPIENTS_MAX:]
+
+
+def _magic(version: int) -> bytes:
+    return b"%s%d\n" % (MAGIC_WORDS, version)
 
 
 def _with_checksum(raw: bytes) -> bytes:

@@ -69,10 +69,10 @@ async def erased_world(care: MemoryNetwork) -> tuple[bytes, bytes]:
 
 
 @pytest.mark.parametrize(
-    "raw", [b"consilium erasure certificate 2\n?", b"consilium erasure certificate 1\n\x99\x02"]
+    "raw", [b"consilium erasure certificate 3\n?", b"consilium erasure certificate 1\n\x99\x03"]
 )
 def test_a_certificate_of_a_newer_program_is_called_newer(raw: bytes) -> None:
-    with pytest.raises(Refused, match=r"codec\.newer_version: the certificate has version 2"):
+    with pytest.raises(Refused, match=r"codec\.newer_version: the certificate has version 3"):
         decode_certificate(raw)
 
 
