@@ -28,7 +28,6 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 from consilium.ledger.weight import Weight
 
-SHARED_VERSION_MIN: Final = 5
 EPOCHS_MAX: Final = 128
 """The maximum number of epochs in one operation."""
 REPEAT_PAUSE_MS: Final = 30_000

@@ -21,7 +21,8 @@ docs/internals/consensus.md, "Changes of the validator set", explains why this i
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final
 
 import msgspec
 
@@ -108,6 +109,7 @@ from consilium.contracts.network.roles import (
     check_roles,
 )
 from consilium.contracts.people import identity
+from consilium.ledger import codec
 from consilium.ledger.crypto import is_group_point, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -163,6 +165,16 @@ def propose(proposal_id: bytes, change: Votable, context: OperationContext) -> V
     expires_ms = context.time_ms + PROPOSAL_LIFETIME_MS
     proposal = Proposal(change, context.sender, expires_ms, [context.sender], [], "open")
     return _settle(proposal, proposal_id, PROPOSED, context)
+
+
+def proposal_operation(
+    name: str, body: type[codec.Wire], handler: Callable[[Any, OperationContext], VoteCounted]
+) -> OperationSpec:
+    """Declare an operation that opens a proposal, with the rank, weight and quota that all proposals have."""
+    weight = Weight(fixed=1_000, each=10)
+    return OperationSpec(
+        name, body, handler, VoteCounted, rank=Rank.TAKES_RIGHTS, weight=weight, quota=Quota.NEVER_REFUSED
+    )
 
 
 def _propose(body: Propose, context: OperationContext) -> VoteCounted:

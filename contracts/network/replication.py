@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import Annotated, Final, NamedTuple
 
 from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.operation import Contract, OperationSpec, Quota, Rank
+from consilium.contracts.kernel.operation import Contract
 from consilium.contracts.network import ballot, governance, rules
 from consilium.contracts.people import identity
 from consilium.contracts.records import departures
@@ -21,9 +21,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
-from consilium.ledger.weight import Weight
 
-SHARED_VERSION_MIN: Final = 5
 UNREPLICATED: Final = 1
 THRESHOLD_MIN: Final = 2
 """The smallest threshold of a replicated compartment, so that no custodian can read alone."""
@@ -50,7 +48,7 @@ class Placement(NamedTuple):
 
 def factor(state: StateReader, time_ms: int) -> int:
     """Return the replication factor in force. It is 1 on a network that has not adopted protocol version 5."""
-    if rules.shared_version(state, time_ms) < SHARED_VERSION_MIN:
+    if rules.shared_version(state, time_ms) < rules.CUSTODY_VERSION_MIN:
         return UNREPLICATED
     voted = ballot.REPLICATION.get(state)
     return FACTOR_DEFAULT if voted is None else voted.factor
@@ -115,17 +113,7 @@ def _propose(body: ProposeReplication, context: OperationContext) -> ballot.Vote
 
 CONTRACT: Final = Contract(
     name="replication",
-    operations=(
-        OperationSpec(
-            "replication.propose",
-            ProposeReplication,
-            _propose,
-            ballot.VoteCounted,
-            rank=Rank.TAKES_RIGHTS,
-            weight=Weight(fixed=1_000, each=10),
-            quota=Quota.NEVER_REFUSED,
-        ),
-    ),
+    operations=(governance.proposal_operation("replication.propose", ProposeReplication, _propose),),
     slots=(ballot.REPLICATION,),
     events=(ballot.REPLICATION_CHANGED,),
 )

@@ -8,12 +8,11 @@ from __future__ import annotations
 from typing import Annotated, Final
 
 from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.operation import Contract, OperationSpec, Quota, Rank
+from consilium.contracts.kernel.operation import Contract
 from consilium.contracts.network import ballot, governance
 from consilium.ledger import codec
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
-from consilium.ledger.weight import Weight
 
 DEFAULTS: Final = ballot.ChangeResearch(opt_out=False, person_budget=10_000_000)
 
@@ -39,17 +38,7 @@ def _propose(body: ProposeResearch, context: OperationContext) -> ballot.VoteCou
 
 CONTRACT: Final = Contract(
     name="research",
-    operations=(
-        OperationSpec(
-            "research.propose",
-            ProposeResearch,
-            _propose,
-            ballot.VoteCounted,
-            rank=Rank.TAKES_RIGHTS,
-            weight=Weight(fixed=1_000, each=10),
-            quota=Quota.NEVER_REFUSED,
-        ),
-    ),
+    operations=(governance.proposal_operation("research.propose", ProposeResearch, _propose),),
     slots=(ballot.RESEARCH,),
     events=(ballot.RESEARCH_CHANGED,),
 )

@@ -36,6 +36,8 @@ from consilium.ledger.weight import Weight
 
 SHARED: Final = "shared"
 """The name of the shared contracts, whose version is the protocol version."""
+CUSTODY_VERSION_MIN: Final = 5
+"""The first protocol version with replication, re-sharing and the replacement of encryption keys."""
 SWITCHES_MAX: Final = 96
 WAITING_MAX: Final = 8
 """The maximum number of pending upgrades."""

@@ -31,7 +31,7 @@ RESCAN_SET_ASIDE_S: Final = 600.0
 TURN_S: Final = 15.0
 """How long each custodian leaves a move to the custodian before it, so that usually only one coordinates."""
 DELIVERY_S: Final = 2.0
-"""How long the client that grants a consent has to deliver its conditions."""
+"""How long a client has to deliver a consent's conditions, or a wallet's shares, to all custodians."""
 
 _MEMBERSHIP: Final = (departures.CHANGED.name, roles.ROLES_CHANGED.name, identity.STATUS_CHANGED.name)
 _FOLLOWED: Final = (
@@ -120,7 +120,7 @@ class Survey:
         return epoch
 
     def _notice_changes(self, view: LedgerView) -> None:
-        self.is_in_force = rules.shared_version(view.state, view.time_ms) >= resharing.SHARED_VERSION_MIN
+        self.is_in_force = rules.shared_version(view.state, view.time_ms) >= rules.CUSTODY_VERSION_MIN
         network, key = view.network, self._holder.registered_key(view.state).public
         circumstances = (self.is_in_force, network.members, network.operators, network.factor, key)
         interval_s = RESCAN_SET_ASIDE_S if self._backlog.set_aside else RESCAN_S

@@ -23,12 +23,11 @@ from consilium.client.wallet.recovery_words import key_entry
 from consilium.config.institution_wallet import LOOK_EVERY_S
 from consilium.contracts.network.ballot import REPLACED
 from consilium.contracts.network.replacement import ReplaceKey, replacement_digest
+from consilium.contracts.network.rules import CUSTODY_VERSION_MIN
 from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
-SHARED_VERSION_MIN: Final = 5
-"""The first protocol version in which encryption keys can be replaced."""
 TAKEN_WITHIN_S: Final = 30.0
 ASK_EVERY_S: Final = 0.5
 OTHERS_S: Final = 2 * LOOK_EVERY_S
@@ -49,8 +48,8 @@ class Replacement(NamedTuple):
 
 async def require_supported(session: Session) -> None:
     """Check that the network's protocol version can replace encryption keys. Raises Refused `keys.needs_upgrade`."""
-    if (version := await shared_version(session)) < SHARED_VERSION_MIN:
-        raise Refused("keys.needs_upgrade", f"it has version {version}, and this needs {SHARED_VERSION_MIN}")
+    if (version := await shared_version(session)) < CUSTODY_VERSION_MIN:
+        raise Refused("keys.needs_upgrade", f"it has version {version}, and this needs {CUSTODY_VERSION_MIN}")
 
 
 def with_next_keys(wallet: Wallet) -> Wallet:
@@ -86,7 +85,7 @@ async def replace_keys(
     async def store(changed: Wallet) -> None:
         wallet.take(await asyncio.to_thread(save, wallet.as_it_is(), changed))
 
-    is_supported = await shared_version(session) >= SHARED_VERSION_MIN
+    is_supported = await shared_version(session) >= CUSTODY_VERSION_MIN
     if is_supported:
         await store(_with_pending(wallet))
     old, new = await replace_signing_key(session, wallet, save)
