@@ -18,6 +18,8 @@ from consilium.storage.scrubbing import scrub
 COMPARTMENT_BYTES: Final = 16
 PLACE_END: Final = 1 + COMPARTMENT_BYTES + 8
 """The length of a share's database key, with which a staged share's key also begins."""
+WALLET: Final = bytes(16)
+"""The `sender` of a staged share that a patient's wallet has delivered, from which the custodian can deal."""
 
 
 class Staged(NamedTuple):

@@ -155,7 +155,10 @@ def deliver(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Send the key shares of a patient's compartments from the wallet to their custodians. It is safe to repeat."""
+    """Send the key shares of a patient's compartments from the wallet to their custodians. It is safe to repeat.
+
+    If a key was re-shared and too few of its shares are left, the custodians repair it from these within a minute.
+    """
     chosen = target(node)
     targets = custodian_targets(custodian)
     patient = open_wallet(wallet_file, passphrase_file)

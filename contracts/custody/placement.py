@@ -55,24 +55,34 @@ def target(epoch: records.Epoch, network: Membership, passed_over: Collection[by
     """Return the custodians and threshold that an epoch should have.
 
     Custodians that remain members keep their places. The members that follow the first custodian in a ring replace
-    the others, and bring the epoch up to the replication factor. The threshold never falls, and it rises to two if
-    replication adds a custodian. If too few members are left for the threshold, the epoch stays where it is.
+    the others, and bring the epoch up to the replication factor. The threshold never falls. Unless the factor is 1 or
+    only one member is left, it rises to two if a custodian is added, so that the newcomer cannot decrypt alone. If too
+    few members are left for the threshold, the epoch stays where it is.
 
     Args:
         epoch: The epoch's current sharing.
         network: The current membership.
-        passed_over: Members that are not chosen as new custodians if there are enough others.
+        passed_over: Members that are left out if the epoch must move and there are enough others.
     """
+    usual = _placement(epoch, network, ())
+    if usual == current(epoch) or not passed_over:
+        return usual
+    other = _placement(epoch, network, passed_over)
+    return usual if {*other.custodians} == {*usual.custodians} else other
+
+
+def _placement(epoch: records.Epoch, network: Membership, passed_over: Collection[bytes]) -> Placement:
     kept = [one for one in epoch.custodians if network.remains(one)]
     start = sum(one <= epoch.custodians[0] for one in network.members)
     ring = [one for one in (*network.members[start:], *network.members[:start]) if one not in kept]
-    candidates = [*kept, *sorted(ring, key=lambda one: one in passed_over)]
+    candidates = sorted([*kept, *ring], key=lambda one: one in passed_over)
     threshold, size = epoch.threshold, len(epoch.custodians)
     if min(network.factor, len(candidates)) >= replication.FACTOR_MIN:
         size = max(size, replication.holders_needed(threshold, network.factor))
-    custodians = tuple(candidates[:size])
-    if len(custodians) > max(len(kept), 1) and network.factor >= replication.FACTOR_MIN:
+    is_added = not {*candidates[:size]} <= {*kept}
+    if is_added and network.factor >= replication.FACTOR_MIN and len(candidates) >= replication.THRESHOLD_MIN:
         threshold = max(threshold, replication.THRESHOLD_MIN)
+    custodians = tuple(candidates[: max(size, threshold)])
     return Placement(custodians, threshold) if len(custodians) >= threshold else current(epoch)
 
 

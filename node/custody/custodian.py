@@ -12,11 +12,11 @@ Key shares are stored as received, encrypted for the institution's key.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
-from consilium.client.crypto import boxes, sharing
+from consilium.client.crypto import boxes, sharing, wallet_shares
 from consilium.client.crypto.envelope import (
     Context,
     EnvelopeHead,
@@ -54,9 +54,12 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.release_page import Page, from_place, place_of
 from consilium.storage.releases import ReleaseJournal
+from consilium.storage.shares import WALLET, Staged
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 SHARES_CACHED_MAX: Final = 4_096
+WALLET_SHARE_MS: Final = 60 * 60 * 1000
+"""How long a custodian keeps a share that a wallet has delivered for the repair of a re-shared key."""
 
 
 class Ledger(Protocol):
@@ -99,6 +102,12 @@ class Received(Protocol):
     def candidates(self, compartment: bytes, epoch: int) -> list[bytes]: ...
 
     def handed_key(self, digest: bytes) -> bytes | None: ...
+
+    def staged(self, place: tuple[bytes, int] | None = None) -> list[Staged]: ...
+
+    def stage(self, shares: Sequence[Staged]) -> None: ...
+
+    def settle(self, adopted: Sequence[Staged], dropped: Sequence[Staged]) -> None: ...
 
 
 class Envelopes(Protocol):
@@ -168,17 +177,19 @@ class Custodian:
         opened: ShareCache | None = None,
         require_current: Callable[[int], None] | None = None,
         received: Received | None = None,
+        suspect_share: Callable[[bytes, int], None] = lambda compartment, epoch: None,
     ) -> None:
         """`require_current` rejects a tip that a quorum has not recently confirmed.
 
         Pass it if possible; without it, the tip's time is compared with the local clock, which must then be
-        correct.
+        correct. `suspect_share` is told the compartment and epoch of a share that may need repair.
         """
         self._wallet = wallet
         self._chain_id = chain_id
         self._ledger = ledger
         self._shares = shares
         self._received = received
+        self._suspect_share = suspect_share
         self._envelopes = envelopes
         # Check once, because a runtime protocol check takes longer than reading an envelope.
         self._pieces = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
@@ -191,24 +202,51 @@ class Custodian:
     def deposit(self, parcel: bytes) -> None:
         """Store a key share, if the chain assigns it to this institution and it matches the committed polynomial.
 
-        It is durable on return. A share of a sharing that has since been replaced is accepted and discarded. Raises
-        Refused `custodian.not_ours`, and the errors of `sharing.decrypt_key_share`.
+        It is durable on return. A share of a sharing that has since been replaced is accepted and discarded. A
+        `WalletShare` is staged for the next re-sharing. Raises Refused `custodian.not_ours`, and the errors of
+        `sharing.decrypt_key_share`.
         """
         if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
             raise Refused("codec.oversized", f"an encrypted key share has at most {PARCEL_BYTES_MAX} bytes")
-        claimed = codec.decode(
-            boxes.open_sealed(self._wallet.encryption, parcel), ShareParcel, PARCEL_BYTES_MAX
-        ).key
+        deposited = wallet_shares.decode_deposit(boxes.open_sealed(self._wallet.encryption, parcel))
+        if isinstance(deposited, wallet_shares.WalletShare):
+            self._stage(deposited)
+            return
+        claimed = deposited.key
         if self._is_replaced(claimed):
             return
         opened = sharing.decrypt_key_share(
             parcel, self._wallet.encryption, *self._assigned(claimed.compartment, claimed.epoch)
         )
         place = (claimed.compartment, claimed.epoch)
-        if self._opened.get(*place) == opened and self._shares.share(*place) is not None:
+        if self._opened.get(*place) == opened and self._contains(self._shares.share(*place), opened):
             return  # Deposits are unauthenticated, so a duplicate must not cost a write.
         self._shares.put_share(claimed.compartment, claimed.epoch, parcel)
         self._opened.remember(claimed.compartment, claimed.epoch, opened)
+
+    def _stage(self, share: wallet_shares.WalletShare) -> None:
+        """Keep a wallet's share beside the stored one, replacing any that a wallet delivered earlier."""
+        place = share.parcel.key.compartment, share.parcel.key.epoch
+        wallet_shares.verify_wallet_share(share, self._assigned(*place)[0])
+        self._shares.share(*place)  # This checks that the epoch is not erased.
+        if self._received is None:
+            return
+        earlier = [one for one in self._received.staged(place) if one.sender == WALLET]
+        expires_ms = self._ledger.tip().time_ms + WALLET_SHARE_MS
+        recent = [one for one in earlier if one.expires_ms > expires_ms - WALLET_SHARE_MS // 2]
+        if any(self._contains(one.parcel, share.parcel) for one in recent):
+            return
+        sealed = boxes.seal_to(self._wallet.encryption.public, codec.encode(share.parcel))
+        self._received.settle([], earlier)
+        self._received.stage([Staged(*place, WALLET, expires_ms, sealed)])
+        self._suspect_share(*place)
+
+    def _contains(self, sealed: bytes | None, parcel: ShareParcel) -> bool:
+        """Return whether a stored share is undamaged and equal to `parcel`."""
+        try:
+            return boxes.open_sealed(self._wallet.encryption, sealed or b"") == codec.encode(parcel)
+        except Refused:
+            return False
 
     def check_conditions(self, consent: bytes, sealed: bytes) -> None:
         """Check that a committed consent references these conditions and that this institution can decrypt them.
@@ -527,11 +565,12 @@ class Custodian:
             try:
                 opened = sharing.decrypt_key_share(parcel, self._wallet.encryption, key, index)
             except Refused as refusal:
-                if refusal.code == "sealing.bad_share":
-                    continue  # It belongs to another generation.
+                if refusal.code in ("sealing.bad_share", "sealing.wrong_key"):
+                    continue  # It belongs to another generation, or it is damaged.
                 raise
             self._opened.remember(compartment, epoch, opened)
             return opened
+        self._suspect_share(compartment, epoch)
         raise Refused("custodian.no_share", f"compartment {compartment.hex()} epoch {epoch}")
 
     def _assigned(self, compartment: bytes, number: int) -> tuple[CompartmentKey, int]:

@@ -156,6 +156,7 @@ class Custody:
                 opened=opened,
                 require_current=freshness.require,
                 received=stores.shares,
+                suspect_share=self._suspect_share,
             )
             metrics.owing(self.custodian, lambda: self.unattested, clock_ms)
         self._repair: Repair | None = None
@@ -212,7 +213,11 @@ class Custody:
 
     def holds_share(self, compartment: bytes, epoch: int) -> bool:
         """Return whether this node has a share of an epoch's current sharing. Blocks on disk I/O."""
-        return self._repair is not None and self._repair.holder.holds_current((compartment, epoch))
+        return self._repair is not None and self._repair.holds_share((compartment, epoch))
+
+    def _suspect_share(self, compartment: bytes, epoch: int) -> None:
+        if self._repair is not None:
+            self._repair.suspect(compartment, epoch)
 
     def repair_status(self) -> dict[str, Any]:
         """Return the status section `repair`, which is empty on a node without a wallet."""

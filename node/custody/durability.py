@@ -16,6 +16,7 @@ from consilium.client.rpc.values import Hex16
 from consilium.contracts.network import replication
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
+from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.custody.holders import HolderLookup, Holders
 from consilium.node.custody.replication import Replicator
@@ -157,10 +158,22 @@ class Durability:
         )
         if institution == self._institution and self._replicator.current:
             pairs = [(one.identifier, one.digest) for one in asked]
-            answers.append(await self._calls.run(transfer.confirm, pairs))
+            answers.append(await self._own_holdings(pairs))
         said = [pair for holdings in answers for pair in zip(asked, holdings or (), strict=False)]
         said.sort(key=lambda pair: (pair[1].size is not None, pair[1].has_share))
         return {one.identifier: holding for one, holding in said}
+
+    async def _own_holdings(self, pairs: Sequence[tuple[bytes, bytes]]) -> list[Holding] | None:
+        """Return what this node holds, or None if its object store does not answer."""
+        try:
+            async with asyncio.timeout(ANSWER_TIMEOUT_S if self._replicator.is_remote else None):
+                return await self._calls.run(self._replicator.transfer.confirm, pairs)
+        except TimeoutError:
+            return None
+        except Refused as refusal:
+            if refusal.code != "vault.unavailable":
+                raise
+            return None
 
 
 def _notes(network: _Network, short: int, missing: int) -> list[str]:

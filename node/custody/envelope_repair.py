@@ -114,6 +114,10 @@ class EnvelopeRepair:
         holders = HolderLookup(state).of(record) if _is_replaced(state, record) else None
         return holders is not None and not self._vault.has(holders.digest)
 
+    def is_queued(self, digest: bytes) -> bool:
+        """Return whether an envelope is known to be missing or damaged. Any thread may call this."""
+        return digest in self._wanted
+
     def add(self, missing: Iterable[Holders]) -> None:
         """Queue envelopes for fetching."""
         now_s = monotonic_s()

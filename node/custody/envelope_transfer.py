@@ -8,7 +8,9 @@ envelopes and key shares the node holds.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import accumulate, compress
 from typing import Final
 
 import structlog
@@ -41,8 +43,9 @@ ANSWERS_HOLDINGS: Final = "holdings"
 PIECE_TIMEOUT_S: Final = 10.0
 SERVING_S_MAX: Final = 2.0
 """A node ends a batch early after this time, because an object store may be slow."""
-VERIFIED_BYTES_MAX: Final = 4 * 1024 * 1024
+VERIFIED_BYTES_MAX: Final = 16 * 1024 * 1024
 """How much a node reads to verify the envelopes that it confirms in one answer."""
+REMOTE_CHECKS_AT_ONCE: Final = 8
 REPLIES_AT_ONCE: Final = 2
 ANSWERED_AT_ONCE: Final = 4
 WAITING_PER_PEER_MAX: Final = 4
@@ -59,7 +62,7 @@ class EnvelopeTransfer:
 
     `current` returns whether this node has caught up, `about` returns a peer's capabilities, and `holds_share`
     returns whether this node has the current key share of a compartment's epoch. `suspect` is told the digest of an
-    envelope that turned out to be damaged.
+    envelope that turned out to be damaged, and `needs_repair` returns whether one is already known to be.
     """
 
     def __init__(
@@ -73,6 +76,7 @@ class EnvelopeTransfer:
         about: Callable[[bytes], str],
         holds_share: Callable[[bytes, int], bool],
         suspect: Callable[[bytes], None],
+        needs_repair: Callable[[bytes], bool],
     ) -> None:
         self._state = state
         self._vault = vault
@@ -82,6 +86,7 @@ class EnvelopeTransfer:
         self._about = about
         self._holds_share = holds_share
         self._suspect = suspect
+        self._needs_repair = needs_repair
         self._pieces: dict[tuple[bytes, bytes, int], asyncio.Future[EnvelopePiece]] = {}
         self._replies = asyncio.Semaphore(REPLIES_AT_ONCE)
         self._answering = asyncio.Semaphore(ANSWERED_AT_ONCE)
@@ -196,21 +201,17 @@ class EnvelopeTransfer:
     def confirm(self, wanted: Sequence[tuple[bytes, bytes]]) -> list[Holding]:
         """Return what this node holds of these (record id, digest) pairs, without envelopes.
 
-        This blocks on disk I/O. Raises Refused `vault.behind` until the node has caught up.
+        This blocks on disk I/O. Raises Refused `vault.behind` until the node has caught up, and `vault.unavailable`.
         """
         if not self._current():
             raise Refused("vault.behind")
-        lookup, unread = HolderLookup(self._state()), 0 if self._vault.remote else VERIFIED_BYTES_MAX
+        lookup = HolderLookup(self._state())
+        stored = [self._stored(lookup, identifier, digest) for identifier, digest in wanted]
+        intact = self._intact({holders.digest: size for size, holders in stored if holders is not None})
         shares: dict[tuple[bytes, int], bool] = {}
         found: list[Holding] = []
-        for identifier, digest in wanted:
-            size, holders = self._stored(lookup, identifier, digest)
-            if holders is not None and size <= unread:
-                unread -= size
-                if not is_whole(self._vault, digest):
-                    self._suspect(digest)
-                    holders = None
-            if holders is None:
+        for size, holders in stored:
+            if holders is None or holders.digest not in intact:
                 found.append(_ABSENT)
                 continue
             place = holders.record.compartment, holders.record.epoch
@@ -218,6 +219,30 @@ class EnvelopeTransfer:
                 shares[place] = self._holds_share(*place)
             found.append(Holding(size, shares[place], b""))
         return found
+
+    def _intact(self, sizes: Mapping[bytes, int]) -> set[bytes]:
+        """Return those of the indexed envelopes that the store really has, and report the others for repair.
+
+        The smallest are read and verified, up to VERIFIED_BYTES_MAX. The others must be present with the right size,
+        and must not be waiting for repair.
+        """
+        digests = sorted(sizes, key=sizes.__getitem__)
+        totals = accumulate(sizes[digest] for digest in digests)
+
+        def check(digest: bytes, total: int) -> bool:
+            if total <= VERIFIED_BYTES_MAX:
+                return is_whole(self._vault, digest)
+            return not self._needs_repair(digest) and self._vault.is_present(digest)
+
+        if self._vault.remote:
+            with ThreadPoolExecutor(REMOTE_CHECKS_AT_ONCE) as pool:
+                intact = set(compress(digests, pool.map(check, digests, totals)))
+        else:
+            intact = set(compress(digests, map(check, digests, totals)))
+        for digest in digests:
+            if digest not in intact and not self._needs_repair(digest):
+                self._suspect(digest)
+        return intact
 
     async def _answer(self, peer: bytes, ask: HoldingsAsk) -> bytes:
         async with self._answering:

@@ -119,6 +119,9 @@ class GuardedVault:
     def has(self, digest: bytes) -> bool:
         return self._vault.has(digest)
 
+    def is_present(self, digest: bytes) -> bool:
+        return self._vault.is_present(digest)
+
     def erase(self, digests: Sequence[bytes]) -> int:
         return self._vault.erase(digests)
 

@@ -163,6 +163,7 @@ class Replicator:
             about=about,
             holds_share=holds_share,
             suspect=self.suspect,
+            needs_repair=lambda digest: self.repair.is_queued(digest),
         )
         self.repair = EnvelopeRepair(
             lambda: chain.state, vault, self.transfer, lambda: set(validators().keys) - {key}
@@ -270,6 +271,11 @@ class Replicator:
             tips[self._key] = followed
         highest = sorted(tips.values(), reverse=True)
         return highest[validators.f] if len(highest) >= validators.quorum else None
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether the envelopes are in an object store."""
+        return self._vault.remote
 
     @property
     def missing(self) -> int:

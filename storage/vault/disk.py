@@ -186,6 +186,9 @@ class Vault:
     def has(self, digest: bytes) -> bool:
         return self._store.get(schema.ENVELOPE_SIZE + digest) is not None
 
+    def is_present(self, digest: bytes) -> bool:
+        return self.has(digest)
+
     def came_ms(self, digest: bytes) -> int | None:
         row = self._row(digest)
         return None if row is None else row.came_ms

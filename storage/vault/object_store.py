@@ -76,6 +76,11 @@ class Bucket:
 
         return self._client.wait(self._client.find(read, ABSENT | BEYOND, moved_bytes=length))
 
+    def size(self, name: str) -> int | None:
+        """Return an object's size in bytes, or None if it is missing."""
+        head = self._client.wait(self._client.find(lambda s3: s3.head_object(**self._named(name)), ABSENT))
+        return None if head is None else head.get("ContentLength")
+
     def read(self, name: str, piece_bytes: int) -> Iterator[bytes] | None:
         """Return an iterator over an object's chunks, or None if it is missing.
 

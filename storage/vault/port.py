@@ -125,6 +125,13 @@ class EnvelopeStore(Protocol):
         """Return whether this store has the envelope."""
         ...
 
+    def is_present(self, digest: bytes) -> bool:
+        """Like `has`, but also ask a remote store whether it still has an object of the right size.
+
+        Raises Refused `vault.unavailable`.
+        """
+        ...
+
     def erase(self, digests: Sequence[bytes]) -> int:
         """Durably erase envelopes with tombstones, whether or not they are stored. Return how many were stored."""
         ...

@@ -129,6 +129,12 @@ class S3Vault:
     def has(self, digest: bytes) -> bool:
         return self._row(digest) is not None
 
+    def is_present(self, digest: bytes) -> bool:
+        row = self._row(digest)
+        if row is None:
+            return False
+        return self._on_disk.read(digest, row) is not None or self._bucket.size(name_of(digest)) == row.size
+
     def came_ms(self, digest: bytes) -> int | None:
         row = self._row(digest)
         return None if row is None else row.came_ms

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.crypto.records import AuthorKeys, SealedRecord, seal
 from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
+from consilium.client.crypto.wallet_shares import encrypt_wallet_shares
 from consilium.client.custody import placement
 from consilium.client.custody.fanout import Vaults, deposit, send_to_all
 from consilium.client.documents import part2_notice
@@ -230,7 +231,7 @@ async def open_compartments(
         body = records.OpenCompartments(patient.identity, made)
         begun = (await session.submit([operation("records.open_compartments", body)], certified=True)).id
     to = await placement.with_relays(session, {custodian: session.rpc, **others})
-    await deliver_shares(session, patient, to, after=begun)
+    await _deliver_shares(session, patient, to, begun, reshared=False)
     return patient
 
 
@@ -238,6 +239,9 @@ async def deliver_shares(
     session: Session, patient: Wallet, to: Mapping[bytes, RpcClient], *, after: bytes | None = None
 ) -> tuple[bytes, ...]:
     """Send the key shares of a patient's current epochs to the custodians in `to`. This is idempotent.
+
+    If the custodians have re-shared a key, the wallet cannot recreate their shares. It then sends shares of a new
+    sharing, from which they repair the key within a minute if too few of their own shares are left.
 
     Args:
         patient: The patient's wallet, which holds the compartment secrets.
@@ -250,6 +254,13 @@ async def deliver_shares(
     Raises:
         Refused: if too few custodians responded to decrypt records, or a custodian's error.
     """
+    return await _deliver_shares(session, patient, to, after, reshared=True)
+
+
+async def _deliver_shares(
+    session: Session, patient: Wallet, to: Mapping[bytes, RpcClient], after: bytes | None, *, reshared: bool
+) -> tuple[bytes, ...]:
+    """Implement `deliver_shares`. Epochs that the custodians have re-shared are included only with `reshared`."""
     parcels: dict[bytes, list[bytes]] = {}
     epochs: list[records.Epoch] = []
     keys: dict[bytes, bytes] = {}
@@ -258,13 +269,21 @@ async def deliver_shares(
         secret = patient.compartment_secret(identifier, number)
         if secret is None:
             continue
-        if secret.point == epoch.point and secret.commitments != tuple(epoch.commitments):
-            continue  # The custodians have re-shared the key, and repair its shares themselves.
+        # A sharing with a threshold of 1 keeps its commitments when it gets other custodians.
+        original = (secret.commitments, secret.custodians) == (
+            tuple(epoch.commitments),
+            len(epoch.custodians),
+        )
+        is_reshared = secret.point == epoch.point and not original
+        if is_reshared and not reshared:
+            continue
         for one in epoch.custodians:
             if one not in keys:  # most compartments have the same custodians
                 keys[one] = (await session.identity_of(one)).encryption_key
-        key = CompartmentKey(session.chain_id, identifier, number, secret.commitments)
-        sealed = encrypt_key_shares(secret, key, tuple(keys[one] for one in epoch.custodians))
+        commitments = tuple(epoch.commitments) if is_reshared else secret.commitments
+        key = CompartmentKey(session.chain_id, identifier, number, commitments)
+        encrypt = encrypt_wallet_shares if is_reshared else encrypt_key_shares
+        sealed = encrypt(secret, key, tuple(keys[one] for one in epoch.custodians))
         epochs.append(epoch)
         for custodian, parcel in zip(epoch.custodians, sealed, strict=True):
             if custodian in to:
@@ -292,7 +311,9 @@ async def deliver_begun(
     Raises:
         Refused: as `deliver_shares`.
     """
-    await deliver_shares(session, patient, await placement.with_relays(session, to), after=begun.id)
+    await _deliver_shares(
+        session, patient, await placement.with_relays(session, to), begun.id, reshared=False
+    )
 
 
 async def import_records(

@@ -75,13 +75,10 @@ class Coordinator:
         absent = tuple(one for one in custodians if one not in self._exchange.reachable())
         if len(custodians) - len(absent) < needed:
             return dict.fromkeys(epochs, Failure("too few custodians are connected", absent))
-        request = DealRequest(plan, list(epochs))
         dealers = list(next(iter(epochs.values())).custodians)
         # A dealer whose sub-shares are invalid cannot be told from a recipient that lies, so every attempt varies.
         secrets.SystemRandom().shuffle(dealers)
-        replies = await asyncio.gather(*(self._exchange.ask(one, request, DealReply) for one in dealers))
-        offers = dict(zip(dealers, replies, strict=True))
-        prepared, failures = await asyncio.to_thread(_prepare, plan, epochs, offers)
+        prepared, failures = await self._collect(plan, epochs, dealers)
         for _ in range(2):  # The second pass leaves out the epochs that a custodian rejected.
             if not prepared:
                 return failures
@@ -96,6 +93,24 @@ class Coordinator:
             failures |= dict.fromkeys(rejected or prepared, failure)
             prepared = {step: one for step, one in prepared.items() if step not in failures}
         return failures | dict.fromkeys(prepared, failure)
+
+    async def _collect(
+        self, plan: Plan, epochs: Mapping[Step, records.Epoch], dealers: Sequence[bytes]
+    ) -> tuple[dict[Step, _Prepared], dict[Step, Failure]]:
+        """Collect the deals. If an epoch has too few shares, try those that the patient's wallet has delivered."""
+        offers = await self._offers(DealRequest(plan, list(epochs)), dealers)
+        prepared, failures = await asyncio.to_thread(_prepare, plan, epochs, offers)
+        if not failures:
+            return prepared, failures
+        left = {step: epochs[step] for step in failures}
+        answering = [one for one in dealers if offers[one] is not None]
+        offers = await self._offers(DealRequest(plan, list(left), from_wallet=True), answering)
+        restored, _ = await asyncio.to_thread(_prepare, plan, left, offers)
+        return prepared | restored, {step: one for step, one in failures.items() if step not in restored}
+
+    async def _offers(self, request: DealRequest, dealers: Sequence[bytes]) -> dict[bytes, DealReply | None]:
+        replies = await asyncio.gather(*(self._exchange.ask(one, request, DealReply) for one in dealers))
+        return dict(zip(dealers, replies, strict=True))
 
     async def _stage(
         self, plan: Plan, prepared: Mapping[Step, _Prepared]

@@ -7,7 +7,7 @@ crash at any point therefore leaves a share of whichever sharing is in force.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final, NamedTuple
 
 from consilium.client.crypto import boxes
@@ -31,7 +31,7 @@ from consilium.node.custody.resharing.messages import (
     StageRequest,
     Step,
 )
-from consilium.storage.shares import ShareVault, Staged
+from consilium.storage.shares import WALLET, ShareVault, Staged
 
 EXPIRY_MS_MAX: Final = 10 * 60 * 1000
 """The longest time for which a custodian keeps a share that the ledger has not committed."""
@@ -87,11 +87,8 @@ class ShareHolder:
         return any(_belongs_to(self._opened(one, key), epoch) for one in self._shares.candidates(*place))
 
     def holds_current(self, place: Place) -> bool:
-        """Return whether this custodian has a share of the sharing in the newest state."""
-        state = self._ledger.tip_state()
-        if not sharings.generation(state, *place):
-            return self.has_old_share(place)  # The deposit verified it.
-        epoch = _epoch(state, place)
+        """Return whether this custodian has an undamaged share of the sharing in the newest state."""
+        epoch = _epoch(self._ledger.tip_state(), place)
         return epoch is not None and self.holds(place, epoch)
 
     def registered_key(self, state: StateReader) -> boxes.BoxKey:
@@ -100,8 +97,11 @@ class ShareHolder:
         pairs = boxes.key_pairs(self._wallet.encryption)
         return next((one for one in pairs if known and one.public == known.encryption_key), pairs[0])
 
-    def deal(self, sender: bytes, request: DealRequest) -> DealReply:
-        """Deal this custodian's shares, but only to the custodians that the ledger prescribes."""
+    def deal(self, sender: bytes, request: DealRequest, reachable: Collection[bytes]) -> DealReply:
+        """Deal this custodian's shares, but only to the custodians that the ledger prescribes.
+
+        `reachable` are the institutions that this node is connected to.
+        """
         view, plan = self.view(), request.plan
         found = [identity.IDENTITIES.get(view.state, one) for one in plan.terms.custodians]
         recipients = [one.encryption_key for one in found if one is not None]
@@ -109,10 +109,12 @@ class ShareHolder:
         for position, step in enumerate(request.steps):
             epoch = self._agreed(sender, plan, step, view)
             deal = None
-            if epoch is None or not self._has_waited(plan, step, epoch, view):
+            if epoch is None or not self._accepts_passing_over(plan, step, epoch, view, reachable):
                 reply.declined.append(position)
-            elif (held := self._best_share((step.compartment, step.epoch), epoch)) is not None:
-                deal = deals.make_deal(held, plan, step, recipients)
+            else:
+                place = step.compartment, step.epoch
+                held = self._wallet_share(place) if request.from_wallet else self._best_share(place, epoch)
+                deal = None if held is None else deals.make_deal(held, plan, step, recipients)
             reply.deals.append(deal)
         return reply
 
@@ -197,10 +199,24 @@ class ShareHolder:
             else None
         )
 
-    def _has_waited(self, plan: Plan, step: Step, epoch: records.Epoch, view: LedgerView) -> bool:
-        """Return False if the plan passes over a member before honest custodians have had time to include it."""
-        is_usual = placement.target(epoch, view.network).custodians == tuple(plan.terms.custodians)
-        return is_usual or self._may_pass_over((step.compartment, step.epoch))
+    def _accepts_passing_over(
+        self, plan: Plan, step: Step, epoch: records.Epoch, view: LedgerView, reachable: Collection[bytes]
+    ) -> bool:
+        """Return False if the plan passes over a member before honest custodians have had time to include it.
+
+        A present custodian must also be disconnected from this node. Otherwise a dishonest coordinator could stall a
+        move, blame an honest custodian, and replace it with an accomplice.
+        """
+        if placement.target(epoch, view.network).custodians == tuple(plan.terms.custodians):
+            return True
+        if plan.terms.passed_over in epoch.custodians and plan.terms.passed_over in reachable:
+            return False
+        return self._may_pass_over((step.compartment, step.epoch))
+
+    def _wallet_share(self, place: Place) -> ShareParcel | None:
+        """Return the share that the patient's wallet has recently delivered, if any."""
+        staged = [one for one in self._shares.staged(place) if one.sender == WALLET]
+        return self._opened(staged[-1].parcel) if staged else None
 
     def _best_share(self, place: Place, epoch: records.Epoch) -> ShareParcel | None:
         """Return the share of the current sharing, or else the stored share of an earlier one."""

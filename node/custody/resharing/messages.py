@@ -52,10 +52,11 @@ Deals = Annotated[list[Deal], msgspec.Meta(min_length=1, max_length=CUSTODIANS_M
 
 
 class DealRequest(codec.Wire, frozen=True, tag=1):
-    """Asks a custodian to deal its shares."""
+    """Asks a custodian to deal its shares, or with `from_wallet` those that patients' wallets have delivered."""
 
     plan: Plan
     steps: Steps
+    from_wallet: bool = False
 
 
 class DealReply(codec.Wire, frozen=True):

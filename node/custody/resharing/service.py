@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from itertools import islice
@@ -37,7 +38,7 @@ from consilium.node.custody.resharing.messages import (
     Step,
 )
 from consilium.node.custody.resharing.report import RepairReport, report
-from consilium.node.custody.resharing.survey import Survey
+from consilium.node.custody.resharing.survey import DELIVERY_S, Survey
 from consilium.node.mempool.submitter import OperationSubmitter
 from consilium.node.peers.port import Peers
 from consilium.runtime.clock import monotonic_s
@@ -51,6 +52,7 @@ SURVEY_S: Final = 0.25
 """The time that one round spends on the survey. A rest of the same length follows, so that consensus keeps its CPU."""
 EPOCHS_PER_ROUND_MAX: Final = 1_024
 BATCHES_AT_ONCE: Final = 2
+SUSPECTS_MAX: Final = 1_000
 VALIDITY_MS: Final = 120_000
 """How long a re-sharing may take from its plan to its commit."""
 PATIENCE_S: Final = 300.0
@@ -100,6 +102,7 @@ class Repair:
         self._confirm = confirm
         self._policy = policy
         self._backlog = Backlog()
+        self._suspects: deque[Place] = deque(maxlen=SUSPECTS_MAX)
         self.holder = ShareHolder(
             wallet=wallet,
             chain_id=chain.chain_id,
@@ -129,7 +132,7 @@ class Repair:
         has_more = await in_vault_thread(self._look)
         if not self._survey.is_in_force or not self._policy.is_enabled:
             return has_more
-        batches, wanted = await in_vault_thread(self._due)
+        batches, wanted = await in_vault_thread(self._due, self.exchange.reachable())
         if not (batches or wanted.records or wanted.consents or self._backlog.removals):
             return has_more
         try:
@@ -142,12 +145,26 @@ class Repair:
         await self._fetch(wanted)
         return True
 
+    def holds_share(self, place: Place) -> bool:
+        """Return whether this custodian has an epoch's current share. If not, the next round examines the epoch.
+
+        This blocks on disk I/O, and any thread may call it.
+        """
+        is_held = self.holder.holds_current(place)
+        if not is_held:
+            self.suspect(*place)
+        return is_held
+
+    def suspect(self, compartment: bytes, epoch: int) -> None:
+        """Have the next round examine an epoch whose share may need repair. Any thread may call this."""
+        self._suspects.append((compartment, epoch))
+
     async def _answer(self, sender: bytes, request: Request) -> codec.Wire:
         if not self._is_current() or not self._survey.is_in_force:
             raise Refused("vault.behind")
         await self._confirm()
         if isinstance(request, DealRequest):
-            return await asyncio.to_thread(self.holder.deal, sender, request)
+            return await asyncio.to_thread(self.holder.deal, sender, request, self.exchange.reachable())
         if isinstance(request, StageRequest):
             return await asyncio.to_thread(self.holder.stage, sender, request)
         return await in_vault_thread(self._handover.serve, sender, request)
@@ -170,7 +187,11 @@ class Repair:
         places, backlog.retired = backlog.retired, set()
         view = self.holder.view()
         self._drop_finished(view)
-        for place in places:
+        suspects = {self._suspects.popleft() for _ in range(len(self._suspects))}
+        for task in filter(None, map(backlog.epochs.get, suspects)):
+            if task.is_unused:  # A wallet has delivered shares, which ends the long pause.
+                task.failure, task.due_s = None, monotonic_s() + DELIVERY_S
+        for place in places | suspects:
             self._survey.examine_epoch(place, view)
         self.report = report(backlog, self._survey, unsettled, is_enabled=self._policy.is_enabled)
         return has_more
@@ -194,7 +215,7 @@ class Repair:
                 backlog.removals.remove(key)
                 self._survey.rescan()
 
-    def _due(self) -> tuple[_Batches, HandoverRequest]:
+    def _due(self, reachable: frozenset[bytes]) -> tuple[_Batches, HandoverRequest]:
         view, backlog = self.holder.view(), self._backlog
         groups: dict[tuple[Placement, bytes | None, tuple[bytes, ...]], list[tuple[Step, records.Epoch]]] = {}
         for place in _due_keys(backlog.epochs, EPOCHS_PER_ROUND_MAX):
@@ -202,7 +223,7 @@ class Repair:
             if epoch is not None and self.holder.institution not in epoch.custodians:
                 backlog.epochs[place].postpone(monotonic_s(), None)  # A future custodian only waits.
             elif epoch is not None:
-                passed_over = self._passed_over(place, epoch)
+                passed_over = self._passed_over(place, epoch, reachable)
                 target = placement.target(epoch, view.network, [passed_over] if passed_over else [])
                 step = Step(*place, sharings.generation(view.state, *place) + 1)
                 groups.setdefault((target, passed_over, tuple(epoch.custodians)), []).append((step, epoch))
@@ -220,12 +241,17 @@ class Repair:
                 backlog.header_keys[record].postpone(monotonic_s(), None)
         return batches, HandoverRequest(ready, _due_keys(backlog.conditions, CONSENTS_MAX))
 
-    def _passed_over(self, place: Place, epoch: records.Epoch) -> bytes | None:
-        """Return the future custodian that blocked the last attempt, if the epoch has waited long enough."""
+    def _passed_over(self, place: Place, epoch: records.Epoch, reachable: frozenset[bytes]) -> bytes | None:
+        """Return the member that blocked the last attempt, if the epoch has waited long enough.
+
+        A present custodian is passed over only if it is disconnected, because the dealers would decline otherwise.
+        """
         failure = self._backlog.epochs[place].failure
         if failure is None or not self._has_waited(place):
             return None
-        return next((one for one in failure.blockers if one not in epoch.custodians), None)
+        return next(
+            (one for one in failure.blockers if one not in epoch.custodians or one not in reachable), None
+        )
 
     def _accept(self, request: HandoverRequest, reply: HandoverReply) -> HandoverRequest:
         """Store a reply, and return what is still missing."""

@@ -77,6 +77,16 @@ def test_an_epoch_moves_off_a_leaving_member_without_lowering_its_threshold(worl
     assert target(world, 2, NORTH, THIRD, FOURTH) == placed(2, NORTH, THIRD, FOURTH)
 
 
+def test_a_sole_custodians_successor_cannot_decrypt_alone_if_a_second_member_remains(
+    world: ContractHarness,
+) -> None:
+    world.ok(NORTH, Leave(True))
+    run_validators(world, NORTH, SECOND, THIRD)
+    assert target(world, 1, NORTH) == placed(2, SECOND, THIRD)
+    run_validators(world, NORTH, SECOND)
+    assert target(world, 1, NORTH) == placed(1, SECOND)
+
+
 def test_a_custodian_without_a_validator_stays_unless_its_validator_was_removed(
     world: ContractHarness,
 ) -> None:

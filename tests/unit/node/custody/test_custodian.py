@@ -763,6 +763,15 @@ async def test_the_committed_share_is_taken_again_without_harm(care: MemoryNetwo
     assert care.custodian.compartments == before
 
 
+async def test_a_deposit_replaces_a_damaged_share_that_is_still_cached(care: MemoryNetwork) -> None:
+    compartment, number, _ = await general_compartment(care.north, care.petra.identity)
+    shares = care.custodian._shares
+    stored = shares.share(compartment, number)
+    shares.put_share(compartment, number, b"damaged")
+    care.custodian.deposit(stored)
+    assert shares.share(compartment, number) == stored
+
+
 async def test_a_share_that_is_kept_costs_no_second_write(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:

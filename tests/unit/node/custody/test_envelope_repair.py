@@ -14,7 +14,7 @@ from consilium.contracts.network import rules
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ledger import codec
-from consilium.node.custody import envelope_repair, verification
+from consilium.node.custody import envelope_repair, envelope_transfer, verification
 from consilium.node.custody.durability import Durability
 from consilium.node.custody.envelope_transfer import ANSWERS_HOLDINGS
 from consilium.node.custody.read_repair import ReportingEnvelopes
@@ -253,6 +253,19 @@ async def test_a_record_is_durable_only_while_three_custodians_hold_envelope_and
     assert await found() == ("anchored", 2)
     chain.erase(erasure_types.Erased(ERASURE, PATIENT, [record(0)], [digest], None, None))
     assert await found() == ("erased", 0)
+
+
+async def test_an_envelope_that_waits_for_repair_is_not_confirmed_however_large(
+    chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(envelope_transfer, "VERIFIED_BYTES_MAX", 0)
+    author = nodes[1]
+    (digest,) = write(chain, author, [envelope(0)])
+    await rounds(author)
+    assert author.replicator.transfer.confirm([(record(0), digest)])[0].size == len(envelope(0))
+    author.store.write([(schema.ENVELOPE + digest, b"damaged")], sync=True)
+    await rounds(author)
+    assert author.replicator.transfer.confirm([(record(0), digest)])[0].size is None
 
 
 async def test_the_status_counts_under_replicated_records(chain: Chain, nodes: list[Node]) -> None:

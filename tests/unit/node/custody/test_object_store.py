@@ -4,17 +4,21 @@ erasure once the store has done it."""
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 from msgspec.structs import replace
 
 from consilium.client.crypto.envelope import envelope_hasher
+from consilium.node.custody import envelope_transfer
+from consilium.node.custody.envelope_transfer import VERIFIED_BYTES_MAX
 from consilium.storage.vault import object_client
 from consilium.storage.vault.object_store import Bucket, BucketAddress
-from consilium.storage.vault.s3 import S3Vault
+from consilium.storage.vault.s3 import S3Vault, name_of
 from tests.s3_mock import Store, s3_mock
+from tests.unit.node.custody.test_envelope_repair import chain as replicated, durability, record  # noqa: F401
 from tests.unit.node.custody.test_eraser import of_patient, of_record, rounds
-from tests.unit.node.custody.test_replication import ERASURE, Chain, Node, sealed
+from tests.unit.node.custody.test_replication import COMPARTMENT, ERASURE, Chain, Node, sealed
 
 pytestmark = pytest.mark.integration
 
@@ -91,3 +95,38 @@ async def test_a_locked_object_delays_only_its_own_erasure(
     assert author.owed.some() == [ERASURE]
     assert (len(author.submitter.submitted), len(store.names())) == (1, 1)
     assert "not deleted" in author.eraser.problem
+
+
+@pytest.mark.parametrize(
+    ("fault", "read_bytes"),
+    [("deleted", VERIFIED_BYTES_MAX), ("altered", VERIFIED_BYTES_MAX), ("deleted", 0), ("truncated", 0)],
+)
+async def test_an_object_that_the_store_has_lost_does_not_count_as_a_copy(
+    store: Store,
+    replicated: Chain,  # noqa: F811
+    fault: str,
+    read_bytes: int,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(envelope_transfer, "VERIFIED_BYTES_MAX", read_bytes)
+    with closing(Bucket(BucketAddress(store.url, "us-east-1", "b", "", "key", "secret"))) as bucket:
+        node = Node({}, 1, replicated, lambda index: S3Vault(index, bucket, envelope_hasher))
+        node.shares.put_share(COMPARTMENT, 0, b"share")
+        for number in (1, 2):
+            node.put(sealed(number))
+            digest = replicated.anchor(number, sealed(number))
+        await rounds(node)
+
+        async def holders() -> list[int]:
+            return [one.holders for one in await durability(replicated, node, 1).of([record(1), record(2)])]
+
+        assert await holders() == [1, 1]
+        if fault == "deleted":
+            bucket.delete([name_of(digest)])
+        else:
+            bucket.put({name_of(digest): sealed(2)[::-1] if fault == "altered" else sealed(2)[:-1]})
+        assert await holders() == [1, 0]
+        await rounds(node)
+        assert node.replicator.missing == 1
+        store.dialect.fails_all = "SlowDown"
+        assert await holders() == [0, 0]

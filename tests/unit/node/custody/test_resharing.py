@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from consilium.client.crypto import boxes, group, sharing
+from consilium.client.crypto import boxes, group, sharing, wallet_shares
 from consilium.client.crypto.envelope import Context, HeaderFields, envelope_digest
 from consilium.client.crypto.obligations import seal_conditions
 from consilium.client.crypto.records import seal
@@ -23,6 +23,7 @@ from consilium.contracts.records import records, sharings
 from consilium.ledger import codec
 from consilium.ledger.state import MemoryState
 from consilium.ledger.validators import Validator, ValidatorSet
+from consilium.node.custody.custodian import WALLET_SHARE_MS, Custodian
 from consilium.node.custody.resharing.backlog import Backlog, Task
 from consilium.node.custody.resharing.coordinator import Coordinator, Failure, batch_size
 from consilium.node.custody.resharing.dependents import dependents
@@ -118,9 +119,10 @@ class Network:
         if member in self.down:
             return None
         holder = self.holder(member)
-        answer = (holder.deal if isinstance(request, DealRequest) else holder.stage)(
-            self.ids[self.sender], request
-        )
+        if isinstance(request, DealRequest):
+            answer = holder.deal(self.ids[self.sender], request, self.reachable())
+        else:
+            answer = holder.stage(self.ids[self.sender], request)
         return self.tamper(member, request, answer)
 
     async def submit(self, operation) -> str:
@@ -154,6 +156,23 @@ class Network:
     def lose_disk(self, member: int) -> None:
         self.disks[member] = MemoryKV()
         self.vaults[member] = ShareVault(self.disks[member], create=True)
+
+    def deliver_from_wallet(self, *members: int) -> None:
+        key = sharing.CompartmentKey(self.world.chain_id, *PLACE, tuple(self.epoch.commitments))
+        recipients = [one.encryption.public for one in self.wallets[: len(self.epoch.custodians)]]
+        for member in members:
+            custodian = Custodian(
+                wallet=self.wallets[member],
+                chain_id=self.world.chain_id,
+                ledger=self.ledger,
+                shares=self.vaults[member],
+                received=self.vaults[member],
+                envelopes=None,
+                journal=None,
+                staleness_max_ms=0,
+                clock_ms=lambda: self.world.time_ms,
+            )
+            custodian.deposit(wallet_shares.encrypt_wallet_shares(self.secret, key, recipients)[member])
 
     def share(self, member: int) -> sharing.Share:
         raw = boxes.open_sealed(self.wallets[member].encryption, self.vaults[member].share(*PLACE))
@@ -251,13 +270,60 @@ async def test_a_member_that_refuses_is_passed_over_only_after_the_custodians_ha
     assert net.epoch.custodians == [net.ids[0], net.ids[2], net.ids[3]]
 
 
+async def test_a_disconnected_custodian_does_not_block_a_move_for_good() -> None:
+    net = Network(2, 3)
+    net.is_patient, net.down = True, {2}
+    await net.reshare(1, passed_over=2)
+    assert net.epoch.custodians == net.ids[:3]  # Nothing has to move.
+    net.world.ok(net.actors[0], resharing.Leave(True))
+    assert (await net.reshare(1)).blockers == (net.ids[2],)
+    for net.is_patient, net.down in [(False, {2}), (True, set())]:
+        assert "dealt" in (await net.reshare(1, passed_over=2)).reason
+    net.down = {2}
+    assert await net.reshare(1, passed_over=2) is None
+    net.finish()
+    assert net.epoch.custodians == [net.ids[1], *net.ids[3:]]
+    assert net.all_subsets_open()
+    assert net.vaults[2].candidates(*PLACE) == []
+
+
+@pytest.mark.parametrize(("threshold", "count"), [(1, 1), (2, 3), (3, 4)])
+async def test_the_wallet_restores_a_reshared_key_that_has_too_few_shares(threshold: int, count: int) -> None:
+    net = Network(threshold, count)
+    assert await net.reshare() is None
+    net.finish()
+    net.lose_disk(1)
+    net.lose_disk(2)
+    net.deliver_from_wallet(1, 1)
+    assert len(net.vaults[1].staged()) == 1
+    assert (await net.reshare(1)).is_lost
+    net.deliver_from_wallet(*range(len(net.epoch.custodians)))
+    assert [net.holder(member).holds_current(PLACE) for member in (0, 1)] == [True, False]
+    net.finish()
+    assert await net.reshare(1) is None
+    net.world.time_ms += WALLET_SHARE_MS
+    net.finish()
+    assert net.all_subsets_open()
+    assert not any(vault.staged() for vault in net.vaults)
+
+
+async def test_a_damaged_share_is_not_confirmed_and_is_repaired() -> None:
+    net = Network(2, 3)
+    stored = net.vaults[1].share(*PLACE)
+    net.vaults[1].put_share(*PLACE, stored[:-1] + bytes([stored[-1] ^ 1]))
+    assert [net.holder(member).holds_current(PLACE) for member in range(3)] == [True, False, True]
+    assert await net.reshare(1) is None
+    net.finish()
+    assert net.holder(1).holds_current(PLACE)
+
+
 async def test_custodians_deal_only_for_the_placement_that_the_ledger_prescribes() -> None:
     net = Network(2, 3)
     net.is_patient = True
     expires_ms, step = net.world.time_ms + VALIDITY_MS, Step(*PLACE, 1)
     for sender, custodians, threshold in [(0, net.ids[:3], 1), (0, net.ids[2:], 2), (4, net.ids[:3], 2)]:
         request = DealRequest(Plan(resharing.Terms(custodians, None, expires_ms), threshold), [step])
-        reply = net.holder(1).deal(net.ids[sender], request)
+        reply = net.holder(1).deal(net.ids[sender], request, net.reachable())
         assert (reply.deals, reply.declined) == ([None], [0])
 
 

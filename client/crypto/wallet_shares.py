@@ -1,0 +1,72 @@
+"""Key shares that a patient's wallet makes for an epoch that its custodians have re-shared.
+
+The wallet knows the compartment's secret, but not the custodians' current polynomial. It therefore shares the secret
+anew, and the custodians re-share from that sharing if too few of their own shares are left. The ledger has no
+commitments for it, so each share carries a Schnorr proof that its sender knows the secret.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.client.crypto import boxes, group, sharing
+from consilium.client.crypto.sharing import PARCEL_VERSION, CompartmentKey, CompartmentSecret, ShareParcel
+from consilium.ledger import codec
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+
+_COEFFICIENT: Final = Tag("consilium/wallet-share-coefficient/1")
+_BINDING: Final = Tag("consilium/wallet-share/1")
+
+
+class WalletShare(codec.Wire, frozen=True):
+    """A share of the wallet's sharing, with a proof of the compartment's secret that is bound to it."""
+
+    parcel: ShareParcel
+    proof: Annotated[bytes, msgspec.Meta(min_length=64, max_length=64)]
+
+
+def encrypt_wallet_shares(
+    secret: CompartmentSecret, current: CompartmentKey, recipients: Sequence[bytes]
+) -> tuple[bytes, ...]:
+    """Return an encrypted `WalletShare` for each custodian's X25519 key, with the threshold of the `current` sharing.
+
+    The polynomial is derived from the secret and the current sharing. Shares from separate calls therefore combine,
+    but they combine with no share of any other generation.
+    """
+    scalar, seed = secret.coefficients[0], codec.encode(current)
+    derived = (
+        group.hash_to_scalar(_COEFFICIENT, scalar, bytes([degree]), seed)
+        for degree in range(1, current.threshold)
+    )
+    fresh = CompartmentSecret((scalar, *derived), len(recipients))
+    key = msgspec.structs.replace(current, commitments=fresh.commitments)
+    sealed = []
+    for recipient, share in zip(recipients, fresh.shares, strict=True):
+        parcel = ShareParcel(PARCEL_VERSION, key, share)
+        proof = group.prove_knowledge(scalar, key.point, _BINDING.digest(codec.encode(parcel)))
+        sealed.append(boxes.seal_to(recipient, codec.encode(WalletShare(parcel, proof))))
+    return tuple(sealed)
+
+
+def decode_deposit(raw: bytes) -> ShareParcel | WalletShare:
+    """Decode a decrypted deposit, without verifying it. Raises Refused `codec.*`."""
+    try:
+        return codec.decode(raw, WalletShare, sharing.PARCEL_BYTES_MAX)
+    except Refused:
+        return codec.decode(raw, ShareParcel, sharing.PARCEL_BYTES_MAX)
+
+
+def verify_wallet_share(share: WalletShare, current: CompartmentKey) -> None:
+    """Check that the holder of `current`'s secret made a valid share. Raises Refused `sealing.bad_share`."""
+    parcel = share.parcel
+    expected = msgspec.structs.replace(current, commitments=parcel.key.commitments)
+    if not (
+        (parcel.version, parcel.key, parcel.key.point) == (PARCEL_VERSION, expected, current.point)
+        and group.verify_knowledge(current.point, _BINDING.digest(codec.encode(parcel)), share.proof)
+        and sharing.share_matches(parcel.share, parcel.key.commitments)
+    ):
+        raise Refused("sealing.bad_share", "the key share was not made with the compartment's secret")
