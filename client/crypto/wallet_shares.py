@@ -1,7 +1,7 @@
 """Key shares that a patient's wallet makes for an epoch that its custodians have re-shared.
 
 The wallet knows the compartment's secret, but not the custodians' current polynomial. It therefore shares the secret
-anew, and the custodians re-share from that sharing if too few of their own shares are left. The ledger has no
+again, and the custodians re-share from that sharing if too few of their own shares are left. The ledger has no
 commitments for it, so each share carries a Schnorr proof that its sender knows the secret.
 """
 

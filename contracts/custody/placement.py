@@ -56,7 +56,7 @@ def target(epoch: records.Epoch, network: Membership, passed_over: Collection[by
 
     Custodians that remain members keep their places. The members that follow the first custodian in a ring replace
     the others, and bring the epoch up to the replication factor. The threshold never falls. Unless the factor is 1 or
-    only one member is left, it rises to two if a custodian is added, so that the newcomer cannot decrypt alone. If too
+    only one member is left, it rises to two if a custodian is added, so that the new one cannot decrypt alone. If too
     few members are left for the threshold, the epoch stays where it is.
 
     Args:

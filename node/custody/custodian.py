@@ -225,7 +225,7 @@ class Custodian:
         self._opened.remember(claimed.compartment, claimed.epoch, opened)
 
     def _stage(self, share: wallet_shares.WalletShare) -> None:
-        """Keep a wallet's share beside the stored one, replacing any that a wallet delivered earlier."""
+        """Keep a wallet's share next to the stored one, replacing any that a wallet delivered earlier."""
         place = share.parcel.key.compartment, share.parcel.key.epoch
         wallet_shares.verify_wallet_share(share, self._assigned(*place)[0])
         self._shares.share(*place)  # This checks that the epoch is not erased.
