@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -38,6 +39,8 @@ _PLACEHOLDERS: Final = frozenset(
     }
 )
 """The texts that the release invented for entries that name nothing."""
+_DEBUG_TEXT: Final = re.compile(r"\w+=(?:None|'[^']*') \w+=")
+"""Matches the text that the release gave a null code, or an age that it mistook for a problem."""
 _FINDINGS: Final = ("value", "component", "conclusion", "presentedForm", "note", "period")
 
 
@@ -156,6 +159,7 @@ def _is_empty(resource: Mapping[str, Any]) -> bool:
     if any(name.startswith(_FINDINGS) for name in resource):
         return False
     concepts = (*values.parts(resource.get("code")), *values.parts(resource.get("medicationCodeableConcept")))
+    texts = [str(one.get("text")) for one in concepts if "coding" not in one]
     kind = resource.get("resourceType")
-    is_placeholder = any(str(one.get("text")) in _PLACEHOLDERS for one in concepts)
+    is_placeholder = any(one in _PLACEHOLDERS or _DEBUG_TEXT.match(one) for one in texts)
     return kind in GROUPED_KINDS or is_placeholder or (kind == "Encounter" and "type" not in resource)

@@ -70,7 +70,7 @@ def concept(*codes):
 
 def as_released(raw):
     """Return a bundle with the forms and the faults that the release gave an `export`."""
-    urls = [uuid.uuid5(uuid.UUID(bytes=hashlib.sha256(raw).digest()[:16]), str(at)).urn for at in range(9)]
+    urls = [uuid.uuid5(uuid.UUID(bytes=hashlib.sha256(raw).digest()[:16]), str(at)).urn for at in range(10)]
     patient, lost = {"reference": urls[0]}, {"text": "code=None code_system=None"}
     about = {"subject": patient}
     timed = {"status": "final", "effectiveDateTime": "2022-01-05", **about}
@@ -96,6 +96,7 @@ def as_released(raw):
         ("DiagnosticReport", {"code": concept("57021-8"), "result": [{"reference": urls[5]}], **timed}),
         ("Observation", {"code": concept("85353-1"), "hasMember": [{"reference": urls[5]}], **timed}),
         ("Procedure", {"status": "completed", "code": {"text": "Procedure code not specified"}}),
+        ("Condition", {"code": {"text": "value='45' unit='a' null_flavor=None"}}),
     ]
     subjects = {"Patient": {}, "Immunization": {"patient": patient}}
     entries = [
