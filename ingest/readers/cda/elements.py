@@ -26,7 +26,8 @@ def local_name(name: str) -> str:
 
 def collapsed(text: str) -> str:
     """Collapse white space. A long text is split in chunks, because a list of all its words takes too much memory."""
-    parts, is_gap = [], False
+    parts: list[str] = []
+    is_gap = False
     for start in range(0, len(text), _CHUNK_CHARS):
         chunk = text[start : start + _CHUNK_CHARS]
         if words := " ".join(chunk.split()):
