@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import uuid
 from collections.abc import Iterator, Sequence
@@ -86,16 +87,20 @@ def bundle_json(read: InputFiles) -> Iterator[bytes]:
                 reason = f"this {kept.kind} is repeated, replaced or withdrawn elsewhere in the input"
                 issues.append(_issue("information", "duplicate", reason, kept.place))
     several = len(read.outcomes) > 1
-    issues += [
-        issue for one in read.outcomes for issue in _issues(one, f"{one.path.name}: " if several else "")
-    ]
+    remaining = itertools.chain(
+        issues, *(_issues(one, f"{one.path.name}: " if several else "") for one in read.outcomes)
+    )
     complete = {
         "severity": "information",
         "code": "informational",
         "details": {"text": "Everything was converted."},
     }
-    outcome = {"resourceType": "OperationOutcome", "issue": issues or [complete]}
-    yield _entry(_url("outcome"), msgspec.json.encode(outcome)) + b"\n]}\n"
+    yield (
+        b'{"fullUrl":"%b","resource":{"resourceType":"OperationOutcome","issue":[' % _url("outcome").encode()
+    )
+    yield msgspec.json.encode(next(remaining, complete))
+    yield from (b"," + msgspec.json.encode(one) for one in remaining)
+    yield b"]}}\n]}\n"
 
 
 def _by_patient(parts: Sequence[Part]) -> list[list[Part]]:

@@ -45,6 +45,11 @@ _URLS: Final = {
 
 def system_of(root: str) -> str | None:
     """Return the FHIR URI for an OID or UUID, or None if the text is neither."""
+    return _URLS.get(root) or urn_of(root)
+
+
+def urn_of(root: str) -> str | None:
+    """Return an OID or UUID as a URN, or None if the text is neither."""
     if _UUID.fullmatch(root):
         return f"urn:uuid:{root.lower()}"
-    return _URLS.get(root, f"urn:oid:{root}") if _OID.fullmatch(root) else None
+    return f"urn:oid:{root}" if _OID.fullmatch(root) else None

@@ -29,6 +29,7 @@ from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.readers.hl7v2.reader import MEDIA_TYPE
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Resource
+from consilium.ingest.validation.authorities import former_authority
 from consilium.ingest.validation.demographics import (
     SALT_BYTES,
     Traits,
@@ -101,7 +102,8 @@ class MessageConverter:
         key = patients.key(numbers)
         if key is None:
             raise Refused("mllp.nobodys")
-        name, patient = self._names.name("Patient", *key), found.patient(numbers)
+        patient = found.patient(numbers)
+        name = self._patient_reference(*key, patient)
         known = self._standing.person(name)
         told = read_traits(patient, secrets.token_bytes(SALT_BYTES) if known is None else known.salt)
         # Only the name and the birth date identify a patient whose number is a placeholder, such as 9999.
@@ -118,6 +120,18 @@ class MessageConverter:
             reason = "Patient.name differs from the name in earlier messages with this record number"
             changed.conflict = Refused("bundle.person_differs", reason)
         return changed
+
+    def _patient_reference(self, system: str, number: str, patient: Json) -> str:
+        """Return a patient's reference. If release ef180154 knew the same person, they keep their earlier one."""
+        name, former = (
+            self._names.name("Patient", one, number) for one in (system, former_authority(system))
+        )
+        if former == name or self._standing.person(name) is not None:
+            return name
+        known = self._standing.person(former)
+        if known is None or len(differences(known, read_traits(patient, known.salt))) > DIFFERENCES_MAX:
+            return name
+        return former
 
 
 class _Message:

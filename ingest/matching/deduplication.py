@@ -164,9 +164,13 @@ class _Incoming(NamedTuple):
 
     payload: Payload
     new: RecordFingerprint
-    resource: Mapping[str, Any]
     condition: Condition
     version: SourceVersion
+
+    @property
+    def resource(self) -> Mapping[str, Any]:
+        """The parsed resource. It is not kept, because it is ten times as large as its bytes."""
+        return parse(self.payload.raw)
 
 
 class RecordDeduplicator:
@@ -264,7 +268,6 @@ class RecordDeduplicator:
                 _Incoming(
                     replace(payload, record=record),
                     new,
-                    resource,
                     condition or _UNCONDITIONAL,
                     version or _UNVERSIONED,
                 )
@@ -277,7 +280,10 @@ class RecordDeduplicator:
         }
         for position, one in enumerate(incoming):
             if source := sources.get(one.new.reference):
-                new = self._marks.converted(one.new, one.resource, source)
+                if one.new.essence and not one.new.is_original:
+                    new = one.new._replace(source=source)
+                else:
+                    new = self._marks.converted(one.new, one.resource, source)
                 incoming[position] = one._replace(new=new)
         flagged = retimed_corrections.flag_corrections([one.new for one in incoming])
         return [one._replace(new=new) for one, new in zip(incoming, flagged, strict=True)]
@@ -319,6 +325,8 @@ class RecordDeduplicator:
             updated_ms = max([new.updated_ms, *(old.updated_ms for old in versions[-1:])])
             return self._add(one._replace(new=new._replace(updated_ms=updated_ms)), versions)
         if new.sent_ms and (new.sent_ms, new.sequence) < self._index.replaced.get(new.group, (0, 0)):
+            if pair is not None:  # An earlier release kept this version beside the one that replaced it.
+                self._withdraw(_bare(), versions)
             return self._skip(one, last_record(versions), is_older=True)
         if pair is not None and pair[1] is not versions[-1] and new.source == pair[1].source:
             return self._skip(one, last_record(versions), is_older=True)

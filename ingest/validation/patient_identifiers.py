@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, NewType
 
+from consilium.ingest.validation.authorities import former_authority
 from consilium.ledger.crypto import Tag
 
 PatientKey = NewType("PatientKey", str)
@@ -203,6 +204,12 @@ def says_who(
         )
         for one in others
     ]
+    # Release ef180154 gave one system to all HL7 v2 authorities whose names differ only outside ASCII.
+    released += [
+        LegacyKey(_key("identifier", normalise_system(former), normalise_number(one["value"])))
+        for one in counted
+        if (former := former_authority(one["system"])) != one["system"]
+    ]
     # The resource id was the legacy key only for patients without identifiers, so it is weak evidence otherwise.
     address = LegacyKey(released_key({"id": patient.get("id")}, full_url), nobody=bool(counted or others))
     current, former = (tuple(found.values()) for found in numbers)
@@ -268,7 +275,7 @@ def _counts(identifier: Mapping[str, Any], named: frozenset[str]) -> bool:
     if any(_OTHERS_WORDS.search(folded(text)) for text in said):
         return False
     if named:
-        return normalise_system(system) in named
+        return not named.isdisjoint(map(normalise_system, (system, former_authority(system))))
     codes = {
         coding["code"].upper()
         for coding in codings

@@ -16,12 +16,19 @@ from consilium.ingest.readers.hl7v2.identity import ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.readers.hl7v2.syntax.datatypes import identifier, without_empty
 from consilium.ingest.readers.hl7v2.syntax.parser import malformed
+from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.versions import resource_version
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 
 OUTPUT_BYTES_MAX: Final = 32 * 1024**2
-"""The limit for one patient's resources from one message, because they may each repeat a value of their order."""
+"""The limit for the resources from one message, because they may each repeat a value of their order."""
+OUTPUT_BYTES_FREE: Final = 2 * 1024**2
+OUTPUT_FACTOR: Final = 3
+"""A smaller message may give OUTPUT_BYTES_FREE, and OUTPUT_FACTOR times its size."""
+ELEMENTS_FREE: Final = 50_000
+BYTES_PER_ELEMENT: Final = 50
+"""A message may give ELEMENTS_FREE FHIR elements, and one more for each BYTES_PER_ELEMENT of its size."""
 
 Naming = Callable[[Json, ResourceKey], tuple[Json, str]]
 """Assigns a resource its reference, given its key."""
@@ -70,17 +77,13 @@ class ResourceBuilder:
         Raises:
             Refused: `bundle.oversized`.
         """
-        size = 0
         for draft in Conversion(self._message, self._patient).drafts(stands):
             made = self._resource(draft)
             if isinstance(made, str):
                 for one in draft.sources:
                     one.drop(made)
                 continue
-            size += len(made.raw)
-            if size > OUTPUT_BYTES_MAX:
-                reason = f"the converted resources have more than {OUTPUT_BYTES_MAX} bytes"
-                raise malformed(draft.sources[0].label, reason, "bundle.oversized")
+            _count_output(made.raw, draft.sources[0])
             draft.reference = made.full_url
             yield made
 
@@ -121,3 +124,20 @@ class ResourceBuilder:
         return value, resource_urn(
             self._base, self._place, self._patient, value["resourceType"], key.topic, key.name
         )
+
+
+def _count_output(resource: bytes, source: Segment) -> None:
+    """Add a resource to its message's totals. Raises Refused `bundle.oversized` if they exceed a limit."""
+    message = source.conventions
+    elements, size = message.output
+    message.output = elements + resource.count(b'":'), size + len(resource)
+    limits = {
+        "elements": ELEMENTS_FREE + message.size // BYTES_PER_ELEMENT,
+        "bytes": min(OUTPUT_BYTES_MAX, OUTPUT_BYTES_FREE + OUTPUT_FACTOR * message.size),
+    }
+    for total, (unit, limit) in zip(message.output, limits.items(), strict=True):
+        if total > limit:
+            reason = (
+                f"the converted resources have more than {limit} {unit}: send the content in several messages"
+            )
+            raise malformed(source.label, reason, "bundle.oversized")

@@ -23,7 +23,7 @@ from consilium.ingest.readers.hl7v2.resources import (
 )
 from consilium.ingest.readers.hl7v2.results import ResultConverter
 from consilium.ingest.readers.hl7v2.syntax import groups
-from consilium.ingest.readers.hl7v2.syntax.datatypes import present, system_of, without_empty
+from consilium.ingest.readers.hl7v2.syntax.datatypes import code_system, present, without_empty
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.syntax.times import time_ms
@@ -210,7 +210,7 @@ class Conversion:
         yield from self._results.observations(order, key, shared)
 
     def _is_vaccination(self, rxa: Segment) -> bool:
-        return self._message.kind in message_types.VACCINATIONS or system_of(rxa.peek(5, 3)) == system_of(
+        return self._message.kind in message_types.VACCINATIONS or code_system(rxa.peek(5, 3)) == code_system(
             "CVX"
         )
 

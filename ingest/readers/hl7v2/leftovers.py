@@ -50,7 +50,7 @@ _CLINICAL_IF_REPORTED: Final = {
     "PV1": {44, 45},
     "ORC": {5, 7},
     "OBR": {7, 25, 26, 27},
-    "OBX": {14},
+    "OBX": {3, 14},
     "SPM": {17},
     "SCH": {11},
     "AIS": {4},

@@ -10,15 +10,16 @@ from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2 import charsets, confidentiality, leftovers, message_types, patients
 from consilium.ingest.readers.hl7v2.framing import Message
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfile, SenderProfiles
-from consilium.ingest.readers.hl7v2.syntax.datatypes import named_authority, universal_authority
+from consilium.ingest.readers.hl7v2.syntax.datatypes import universal_authority
 from consilium.ingest.readers.hl7v2.syntax.parser import check_size, delimiters_of, malformed, parse
 from consilium.ingest.readers.hl7v2.syntax.segments import Conventions, Segment
 from consilium.ingest.readers.hl7v2.syntax.times import offset_of, time_ms
 from consilium.ingest.readers.unconverted import Unconverted
+from consilium.ingest.validation.authorities import named_authority
 
 PATIENTS_MAX: Final = 1_000
-HEADER_BYTES_MAX: Final = 64 * 1024
-"""The limit for the segments that precede the first of several patients, because each patient gets a copy."""
+HEADER_COPIES_BYTES_MAX: Final = 1024**2
+"""The limit for all copies of the segments that precede the first of several patients. Each patient gets one."""
 _CHARSET: Final = 18
 _OF_A_PATIENT: Final = frozenset({"OBR", "OBX", "ORC", "SPM", "RXA", "AL1", "IAM", "DG1", "PV1", "TXA"})
 
@@ -121,8 +122,13 @@ class ParsedMessage:
         for one in shared:
             if one.name in _OF_A_PATIENT:
                 raise malformed(one.label, "the segment precedes all of the message's patients (PID)")
-        if len(parts) > PATIENTS_MAX or sum(len(one.raw) for one in shared) > HEADER_BYTES_MAX:
-            reason = f"the limits are {PATIENTS_MAX} patients, and {HEADER_BYTES_MAX} bytes before the first"
+        # Each copy also holds a reference to each segment.
+        copied = len(parts) * sum(len(one.raw) + 8 for one in shared)
+        if len(parts) > PATIENTS_MAX or copied > HEADER_COPIES_BYTES_MAX:
+            reason = (
+                f"the limits are {PATIENTS_MAX} patients, and {HEADER_COPIES_BYTES_MAX} bytes for their copies of "
+                "the segments before the first"
+            )
             raise malformed("PID", reason, "bundle.oversized")
         return [replace(self, segments=[*shared, *own], is_part=True) for own in parts.values()]
 
@@ -163,9 +169,8 @@ def read(
         else ("utf-8", False)
     )
     offset = offset_of(header.peek(7, part=1))
-    conventions = Conventions(
-        delimiters, codec, profile.time_zone or offset or profile.institution_zone, offset
-    )
+    zone = profile.time_zone or offset or profile.institution_zone
+    conventions = Conventions(delimiters, codec, zone, offset, len(message.raw))
     kept = [one for one in message.segments if wanted is None or one[:3].decode("ascii", "replace") in wanted]
     batch = [Segment(one, 1, conventions) for one in message.headers]
     return ParsedMessage(parse(kept, conventions), is_guessed, profile, batch)

@@ -1,7 +1,7 @@
 """Link a susceptibility result to the organism that was tested.
 
 A child order names its parent result in OBR-26 and its parent order in OBR-29. Within one order, the results for an
-organism share its sub-ID (OBX-4).
+organism share its sub-ID (OBX-4). Without these fields, a susceptibility is linked only if one organism can be meant.
 
 Source: HL7 v2.5.1 chapters 4.5.3 (OBR-26, OBR-29) and 7.4.2 (OBX-4).
 """
@@ -9,6 +9,7 @@ Source: HL7 v2.5.1 chapters 4.5.3 (OBR-26, OBR-29) and 7.4.2 (OBX-4).
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from consilium.ingest.readers.converted import Json
@@ -20,6 +21,8 @@ from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 NAME_CHARS_MAX: Final = 200
 _SUSCEPTIBILITIES: Final = frozenset({"S", "I", "R", "MS", "VS", "NS", "SDD", "SYN-R", "SYN-S"})
 _ORGANISM: Final = re.compile(r"organism|bacteri|cultur|isolat|fung|identif", re.IGNORECASE)
+_AMOUNT: Final = re.compile(r"colony|count|quantit|comment|status", re.IGNORECASE)
+_TESTING: Final = re.compile(r"suscept|sensitiv|antibiogra|cultur|\bMIC\b", re.IGNORECASE)
 
 
 class Parent(NamedTuple):
@@ -29,20 +32,33 @@ class Parent(NamedTuple):
     labels: Labels = frozenset()
 
 
-class Isolates:
-    """The results of one patient's message that other results may derive from."""
+class _Organism(NamedTuple):
+    """A converted organism, with the first level of its sub-ID and its order."""
 
-    def __init__(self) -> None:
+    parent: Parent
+    level: str
+    order: Order
+
+
+class Isolates:
+    """The results of one patient's message that other results may derive from. `results` are its OBX segments."""
+
+    def __init__(self, results: Sequence[Segment]) -> None:
+        self._count = sum(map(_is_organism, results))
+        self._organisms: list[_Organism] = []
+        self._untested = 0
+        """The number of organisms in this order since its last susceptibility."""
+        self._preceding: list[_Organism] = []
+        """The organisms that stand directly before the current susceptibilities in this order."""
         self._by_code: dict[tuple[str, str], dict[tuple[str, str], Parent]] = {}
         """The results by code and sub-ID, and then by their order's placer and filler numbers."""
         self._in_order: dict[str, Parent] = {}
 
     def begin(self, order: Order) -> Parent | None:
         """Start the next order, and return the parent of all its results, if it has one."""
-        self._in_order = {}
+        self._in_order, self._untested, self._preceding = {}, 0, []
         obr = order.request
-        # A single letter is the result status of a sender that miscounts its fields.
-        if obr is None or len(obr.peek(26, 0)) <= 1 or not obr.has_content(obr.source(26)):
+        if obr is None or not _names_parent(obr):
             return None
         placer, filler = (obr.peek(29, one, part=1) for one in (1, 2))
         code = obr.peek(26, part=1) or obr.peek(26, part=2)
@@ -51,6 +67,8 @@ class Isolates:
         matching = [
             one for numbers, one in known.items() if not (placer or filler) or (filler or placer) in numbers
         ]
+        # Others write that number with its namespace, as if the field were a single identifier.
+        matching = matching or [one for numbers, one in known.items() if placer and placer == numbers[1]]
         if len(matching) == 1:
             obr.use(26)
             obr.use(29)
@@ -62,9 +80,30 @@ class Isolates:
         obr.report(26, "the parent result is not in this message, so the organism is unknown")
         return None
 
-    def parent_in_order(self, obx: Segment) -> Parent | None:
-        """Return the organism that has a result's sub-ID, or the first level of it, in the same order."""
-        return self._in_order.get(_level(obx)) if not names_organism(obx) or _is_susceptibility(obx) else None
+    def parent_of(self, order: Order, obx: Segment) -> Parent | None:
+        """Return the organism of a result whose order has no parent. Report a susceptibility that has none."""
+        is_tested, obr = _is_susceptibility(obx), order.request
+        by_sub_id = self._in_order.get(_level(obx)) if is_tested or not names_organism(obx) else None
+        if by_sub_id is not None or not is_tested or (obr is not None and _names_parent(obr)):
+            return by_sub_id
+        # Other tests use the same letters, such as R for "reactive".
+        is_named = _TESTING.search(obx.source(3) + (obr.source(4) if obr else ""))
+        if not is_named and not (self._count and obx.peek(8).upper() in _SUSCEPTIBILITIES):
+            return None
+        possible = self._possible(order, _level(obx))
+        if len(possible) == 1 and "\n" not in possible[0].parent.reference["display"]:
+            return possible[0].parent
+        obx.report(3, "the message does not show which organism was tested, so the result has no link to one")
+        return None
+
+    def _possible(self, order: Order, level: str) -> list[_Organism]:
+        """Return the organisms that a susceptibility with this sub-ID may belong to."""
+        if self._untested:
+            self._preceding, self._untested = self._organisms[-self._untested :], 0
+        found = self._preceding or [one for one in self._organisms if _is_related(order, one.order)]
+        if not found and self._count == 1 and not (order.request and order.request.peek(29, 0)):
+            found = [one for one in self._organisms if _collected(one.order) == _collected(order)]
+        return [one for one in found if not level or one.level in (level, "")]
 
     def add(self, order: Order, obx: Segment, value: Json, reference: str, labels: Labels) -> None:
         """Remember a converted result."""
@@ -73,14 +112,39 @@ class Isolates:
         parent = Parent(without_empty(reference=reference, display=display), labels)
         placer, filler = (_number(order, field) for field in (2, 3))
         code = obx.peek(3, part=1) or obx.peek(3, 2)
-        self._by_code.setdefault((code, _sub_id(obx.peek(4, 0))), {})[placer, filler] = parent
+        # Further results with the same code and sub-ID describe the organism, such as its amount of growth.
+        self._by_code.setdefault((code, _sub_id(obx.peek(4, 0))), {}).setdefault((placer, filler), parent)
         if display and _level(obx) and names_organism(obx) and not _is_susceptibility(obx):
             self._in_order.setdefault(_level(obx), parent)
+        if display and _is_organism(obx):
+            self._organisms.append(_Organism(parent, _level(obx), order))
+            self._untested += 1
 
 
 def names_organism(obx: Segment) -> bool:
     """Return whether a result's name suggests that its value is an organism."""
     return _ORGANISM.search(obx.source(3)) is not None
+
+
+def _is_organism(obx: Segment) -> bool:
+    is_name = not _is_susceptibility(obx) and any(map(str.isalpha, obx.source(5)[:NAME_CHARS_MAX]))
+    return is_name and names_organism(obx) and not _AMOUNT.search(obx.source(3))
+
+
+def _names_parent(obr: Segment) -> bool:
+    # A single letter is the result status of a sender that miscounts its fields.
+    return len(obr.peek(26, 0)) > 1 and obr.has_content(obr.source(26))
+
+
+def _is_related(child: Order, parent: Order) -> bool:
+    """Return whether an order names another as its parent (OBR-29), or else has the same number."""
+    named = {child.request.peek(29, one, part=1) for one in (1, 2)} - {""} if child.request else set()
+    numbers = named or {_number(child, 3) or _number(child, 2)} - {""}
+    return not numbers.isdisjoint(_number(parent, field) for field in (2, 3))
+
+
+def _collected(order: Order) -> str:
+    return "" if order.request is None else order.request.peek(7)
 
 
 def _is_susceptibility(obx: Segment) -> bool:

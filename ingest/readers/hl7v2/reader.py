@@ -26,7 +26,7 @@ from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.validation.problems import LISTED_MAX, BundleRefused, Problem
 
 MEDIA_TYPE: Final = "x-application/hl7-v2+er7"
-PARSED_RESOURCES_MAX: Final = 200
+PARSED_RESOURCES_MAX: Final = 50
 """Further resources of one message wait as bytes and are parsed again, because parsed JSON is much larger."""
 _BEGINNINGS: Final = ("MSH", "FHS", "BHS")
 _NOBODYS: Final = frozenset({"ACK", "MFN", "MFK", "MFQ", "NMD", "QCN"})

@@ -31,7 +31,7 @@ class ResultConverter:
     def __init__(self, message: ParsedMessage) -> None:
         self._message = message
         self._stay = identity.visit(message.segments)
-        self._isolates = Isolates()
+        self._isolates = Isolates(message.all("OBX"))
         self._specimens: dict[Segment, str | None] = {}
         self._parent_codes = {one.peek(26, part=1) for one in message.all("OBR")}
 
@@ -107,7 +107,7 @@ class ResultConverter:
             if obx.peek(11).upper() == "U" and not obx.has_content(obx.source(5)):
                 obx.drop("it makes an earlier result final without repeating its value")
                 continue
-            value, source = observations.observation(lines), parent or self._isolates.parent_in_order(obx)
+            value, source = observations.observation(lines), parent or self._isolates.parent_of(order, obx)
             if value is not None:
                 kind = category(obx, order, self._message.application, is_result=is_result)
                 value = _with_shared(value, shared) | without_empty(

@@ -6,6 +6,7 @@ from typing import Final
 
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
+    code_system,
     coded,
     concept,
     entity_identifier,
@@ -14,7 +15,6 @@ from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     lookup,
     notes_of,
     present,
-    system_of,
     without_empty,
 )
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
@@ -34,8 +34,8 @@ def described_code(segment: Segment) -> Json | None:
     """Convert the coding method, code and description in fields 2 to 4 of a DG1 or PR1."""
     code = concept(segment, 3) or {}
     uncoded = [one for one in code.get("coding", [])[:1] if "code" in one and "system" not in one]
-    if uncoded and system_of(segment.peek(2)):
-        uncoded[0]["system"] = system_of(segment.text(2))
+    if uncoded and code_system(segment.peek(2)):
+        uncoded[0]["system"] = code_system(segment.text(2))
     description = segment.lines(4).strip()
     if description and description != code.get("text"):
         is_in_coding = any(code["text"] in one.values() for one in code.get("coding", []))

@@ -11,8 +11,10 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
+from consilium.formats.fhir.oids import system_of, urn_of
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.validation.authorities import named_authority
 
 TERMINOLOGY: Final = "http://terminology.hl7.org/CodeSystem"
 IDENTIFIER_TYPES: Final = f"{TERMINOLOGY}/v2-0203"
@@ -24,9 +26,10 @@ UNKNOWN: Final = {
 }
 """The content of an element that FHIR requires and the message does not give."""
 
+CODE_WORDS_MAX: Final = 1_000
+"""Spaces are normalised between this many words of a code. Each replacement takes memory."""
+
 _T = TypeVar("_T")
-_OID: Final = re.compile(r"[0-2](?:\.(?:0|[1-9]\d*))+")
-_UUID: Final = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 _URI: Final = re.compile(r"(?:https?://|urn:)\S+")
 _SPACE: Final = re.compile(r"\s+")
 _SYSTEMS: Final[Mapping[str, str]] = {
@@ -113,8 +116,9 @@ def concept(segment: Segment, field: int, repetition: int = 1, *, component: int
     text = segment.text(*place(9))
     codings = []
     for first in (1, 4, 10):
-        code, display = _SPACE.sub(" ", segment.text(*place(first))), segment.text(*place(first + 1))
-        system = system_of(segment.peek(*place(first + 2))) if code else None
+        code, display = segment.text(*place(first)), segment.text(*place(first + 1))
+        code = _SPACE.sub(" ", code, count=CODE_WORDS_MAX)
+        system = code_system(segment.peek(*place(first + 2))) if code else None
         if system:
             segment.use(*place(first + 2))
         if " " in code and not (system or display):
@@ -150,15 +154,13 @@ def _comment(nte: Segment) -> str:
     return nte.lines(2 if not nte.source(3) and " " in nte.peek(2) else 3)
 
 
-def system_of(name: str) -> str | None:
+def code_system(name: str) -> str | None:
     """Return a code system's URI, or None for a local system."""
     plain = name.strip().upper()
     table = _TABLE.fullmatch(plain)
     if table is not None:
         return f"http://terminology.hl7.org/CodeSystem/v2-{table[1]}"
-    if _OID.fullmatch(plain):
-        return f"urn:oid:{plain}"
-    return _SYSTEMS.get(plain)
+    return _SYSTEMS.get(plain) or system_of(plain)
 
 
 def authority(segment: Segment, field: int, component: int, repetition: int = 1) -> str | None:
@@ -171,16 +173,7 @@ def authority(segment: Segment, field: int, component: int, repetition: int = 1)
 
 def universal_authority(name: str) -> str | None:
     """Return the URI of an assigning authority that is an OID, a UUID or a URI, or else None."""
-    if _OID.fullmatch(name):
-        return f"urn:oid:{name}"
-    if _UUID.fullmatch(name):
-        return f"urn:uuid:{name.lower()}"
-    return name if _URI.fullmatch(name) else None
-
-
-def named_authority(name: str) -> str | None:
-    """Return a URI for an assigning authority that has only a local name."""
-    return f"urn:hl7v2:{re.sub(r'[^A-Za-z0-9._-]', '-', name)}" if name else None
+    return urn_of(name) or (name if _URI.fullmatch(name) else None)
 
 
 def identifier(segment: Segment, field: int, repetition: int = 1) -> Json | None:

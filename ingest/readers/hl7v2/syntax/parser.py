@@ -21,7 +21,14 @@ TEXT_REPETITIONS_MAX: Final = 20_000
 """The limit for OBX-5, NTE-3 and the fields of Z segments, in which each repetition may be a line of text."""
 REPEATED_VALUES_MAX: Final = 10_000
 DELIMITERS_MAX: Final = 1_000_000
+PARTS_FREE: Final = 3_000
+BYTES_PER_PART: Final = 50
+"""A message may have PARTS_FREE segments and repeated values, and one more for each BYTES_PER_PART of its size."""
 
+CONTROLS_FREE: Final = 10_000
+"""A message may have this many control characters, and a quarter of its size. Each takes six bytes in JSON."""
+
+_CONTROLS: Final = bytes(set(range(32)) - set(b"\t\n\r"))
 _TEXTS: Final = frozenset({"TX", "FT", "ST"})
 _TEXT_FIELDS: Final = {"OBX": 5, "NTE": 3}
 _BETWEEN_NOTES: Final = frozenset({"PRT", "ROL", "TCD", "SID", "TQ1", "TQ2"})
@@ -52,17 +59,21 @@ def check_size(segments: Sequence[bytes], delimiters: Delimiters) -> None:
     """Check a message's limits before it is decoded. Raises Refused `bundle.oversized`."""
     marks = [one.encode() for one in delimiters if one not in _ABSENT]
     numbers: Counter[bytes] = Counter()
-    total = 0
+    total = controls = 0
+    controls_max = CONTROLS_FREE + sum(map(len, segments)) // 4
     for position, one in enumerate(segments):
         numbers[one[:3]] += 1
         counts = [one.count(mark) for mark in marks]
         total += sum(counts)
+        controls += len(one) - len(one.translate(None, _CONTROLS))
         if position == SEGMENTS_MAX:
             reason = f"the message has more than {SEGMENTS_MAX} segments"
         elif counts[0] > FIELDS_MAX:
             reason = f"the segment has more than {FIELDS_MAX} fields"
         elif total > DELIMITERS_MAX:
             reason = f"the message has more than {DELIMITERS_MAX} delimiters"
+        elif controls > controls_max:
+            reason = f"the message has more than {controls_max} control characters"
         else:
             continue
         raise malformed(
@@ -75,7 +86,8 @@ def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
     numbers: Counter[bytes] = Counter()
     segments: list[Segment] = []
     start = raw[0][:8]
-    repeated = 0
+    repeated = pieces = 0
+    parts_max = PARTS_FREE + conventions.size // BYTES_PER_PART
     for one in _continued(raw):
         numbers[one[:3]] += 1
         segment = Segment(one, numbers[one[:3]], conventions)
@@ -84,10 +96,14 @@ def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
         _rejoin_text(segment)
         if conventions.delimiters.repetition.encode(errors="replace") in one:
             repeated += _repeated_values(segment)
+            pieces += len(segment.repetitions(5)) if segment.peek(2).upper() == "ED" else 0
         if repeated > REPEATED_VALUES_MAX:
             reason = f"the message has more than {REPEATED_VALUES_MAX} repetitions outside its texts"
             raise malformed(segment.label, reason, "bundle.oversized")
         segments.append(segment)
+        if len(segments) + repeated + pieces > parts_max:
+            reason = f"a message of this size may have at most {parts_max} segments and repeated values"
+            raise malformed(segment.label, reason, "bundle.oversized")
     _attach_notes(segments)
     return segments
 

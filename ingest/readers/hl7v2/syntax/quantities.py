@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from consilium.ingest.readers.converted import Json
-from consilium.ingest.readers.hl7v2.syntax.datatypes import UCUM, system_of, without_empty
+from consilium.ingest.readers.hl7v2.syntax.datatypes import UCUM, code_system, without_empty
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 
 _NUMBER: Final = re.compile(r"([+-]?)([0-9]{0,30})(?:[.,]([0-9]{0,30}))?([eE][+-]?[0-9]{1,2})?")
@@ -75,7 +75,7 @@ def composite_quantity(segment: Segment, field: int) -> Json | None:
 def _coded_unit(segment: Segment, places: Sequence[tuple[int, ...]]) -> Json:
     """Convert the unit whose code, name and system are at `places`. FHIR has no place for a local code and a name."""
     code, name, system = places
-    is_ucum = bool(segment.peek(*code)) and system_of(segment.peek(*system)) == UCUM
+    is_ucum = bool(segment.peek(*code)) and code_system(segment.peek(*system)) == UCUM
     is_needed = is_ucum or segment.peek(*name) in ("", segment.peek(*code))
     return _unit(
         segment.text(*code) if is_needed else "",
@@ -85,5 +85,5 @@ def _coded_unit(segment: Segment, places: Sequence[tuple[int, ...]]) -> Json:
 
 
 def _unit(code: str, name: str, system: str) -> Json:
-    is_ucum = bool(code) and system_of(system) == UCUM
+    is_ucum = bool(code) and code_system(system) == UCUM
     return without_empty(unit=name or code, system=UCUM if is_ucum else None, code=code if is_ucum else None)

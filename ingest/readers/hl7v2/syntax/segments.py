@@ -45,6 +45,10 @@ class Conventions:
     encoding: str
     zone: tzinfo | None = None
     offset: tzinfo | None = None
+    size: int = 0
+    """The message's size in bytes."""
+    output: tuple[int, int] = (0, 0)
+    """The number of elements and bytes in the resources that have been converted from the message."""
     fields: dict[Segment, list[str]] = member(default_factory=dict, repr=False)
     """The fields of the segments that were read last."""
     repetitions: tuple[str, list[str]] = member(default=("", []), repr=False)

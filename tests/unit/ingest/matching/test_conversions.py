@@ -68,6 +68,31 @@ async def test_a_better_conversion_of_the_same_original_replaces_the_old_one(sou
         assert len(await sources.chart("DocumentReference")) == 2
 
 
+async def test_a_version_that_an_earlier_release_kept_beside_its_correction_is_withdrawn(sources):
+    first, correction = report(8, "F", {POTASSIUM: 1}), report(9, "C", {POTASSIUM: 2})
+    await convert_as_before(sources, first, observation("first", 1, code=POTASSIUM))
+    await convert_as_before(sources, correction, observation("second", 2, code=POTASSIUM))
+    await sources.file(first + correction)
+    assert await sources.values() == [2]
+
+
+@pytest.mark.parametrize("route", ["file", "mllp"])
+async def test_an_authority_outside_ascii_keeps_its_earlier_accounts(sources, route):
+    async def send(authority, value, name="Gale^Nora||19810412|F"):
+        text = report(8, "F", {POTASSIUM: value}, order=f"F{value}").replace("&1.2.3.4&ISO", authority)
+        await getattr(sources, route)(text.replace("Gale^Nora||19810412|F", name))
+        await sources.drain()
+
+    def known_as(system):
+        return NORA | {"identifier": [NORA["identifier"][0] | {"system": system}]}
+
+    await send("--", 1)  # Release ef180154 spelled both of the following names like this.
+    await send("東京", 2)
+    await send("大阪", 3, "Sato^Ken||19600211|M")
+    assert await sources.values(known_as("urn:hl7v2:--")) == [1, 2]
+    assert await sources.values(known_as("urn:hl7v2:%E5%A4%A7%E9%98%AA")) == [3]
+
+
 async def test_a_message_continues_the_record_that_an_earlier_release_named(sources):
     names = RecordIds(sources.session.wallet.root)
     patient = names.name("Patient", AUTHORITY, NUMBER)

@@ -1,4 +1,4 @@
-"""A message past a limit is rejected with its segment and field, and dense text stays within 20 times its size."""
+"""A message past a limit is rejected with its segment and field, and none takes more than 20 times its size."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from tests.unit.ingest.readers.hl7v2.messages import message, result
 
 SIZE_BYTES = 512 * 1024
 MEMORY_FACTOR_MAX = 20
+MEMORY_FREE_BYTES = 16 * 1024**2
 
 
 def errors_of(raw: bytes) -> str:
@@ -40,6 +41,9 @@ def errors_of(raw: bytes) -> str:
             "line 1 OBX[102]: the message has more than 10000 repetitions",
         ),
         ("ZZZ|", "\r", "line 1: a message has more than 250000 lines"),
+        ("ZZZ|", "\rOBX|1|ED|x||" + "^a^b^A^a~" * 19_000, "line 1 OBX[1]: a message of this size may have"),
+        ("OBX|1|TX|x||", "\x01", "line 1 OBX[1]: the message has more than 141"),
+        ("OBX|1|CE|x||", "ab  ", ""),
         ("OBX|1|CE|x||", "^", ""),
         ("OBX|1|SN|x||", "a^", ""),
         ("OBX|1|ST|x", "&a", ""),
@@ -60,6 +64,29 @@ def test_dense_input_takes_bounded_memory(start, repeated, error):
         tracemalloc.stop()
     assert found.startswith(error) if error else not found
     assert peak <= MEMORY_FACTOR_MAX * len(raw)
+
+
+@pytest.mark.parametrize(
+    ("line", "count", "error"),
+    [
+        ("OBX|1|NM|{}||1", 9_000, "a message of this size may have at most"),
+        ("OBX|1|NM|{}^" + "a" * 34 + "||1", 4_000, "elements: send the content in several messages"),
+        ("OBX|1|NM|{}-7^Hemoglobin^LN||13.2|g/dL^^UCUM|12-16|N|||F|||202405020700", 1_000, ""),
+        ("OBX|{}|TX|x^Report||The lungs are clear.||||||F", 5_000, ""),
+    ],
+    ids=["tiny results", "small results", "real results", "lines of a report"],
+)
+def test_many_segments_take_bounded_memory(line, count, error):
+    Converted(result())
+    raw = message("ORU^R01", "OBR|1||F1|x", *map(line.format, range(count))).encode()
+    tracemalloc.start()
+    try:
+        found = errors_of(raw)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert error in found if error else not found
+    assert peak <= MEMORY_FACTOR_MAX * len(raw) + MEMORY_FREE_BYTES
 
 
 def test_a_value_that_every_result_repeats_is_bounded(monkeypatch):

@@ -192,9 +192,28 @@ def test_a_susceptibility_belongs_to_its_organism():
     expected = {"S. aureus": "R", "E. coli": "S"}
     assert organisms(results(child(2), tested("S"), obr(), staph, coli, child(1), tested("R"))) == expected
     assert organisms(results(obr(), staph, coli, tested("R", "1.1"), tested("S", "2"))) == expected
+    growth = obx("ST", "Moderate growth", {3: "600-7^Blood culture^LN", 4: "2"})
+    by_filler = obr({3: "C2", 26: "600-7^2", 29: "F1^LAB"})
+    assert organisms(results(obr(), coli, growth, by_filler, tested("S"))) == {"E. coli": "S"}
     alone = results(child(2, "E. coli"), tested("S")).one("Observation")
     assert alone["derivedFrom"] == [{"identifier": {"value": "F1"}, "display": "E. coli"}]
     assert [*results(child(2), tested("S")).for_review] == ["OBR[1]-26"]
+
+
+def test_a_susceptibility_without_a_sub_id_is_linked_only_if_one_organism_can_be_meant():
+    staph, coli = (obx("CWE", name, {3: "600-7^Blood culture^LN"}) for name in ("1^S. aureus", "2^E. coli"))
+    resistant, sensitive = (obx("ST", one, {3: "18928-2^Gentamicin^LN", 8: one}) for one in "RS")
+    panel = {3: "F2", 4: "29576-6^Susceptibility panel^LN"}
+
+    both = results(obr(), staph, resistant, coli, sensitive)
+    assert (organisms(both), both.for_review) == ({"S. aureus": "R", "E. coli": "S"}, {})
+    assert organisms(results(obr(), staph, obr(panel), resistant)) == {"S. aureus": "R"}
+    two_orders = obr(), staph, obr({3: "F9"}), coli
+    assert organisms(results(*two_orders, obr(panel | {29: "^F1"}), resistant)) == {"S. aureus": "R"}
+    for unclear in ((obr(), staph, coli), (*two_orders, obr(panel)), (obr(panel),)):
+        found = results(*unclear, resistant)
+        assert (organisms(found), [*found.for_review.values()]) == ({}, ["18928-2^Gentamicin^LN"])
+    assert results(obr(), obx("ST", "R", {3: "20507-0^Reagin Ab^LN"})).for_review == {}
 
 
 def test_a_specimen_that_precedes_its_orders():
