@@ -27,6 +27,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.files import SECRET_MODE, sync_folder
 
 LOCK_TIMEOUT_S: Final = 10.0
+BLOCKED_TIMEOUT_S: Final = 0.5
+"""After a writer has timed out, the next one waits in full for the lock, and those behind it wait only this long."""
 CONNECT_TIMEOUT_S: Final = 5
 IDLE_WRITER_TIMEOUT_S: Final = 60
 """After this long, PostgreSQL ends the write transaction of a frozen process, so that others can continue."""
@@ -86,6 +88,7 @@ class Backend(ABC):
         self.upserts: dict[tuple[sa.Table, tuple[str, ...]], sa.Executable] = {}
         """The statements of `DatabaseTransaction.upsert`, which take longer to build than to run."""
         self._writer = threading.Lock()
+        self._is_blocked = False
         self.close = weakref.finalize(self, engine.dispose)
 
     @contextmanager
@@ -95,6 +98,8 @@ class Backend(ABC):
             try:
                 for statement in self._begin_write if write else self._begin_read:
                     connection.exec_driver_sql(statement)
+                if write:
+                    self._is_blocked = False
                 yield connection
                 connection.exec_driver_sql("COMMIT")
             except BaseException:
@@ -134,10 +139,13 @@ class Backend(ABC):
 
     @contextmanager
     def _only_writer(self) -> Iterator[None]:
-        if not self._writer.acquire(timeout=LOCK_TIMEOUT_S):
+        if not self._writer.acquire(timeout=BLOCKED_TIMEOUT_S if self._is_blocked else LOCK_TIMEOUT_S):
             raise Refused("database.locked", f"{self.name}: another write has not finished")
         try:
             yield
+        except Refused as refusal:
+            self._is_blocked = refusal.code == "database.locked"
+            raise
         finally:
             self._writer.release()
 

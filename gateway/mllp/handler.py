@@ -13,6 +13,7 @@ from typing import Final
 
 import structlog
 
+from consilium.database import TRANSIENT
 from consilium.gateway.audit.events import IMPORT, Activity, outcome_of
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp import acknowledgements
@@ -75,19 +76,27 @@ class MessageHandler:
         for message in found:
             trailers.add(message)
         faults = trailers.faults()
-        answers = []
+        answers: list[bytes] = []
+        outage = None
         for message in found:
-            answers += await self._one(message, refuse(faults) if faults else None, frame)
+            # After an outage, each later message would wait in vain, or would overtake the one that failed.
+            some, refusal = await self._one(message, refuse(faults) if faults else outage, frame)
+            answers += some
+            if refusal is not None and refusal.code in TRANSIENT:
+                outage = Refused(refusal.code)
         if answers and any(one[:3] in _BATCHES for message in found for one in message.around):
             return framed(acknowledgements.batch(answers))
         return b"".join(map(framed, answers))
 
-    async def _one(self, message: Message, fault: Refused | None, frame: Frame) -> list[bytes]:
+    async def _one(
+        self, message: Message, fault: Refused | None, frame: Frame
+    ) -> tuple[list[bytes], Refused | None]:
+        """Process a message. Return its acknowledgements, and the error if its delivery failed."""
         header = header_of(message.segments[0]) if message.segments else None
         if header is None:
-            return await self._reject(Header(), Refused("bundle.bad_message"), frame)
+            return await self._reject(Header(), Refused("bundle.bad_message"), frame), None
         if header.is_answer:
-            return []
+            return [], None
         try:
             if fault is not None:
                 raise fault
@@ -95,11 +104,11 @@ class MessageHandler:
             delivered = await self._delivery.deliver(message, header, self._clock_ms())
             numbers = await asyncio.to_thread(self._hold, delivered) if delivered.findings else []
         except Refused as refusal:
-            return await self._reject(header, refusal, frame)
+            return await self._reject(header, refusal, frame), refusal
         for finding, number in zip(delivered.findings, numbers, strict=True):
             self._warn("mllp.held", finding.kind, header, item=number)
         await self._record(header, frame, delivered, "", numbers)
-        return acknowledgements.accepted(header, delivered.findings)
+        return acknowledgements.accepted(header, delivered.findings), None
 
     def _hold(self, delivered: Delivered) -> list[int]:
         """Store a message's findings in one transaction, and return their numbers in the review queue."""

@@ -13,6 +13,7 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from consilium.client.operations.charts.accounting_export import instant
+from consilium.database import TRANSIENT
 from consilium.formats.fhir import definitions
 from consilium.formats.fhir.strict_json import original_resources
 from consilium.gateway.core.requester import FhirRequester
@@ -74,19 +75,27 @@ class BundleProcessor:
     async def _batch(
         self, entries: Sequence[Mapping[str, Any]], originals: Sequence[bytes]
     ) -> list[dict[str, Any]]:
-        """Process Patients first and then the other entries. Only plain creates run concurrently."""
+        """Process Patients first and then the other entries. Only plain creates run concurrently.
+
+        If the database fails, the remaining entries are not tried. If no entry was stored, the whole batch is refused.
+        """
+        outages: list[Refused] = []
         responses: dict[int, dict[str, Any]] = {}
         room = asyncio.Semaphore(AT_ONCE_MAX)
 
         async def process(index: int) -> None:
             async with room:
                 try:
+                    if outages:
+                        raise Refused(outages[0].code)
                     request = replace(
                         await self._request(index, entries[index], originals[index]), index=None
                     )
                     (result,) = await self._writer.write(self._requester, [request], self._base)
                     responses[index] = self._entry(result)
                 except Refused as refusal:
+                    if refusal.code in TRANSIENT:
+                        outages.append(refusal)
                     status = _status_line(kind_of(refusal).status)
                     responses[index] = {
                         "response": {"status": status, "outcome": outcome(public_refusal(refusal))}
@@ -97,6 +106,8 @@ class BundleProcessor:
             if stages[index] < _CONCURRENT:
                 await process(index)
         await asyncio.gather(*(process(index) for index, stage in enumerate(stages) if stage == _CONCURRENT))
+        if outages and not any(one["response"]["status"].startswith("2") for one in responses.values()):
+            raise outages[0]
         return [responses[index] for index in range(len(entries))]
 
     async def _request(self, index: int, entry: Mapping[str, Any], raw: bytes) -> WriteRequest:
