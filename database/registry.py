@@ -18,7 +18,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.ingest.queue.erasure",  # This module adds the erasure hook to `queue.tables`.
     "consilium.ingest.review.erasure",  # This module adds the erasure hook to `review.tables`.
     "consilium.gateway.mllp.tables",
-    "consilium.gateway.connector.erasure",  # Its erasure hook must run after that of the queue.
+    "consilium.gateway.connector.erasure",  # This module adds the erasure hook to `connector.tables`.
     # The endpoint
     "consilium.gateway.shared.schema",
     "consilium.gateway.writes.schema",

@@ -19,14 +19,32 @@ from consilium.gateway.connector.tables import (
     SCHEMA,
     SUBJECT_MARKS,
 )
+from consilium.ingest.queue.erasure import marks_of
+from consilium.ingest.queue.inbox import ROWS_PER_STATEMENT
 from consilium.ingest.queue.tables import BLOCKED
 
 
 @SCHEMA.before_erasure
-def erase_blocked_subjects(transaction: DatabaseTransaction, identity: bytes) -> None:
-    """Erase the subjects whose reference or record number the ingestion queue has blocked. It is idempotent.
+def erase_subjects_of(transaction: DatabaseTransaction, identity: bytes) -> None:
+    """Erase the subjects that have one of a patient's references or record numbers. It is idempotent."""
+    marks = marks_of(transaction, identity)
+    for start in range(0, len(marks), ROWS_PER_STATEMENT):
+        some = SUBJECT_MARKS.c.mark.in_(marks[start : start + ROWS_PER_STATEMENT])
+        subjects = transaction.execute(sa.select(SUBJECT_MARKS.c.patient).where(some).distinct())
+        erase_subjects(transaction, subjects.scalars().all())
 
-    The queue's own erasure hook runs first, and blocks those of the patient who is being erased.
+
+@SCHEMA.after_restore
+def _erase_restored_subjects(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    """Erase the subjects that were blocked after the backup, even if the restore could not repeat their erasure."""
+    erase_blocked_subjects(transaction)
+    return []
+
+
+def erase_blocked_subjects(transaction: DatabaseTransaction) -> None:
+    """Erase every subject whose reference or record number the ingestion queue has blocked.
+
+    This reads the whole table of blocks, so routine operations must not call it.
     """
     marks = SUBJECT_MARKS.c
     blocked = sa.select(marks.patient).where(marks.mark.in_(sa.select(BLOCKED.c.mark))).distinct()

@@ -58,6 +58,6 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
                     store.say(what, value)
                 if status:
                     store.save_status(status)
-                erase_blocked_subjects(transaction, b"")
+                erase_blocked_subjects(transaction)
             except ValueError as error:
                 raise Refused("following.unusable", f"{file}: {error}") from None

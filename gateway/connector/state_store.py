@@ -120,7 +120,9 @@ class SyncStateStore:
                 store.note(page)
                 after = page[-1].name
             store.say(UNLINKED, value=False)
-        store.erase(())
+        with database.write() as transaction:
+            erasure.erase_blocked_subjects(transaction)
+        database.destroy_retired_keys()
         return store
 
     @property
@@ -155,10 +157,9 @@ class SyncStateStore:
             return {wanted[PatientRef(one)] for one in _among(transaction, ERASED_SUBJECTS.c.subject, wanted)}
 
     def erase(self, patients: Iterable[str]) -> None:
-        """Erase the ids of these patients, and of all whom the ingestion queue has blocked."""
+        """Erase the ids of these patients."""
         with self._database.write() as transaction:
             erasure.erase_subjects(transaction, map(self._subject, patients))
-            erasure.erase_blocked_subjects(transaction, b"")
         self._database.destroy_retired_keys()
 
     def link(self, numbers: Mapping[str, Iterable[str]]) -> None:

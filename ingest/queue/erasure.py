@@ -69,15 +69,12 @@ def prepare_erasure(transaction: DatabaseTransaction, identity: bytes) -> None:
     patient = database.patient_ref(identity)
     _drop_pending(transaction, identity)
     _leave_shared_batches(transaction, patient)
-    marks = list(transaction.execute(sa.select(NAMES.c.mark).where(NAMES.c.patient == patient)).scalars())
     if (
         database.keys.of_patient(patient) is not None
     ):  # Without the key, only unreadable copies of rows remain.
         journal = IntakeJournal(database, is_prepared=True)
         known, imports = journal.known(identity), journal.count_imports(identity)
         has_wallet = ManagedWallets(database, is_prepared=True).of_account(identity) is not None
-        if known is not None:
-            marks += map(QueueHasher.of(database).number, known.keys)
         if known is not None or imports or has_wallet:
             file_mark = (
                 b"" if known is None or has_wallet else wallet_file_mark(database, identity, known.person)
@@ -85,7 +82,18 @@ def prepare_erasure(transaction: DatabaseTransaction, identity: bytes) -> None:
             _set_report(
                 transaction, identity, ErasureReport(known is not None, imports, has_wallet, file_mark)
             )
-    transaction.insert_new(BLOCKED, [{"mark": one} for one in sorted(set(marks))])
+    transaction.insert_new(BLOCKED, [{"mark": one} for one in marks_of(transaction, identity)])
+
+
+def marks_of(transaction: DatabaseTransaction, identity: bytes) -> list[bytes]:
+    """Return the sorted keyed hashes of a patient's source references and record numbers."""
+    database = transaction.database
+    patient = database.patient_ref(identity)
+    marks = set(transaction.execute(sa.select(NAMES.c.mark).where(NAMES.c.patient == patient)).scalars())
+    if database.keys.of_patient(patient) is not None:
+        known = IntakeJournal(database, is_prepared=True).known(identity)
+        marks.update(map(QueueHasher.of(database).number, known.keys if known else ()))
+    return sorted(marks)
 
 
 def report_of(database: Database, identity: bytes) -> ErasureReport:
