@@ -13,7 +13,7 @@ import sqlalchemy as sa
 from consilium.client.crypto import boxes
 from consilium.config.loader import Config
 from consilium.database import keys, versions
-from consilium.database.backends import SqliteBackend
+from consilium.database.backends import Backend, SqliteBackend
 from consilium.database.connection import Database
 from consilium.database.layout import ID_FILE
 from consilium.database.opening import backends_of
@@ -36,7 +36,7 @@ class CheckResult(NamedTuple):
 
 
 def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
-    """Check without a wallet that the database exists and accepts a write. Return the suspended activities.
+    """Check without a wallet that the database and its key store accept a write. Return the suspended activities.
 
     Raises:
         Refused: `database.*` or `config.*`.
@@ -66,7 +66,16 @@ def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
                 IMPORTED_FILES.insert(), {"mark": b"", "path": secrets.token_bytes(PROBE_BYTES)}
             )
             connection.execute(IMPORTED_FILES.delete().where(IMPORTED_FILES.c.mark == b""))
+            _probe_key_store(key_store)
             return sorted(connection.execute(SUSPENSIONS.select()).scalars())
+
+
+def _probe_key_store(backend: Backend) -> None:
+    """Write to the key store, which has a lock and a file of its own. Enrolments and erasures need it."""
+    row = {"patient": b"", "id": b"", "wrapped": secrets.token_bytes(PROBE_BYTES)}
+    with backend.transaction(write=True) as connection:
+        connection.execute(keys.PATIENT_KEYS.insert(), row)
+        connection.execute(keys.PATIENT_KEYS.delete().where(keys.PATIENT_KEYS.c.patient == b""))
 
 
 def check(database: Database, schemas: Sequence[StoreSchema]) -> CheckResult:

@@ -73,14 +73,13 @@ def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] 
                     if _mark(transaction, path):
                         with _naming(path):
                             module.load(transaction, path)
+            _request_erasures(database)  # The node may have answered the first request before the commit.
             for path in batch:
                 destroy(path)
             for folder in {path.parent for path in batch if path.parent.exists()}:
                 sync_folder(folder)
         _unmark_destroyed(database)
         count += len(batch)
-    if count:
-        _request_erasures(database)  # The node may have answered the first request before the import ended.
     return count
 
 

@@ -9,6 +9,7 @@ import pytest
 import sqlalchemy as sa
 from typer.testing import CliRunner
 
+from consilium.appkit import plugins
 from consilium.applications.claims.database.schema import SCHEMA as CLAIMS_SCHEMA
 from consilium.applications.claims.store import BOOK_FILE
 from consilium.applications.claims.tests.test_store import EARLIER_TABLES
@@ -18,11 +19,14 @@ from consilium.cli.main import app
 from consilium.config.backup_status import RESTORED_FILE
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
-from consilium.database import backends, checking, copying, open_database, suspensions
+from consilium.database import backends, checking, copying, legacy, open_database, suspensions
 from consilium.database.keys import PATIENT_KEYS
+from consilium.database.layout import DATA_FILE, KEYS_FILE
 from consilium.database.schema import CORE, IDENTITY, STORES
+from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index.directory import ENTRIES, SCHEMA, Directory
+from tests.unit.ingest.review.test_review_store import finding
 
 ADA = b"a" * 16
 
@@ -40,7 +44,7 @@ def opened(folder):
 
 def diagnosed(folder):
     try:
-        return [finding.code for finding in database_checks.database(Examined(folder))]
+        return [one.code for one in database_checks.database(Examined(folder))]
     except Refused as refusal:
         return [refusal.code]
 
@@ -145,6 +149,23 @@ def test_doctor_names_a_suspension_a_lock_and_a_newer_version(node, monkeypatch)
     assert diagnosed(node) == ["database.newer_version"]
 
 
+def test_doctor_names_a_locked_key_store(node, monkeypatch):
+    with opened(node) as database, database.keys.backend.transaction(write=True):
+        monkeypatch.setattr(backends, "LOCK_TIMEOUT_S", 0.01)
+        assert diagnosed(node) == ["database.locked"]
+
+
+@pytest.mark.parametrize("file", [DATA_FILE, KEYS_FILE])
+def test_doctor_names_a_full_file(tmp_path, monkeypatch, file):
+    node = new_node(tmp_path / "node")
+    monkeypatch.setattr(backends, "_SQLITE_SETTINGS", ("max_page_count = 1",))
+    for other in {DATA_FILE, KEYS_FILE} - {file}:  # Only this file has free pages.
+        with closing(sqlite3.connect(node / "database" / other)) as connection:
+            connection.executescript("CREATE TABLE room AS SELECT zeroblob(1000000); DROP TABLE room")
+    with pytest.raises(Refused, match=rf"database\.full.*{file}"):
+        checking.probe(node_config(node), [])
+
+
 def test_doctor_names_a_missing_database(tmp_path):
     node = new_node(tmp_path / "node")
     shutil.rmtree(node / "database")
@@ -212,3 +233,38 @@ def test_an_earlier_file_is_reported_and_its_import_asks_the_node_to_erase_again
         database.prepare(CLAIMS_SCHEMA)
     assert not list(database_checks.earlier_files(Examined(folder)))
     assert (config.data_dir / RESTORED_FILE).exists()
+
+
+def test_the_request_to_erase_again_survives_a_crash_after_the_import(tmp_path, monkeypatch):
+    folder = new_node(tmp_path / "node")
+    request = node_config(folder).data_dir / RESTORED_FILE
+    request.parent.mkdir(exist_ok=True)
+    with closing(sqlite3.connect(folder / BOOK_FILE)) as file:
+        file.executescript(EARLIER_TABLES)
+    mark = legacy._mark
+
+    def answer_the_first_request(*arguments):
+        request.unlink()
+        return mark(*arguments)
+
+    monkeypatch.setattr(legacy, "_mark", answer_the_first_request)
+    monkeypatch.setattr(legacy, "sync_folder", lambda _: 1 / 0)
+    with opened(folder) as database, pytest.raises(ZeroDivisionError):
+        database.prepare(CLAIMS_SCHEMA)
+    assert not (folder / BOOK_FILE).exists()
+    assert request.exists()
+
+
+@pytest.mark.integration
+def test_copy_keeps_review_items_and_their_erasure(tmp_path, postgresql):
+    node = new_node(tmp_path / "node")
+    with opened(node) as database:
+        queue = ReviewQueue(database)
+        hers, other = (queue.get(queue.hold(one)) for one in (finding(b"1", accounts=[ADA]), finding(b"2")))
+    run("database", "copy", node, "--to", postgresql.new_database())
+    with opened(node) as database:
+        queue = ReviewQueue(database)
+        assert queue.page() == [hers, other]
+        assert queue.original(hers.number) == queue.original(other.number) == b"canary-original"
+        database.erase(ADA, plugins.schemas())
+        assert queue.page() == [other]
