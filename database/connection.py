@@ -17,7 +17,7 @@ from consilium.config.loader import Config
 from consilium.database import legacy, versions
 from consilium.database.backends import Backend
 from consilium.database.keys import KeyStore, PatientRef
-from consilium.database.schema import IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
+from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -193,6 +193,7 @@ class Database:
     def destroy_retired_keys(self) -> None:
         """Destroy the keys that committed transactions have retired. Call it outside a transaction."""
         with self.write() as transaction:
+            transaction.counts_rows = False
             for owner in transaction.execute(RETIRED_KEYS.select()).scalars().all():
                 self.keys.destroy(owner)
             transaction.execute(RETIRED_KEYS.delete())
@@ -213,7 +214,11 @@ def _release_abandoned(attempt: asyncio.Future[Callable[[], None] | None]) -> No
 
 
 def _delete_rows(transaction: DatabaseTransaction, patient: bytes, schemas: list[StoreSchema]) -> int:
-    ref = transaction.database.patient_ref(patient)
+    database = transaction.database
+    ref = database.patient_ref(patient)
+    transaction.counts_rows = False  # A restore repeats an erasure, so it loses none of these changes.
+    row = {"mark": database.lookup("erasure", patient), "account": transaction.encrypt(None, patient)}
+    transaction.insert_new(ERASURES, row)
     for schema in schemas:
         for hook in schema.erasure_hooks:
             hook(transaction, patient)

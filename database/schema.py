@@ -133,11 +133,18 @@ WRITTEN_ROWS: Final = CORE.table(
     sa.Column("source", sa.Text, primary_key=True),
     sa.Column("rows", sa.BigInteger, nullable=False),
 )
-"""How many rows were ever inserted or updated in each table that only backups protect.
+"""How many rows were ever inserted, updated or deleted in each table that only backups protect.
 
 The journal's head has these numbers too, so a restore can say how many changes it has not brought back.
 """
 SUSPENSIONS: Final = CORE.table("suspensions", sa.Column("kind", sa.Text, primary_key=True), journaled=True)
+ERASURES: Final = CORE.table(
+    "erasures",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    sa.Column("account", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+"""The encrypted ids of the erased accounts. A restore repeats each erasure when it reaches its row in the journal."""
 RETIRED_KEYS: Final = CORE.table("retired_keys", sa.Column("owner", sa.LargeBinary, primary_key=True))
 """The keys whose values are deleted, until they are destroyed."""
 IMPORTED_FILES: Final = CORE.table(
@@ -147,3 +154,8 @@ IMPORTED_FILES: Final = CORE.table(
     backed_up=False,
 )
 """The encrypted paths of an earlier release's files that are imported and not yet destroyed."""
+
+
+@CORE.migration
+def _add_erasures(operations: Operations, transaction: DatabaseTransaction) -> None:
+    ERASURES.create(transaction.connection)

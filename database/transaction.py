@@ -21,6 +21,7 @@ CACHED_KEYS_MAX: Final = 4_096
 STREAM_PAGE_ROWS: Final = 500
 
 Values: TypeAlias = Mapping[str, Any] | Sequence[Mapping[str, Any]]
+_Change: TypeAlias = sa.Insert | sa.Update | sa.Delete
 _T = TypeVar("_T")
 
 
@@ -31,6 +32,8 @@ class DatabaseTransaction:
         self.database = database
         self.connection = connection
         self.is_write = is_write
+        self.counts_rows = True
+        """Whether a restore reports this transaction's changes as lost if they are in no backup."""
         self._keys: dict[tuple[str, bytes], Key] = {}
         self._written: Counter[str] = Counter()
 
@@ -39,8 +42,8 @@ class DatabaseTransaction:
         if statement.is_dml and not self.is_write:
             raise RuntimeError("a read transaction cannot change the database")
         result = self.connection.execute(statement, values)
-        if isinstance(statement, sa.Insert | sa.Update) and isinstance(table := statement.table, sa.Table):
-            is_exposed = table.info.get("backed_up") and not table.info["journaled"]
+        if isinstance(statement, _Change) and isinstance(table := statement.table, sa.Table):
+            is_exposed = self.counts_rows and table.info.get("backed_up") and not table.info["journaled"]
             # A driver may not count the rows of a list.
             rows = (
                 result.rowcount

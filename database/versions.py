@@ -63,5 +63,6 @@ def require_tables(connection: sa.Connection, schema: StoreSchema, name: str) ->
     if missing := [table.name for table in schema.tables if table.name not in present]:
         raise Refused(
             "database.missing",
-            f"{name}: the store {schema.name} lacks {', '.join(missing)}",
+            f"{name}: the store {schema.name} lacks {', '.join(missing)}. Either these tables were deleted, or an "
+            "unreleased version created the database, which cannot be upgraded",
         )

@@ -2,6 +2,8 @@
 
 The patient column names the key that encrypts an item. That is the patient's key if the item certainly concerns one
 known patient. Otherwise the item has a key of its own, which the erasure of any of its patients destroys.
+
+The tables are journaled, because an item can be the only copy of content that its sender will not send again.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("decisions", sa.LargeBinary, nullable=False),
     sa.Index("ix_review_items_state", "state", "number"),
     sa.Index("ix_review_items_totals", "state", "kind", "held_ms", "size", "source"),
+    journaled=True,
 )
 ORIGINALS: Final = SCHEMA.table(
     "originals",
@@ -34,6 +37,7 @@ ORIGINALS: Final = SCHEMA.table(
     sa.Column("revision", sa.Integer, primary_key=True),
     patient_column(nullable=True),
     sa.Column("content", sa.LargeBinary, nullable=False),
+    journaled=True,
 )
 """Revision 0 is what the sender delivered. Later revisions are edited copies."""
 LINKS: Final = SCHEMA.table(
@@ -41,6 +45,7 @@ LINKS: Final = SCHEMA.table(
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     sa.Column("number", sa.BigInteger, primary_key=True, index=True),
     patient_column(nullable=True),
+    journaled=True,
 )
 """The keyed hashes of the accounts and record numbers that each item concerns."""
 ERASED: Final = SCHEMA.table("erased", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)

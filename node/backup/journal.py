@@ -19,7 +19,7 @@ from consilium.config.loader import Config
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, journal
 from consilium.database.journal import CHANGES, POSITION
 from consilium.database.keys import PATIENT_KEYS, key_id_of
-from consilium.database.schema import PATIENT, WRITTEN_ROWS
+from consilium.database.schema import ERASURES, PATIENT, WRITTEN_ROWS
 from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
@@ -131,12 +131,14 @@ class Shipper:
 
     def _read_changes(self, snapshot: DatabaseTransaction) -> tuple[list[sa.Row[Any]], list[Change], bool]:
         """Return the notes and changes for one segment, and whether more are waiting."""
-        notes = snapshot.execute(CHANGES.select().limit(SEGMENT_CHANGES_MAX + 1)).all()
+        # A restore must meet an erasure no later than its deletions, so the erasures are shipped first.
+        some, is_erasure = CHANGES.select().limit(SEGMENT_CHANGES_MAX + 1), CHANGES.c.source == ERASURES.name
+        notes = [note for which in (is_erasure, ~is_erasure) for note in snapshot.execute(some.where(which))]
         changes: list[Change] = []
         size = 0
         for number, note in enumerate(notes):
             if number == SEGMENT_CHANGES_MAX or size >= PACK_BYTES:
-                return list(notes[:number]), changes, True
+                return notes[:number], changes, True
             if (table := self._tables.get(note.source)) is None:
                 continue  # Its application has been removed. The next backup includes the table.
             names = [column.name for column in table.primary_key]
@@ -144,7 +146,7 @@ class Shipper:
             row = snapshot.execute(table.select().filter_by(**key)).first()
             changes.append((table.name, key, False) if row is None else (table.name, row._asdict(), True))
             size += len(encode(changes[-1]))
-        return list(notes), changes, False
+        return notes, changes, False
 
     def _write_segment(
         self, number: int, changes: Sequence[Change], *, follows_gap: bool, is_partial: bool
@@ -261,7 +263,11 @@ class JournalReader:
 
 
 def replay(
-    reader: JournalReader, database: Database, tables: Mapping[str, sa.Table], versions: Mapping[str, int]
+    reader: JournalReader,
+    database: Database,
+    tables: Mapping[str, sa.Table],
+    versions: Mapping[str, int],
+    schemas: Sequence[StoreSchema],
 ) -> int:
     """Apply every usable segment, also after a gap, and return the number of changes."""
     repository, applied = reader.repository, 0
@@ -284,6 +290,7 @@ def replay(
         usable = [change for change in changes if versions.get(change[0]) == segment.versions[change[0]]]
         if len(usable) < len(changes):
             reader.gaps.append("some changes belong to tables that the backup has in another version")
+        _repeat_erasures(reader, database, usable, versions, schemas)
         with database.write() as transaction:
             rows = [
                 (tables[name], typed(tables[name], values.items()), exists) for name, values, exists in usable
@@ -300,6 +307,37 @@ def replay(
     if reader.is_partial:
         reader.gaps.append("the node had not finished shipping its last changes")
     return applied
+
+
+def _repeat_erasures(
+    reader: JournalReader,
+    database: Database,
+    changes: Sequence[Change],
+    versions: Mapping[str, int],
+    schemas: Sequence[StoreSchema],
+) -> None:
+    """Repeat a segment's erasures before its deletions are applied.
+
+    The erasure hooks find some rows and keys through the patient's record numbers, which the segment deletes.
+    """
+    erased = [values["account"] for name, values, exists in changes if exists and name == ERASURES.name]
+    if not erased:
+        return
+    stored = [schema for schema in schemas if any(table.name in versions for table in schema.tables)]
+    if any(versions.get(table.name) != schema.version for schema in stored for table in schema.tables):
+        reader.gaps.append("an erasure cannot be repeated in tables of another version")
+        return
+    for schema in stored:
+        database.prepare(schema, legacy_paths=())  # A restore that fails must not have destroyed any file.
+    for account in erased:
+        try:
+            with database.read() as transaction:
+                patient = transaction.decrypt(account)
+            database.erase(patient, stored)
+        except Refused as refusal:
+            if refusal.code not in ("database.wallet_outdated", "database.erased", "database.damaged"):
+                raise
+            reader.gaps.append(f"an erasure could not be repeated ({refusal.code})")
 
 
 def prune(repository: Repository, until: int) -> None:

@@ -196,7 +196,7 @@ class Restore:
             restored = journal.written_rows(snapshot)
         reader = journal.JournalReader(repository, self._manifest.journal, keys_until)
         stored_versions = {table.name: store.version for store in definitions for table in store.tables}
-        changes = journal.replay(reader, database, created, stored_versions)
+        changes = journal.replay(reader, database, created, stored_versions, schemas)
         gaps = [*reader.damage.values(), *sorted({*reader.gaps})]
         gaps += ["the operator has marked it as incomplete"] if self._distrusts_journal else []
         if any(section == Section.DATABASE for section, _ in self._reader.skipped):

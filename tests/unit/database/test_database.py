@@ -6,6 +6,7 @@ import sys
 import threading
 from contextlib import closing
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 import sqlalchemy as sa
@@ -21,6 +22,7 @@ from consilium.database import (
     read_sqlite,
 )
 from consilium.database.keys import PATIENT_KEYS
+from consilium.database.schema import ERASURES, STORES
 from consilium.ledger.errors import Refused
 from tests.databases import institution_config, running_postgresql
 
@@ -213,6 +215,19 @@ def test_a_held_lock_is_reported(database, monkeypatch):
         assert texts(other) == []
 
 
+def test_writers_do_not_each_wait_in_full_for_a_lock_that_has_timed_out(database, monkeypatch):
+    monkeypatch.setattr(backends, "LOCK_TIMEOUT_S", 0.01)
+    database.prepare(SCHEMA)
+    with reopened(database) as other:
+        lock = other.backend._writer = mock.Mock(wraps=other.backend._writer)
+        with database.write():
+            assert [code_of(add, other, ADA, "x") for _ in range(2)] == ["database.locked"] * 2
+        add(other, ADA, "x")
+        add(other, ADA, "y")
+    full, short = backends.LOCK_TIMEOUT_S, backends.BLOCKED_TIMEOUT_S
+    assert [one.kwargs["timeout"] for one in lock.acquire.call_args_list] == [full, short, short, full]
+
+
 def test_a_full_file_is_reported(tmp_path):
     with open_database(institution_config(tmp_path), Wallet.create("")) as database:
         database.prepare(SCHEMA)
@@ -268,3 +283,13 @@ def test_a_path_outside_a_nodes_folder_has_its_own_database(tmp_path):
     for _ in range(2):
         with open_at(tmp_path / "mine.sqlite", SCHEMA) as mine, open_at(tmp_path / "other", SCHEMA) as other:
             assert (texts(mine), texts(other)) == (["asthma"], [])
+
+
+def test_a_database_without_the_list_of_erasures_is_upgraded(database):
+    with database.write() as transaction:
+        ERASURES.drop(transaction.connection)
+        transaction.execute(STORES.update().values(version=1))
+    with reopened(database) as upgraded:
+        upgraded.erase(ADA, [SCHEMA])
+        with upgraded.read() as transaction:
+            assert transaction.decrypt(transaction.execute(ERASURES.select()).one().account) == ADA
