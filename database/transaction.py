@@ -21,7 +21,6 @@ CACHED_KEYS_MAX: Final = 4_096
 STREAM_PAGE_ROWS: Final = 500
 
 Values: TypeAlias = Mapping[str, Any] | Sequence[Mapping[str, Any]]
-_Change: TypeAlias = sa.Insert | sa.Update | sa.Delete
 _T = TypeVar("_T")
 
 
@@ -42,7 +41,7 @@ class DatabaseTransaction:
         if statement.is_dml and not self.is_write:
             raise RuntimeError("a read transaction cannot change the database")
         result = self.connection.execute(statement, values)
-        if isinstance(statement, _Change) and isinstance(table := statement.table, sa.Table):
+        if isinstance(statement, sa.UpdateBase) and isinstance(table := statement.table, sa.Table):
             is_exposed = self.counts_rows and table.info.get("backed_up") and not table.info["journaled"]
             # A driver may not count the rows of a list.
             rows = (

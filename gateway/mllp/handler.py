@@ -77,7 +77,7 @@ class MessageHandler:
             trailers.add(message)
         faults = trailers.faults()
         answers: list[bytes] = []
-        outage = None
+        outage: Refused | None = None
         for message in found:
             # After an outage, each later message would wait in vain, or would overtake the one that failed.
             some, refusal = await self._one(message, refuse(faults) if faults else outage, frame)
