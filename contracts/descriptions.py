@@ -37,6 +37,7 @@ BASES: Final[dict[str, str]] = {
     "break-glass": "in an emergency that was declared",
     "consent": "on the patient's consent",
     "denied": "the patient denied it",
+    "unlicensed": "the reader's licence is revoked or expired",
     "emergency-deny": "the patient's emergency denial",
     "erased": "it was erased",
     "legal-mandate": "on a legal mandate",

@@ -54,6 +54,7 @@ from consilium.contracts.people import (
     credentials,
     guests,
     identity,
+    licences,
     preferences,
     representation,
     sessions,
@@ -119,7 +120,9 @@ _LATEST: Final = {
     for one in (preferences.CONTRACT, corrections.ERASURE, adoption.CONTRACT, admission.CONTRACT)
 }
 _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.CONTRACT, guests.CONTRACT)
-_CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = ()
+_CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = (
+    licences.CONTRACT,  # a practitioner's access ends with their last licence
+)
 """The contracts that replace version 4's contracts of the same name."""
 _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     renewal.CONTRACT,  # key replacement after a theft or a departure

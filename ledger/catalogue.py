@@ -1035,6 +1035,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "A credential with this id already exists.",
             "Generate a new random id.",
         ),
+        "credential.lapsed": _entry(
+            "Your licence has been revoked or has expired, so you cannot read patients' records.",
+            "Ask an issuer for a new licence, which it creates with `consilium credentials issue`.",
+        ),
         "credential.issuer_not_accredited": _entry(
             "The issuer is suspended, or may no longer issue credentials.",
             "Ask an accredited institution for a credential.",
@@ -1374,6 +1378,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "readings.bad_times": _entry(
             "The reader's computer and the node disagree about the time by more than five minutes.",
             "Correct the clocks of both computers.",
+        ),
+        "readings.denied": _entry(
+            "The patient has denied you access to these records, also inside the institution that wrote them.",
+            "Ask a colleague to take over. If life is at risk, declare an emergency and read with the purpose BTG.",
         ),
         "readings.not_employed": _entry(
             "Only the institution's own practitioners can use local reads.",

@@ -32,6 +32,7 @@ from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.access.consent import Effect, Provision
 from consilium.contracts.kernel.classes import GENERAL, NAMES
+from consilium.contracts.people.identity import IDENTITIES, PRACTITIONER
 from consilium.gateway.consent.description import WITHOUT_END_MS, sentences
 from consilium.gateway.consent.fhir_import import Draft
 from consilium.ledger.errors import Refused
@@ -165,6 +166,10 @@ async def grant(
     conditions = () if condition is None else (condition,)
     draft = Draft(session.identity, session.identity, (provision,), conditions, transferable=transferable)
     told = sentences(draft, class_map, limits.references)
+    if deny:
+        known = await session.state(IDENTITIES, grantee)
+        is_person = known is not None and known.kind == PRACTITIONER
+        told.append(PERSONAL_DENIAL if is_person else OTHER_DENIAL)
     named = [ALL] if classes is None else [NAMES[code] for code in classes]
     if check:
         return Answer({"says": told, "classes": named}, " ".join(told))

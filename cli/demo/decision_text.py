@@ -12,6 +12,7 @@ WORDS: Final = {
     "break-glass": "it is an emergency, and two clinicians take responsibility",
     "consent": "{patient} has allowed it",
     "denied": "{patient} has forbidden it",
+    "unlicensed": "the reader's licence has ended",
     "emergency-deny": "{patient} has forbidden it even in an emergency",
     "erased": "the records are erased",
     "no-basis": "{patient} has not allowed it",

@@ -43,7 +43,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 
 BASIS_CHARS_MAX: Final = 16
-TABLE_VERSION: Final = 3
+TABLE_VERSION: Final = 4
 CONSENTS_WEIGHED_MAX: Final = 4_096
 """The limit on consent evaluations per transaction, counted once per compartment, which bounds every node's work."""
 OBLIGATIONS_MAX: Final = 64
@@ -199,6 +199,11 @@ def _suspended(question: Question) -> Match | None:
     return None if question.facts.standing else Match()
 
 
+def _unlicensed(question: Question) -> Match | None:
+    """The reader had a licence, and every licence is revoked or expired (from protocol version 5)."""
+    return Match() if question.facts.unlicensed else None
+
+
 def _emergency_deny(question: Question) -> Match | None:
     """The patient refuses emergency access, and the purpose is `ETREAT` or below."""
     refused = question.facts.emergency_deny and covers(EMERGENCY_PURPOSE, question.purpose)
@@ -306,6 +311,7 @@ def _longest(found: Sequence[Match]) -> Match | None:
 CONDITIONS: Final[Mapping[str, Callable[[Question], Match | None]]] = {
     "erased": _erased,
     "suspended": _suspended,
+    "unlicensed": _unlicensed,
     "emergency_deny": _emergency_deny,
     "legal_mandate": _legal_mandate,
     "break_glass": _break_glass,

@@ -24,6 +24,7 @@ from consilium.contracts.access.treatment import Relationship
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import (
     identity,
+    licences,
     preferences,
     representation,
     teams,
@@ -38,7 +39,8 @@ class Facts:
 
     `standing` is False if the reader, its employer or the patient is unknown or suspended. `parties` are the ids by
     which a consent may name the reader. `consents`, `mandates`, `glasses` and `relationships` are unrevoked, but
-    may not match the time or purpose. `lease_ms` is the end of the reader's guardianship, if any.
+    may not match the time or purpose. `lease_ms` is the end of the reader's guardianship, if any. `unlicensed` means
+    that the reader's last licence has ended.
     """
 
     patient: bytes
@@ -55,6 +57,7 @@ class Facts:
     is_patient: bool = False
     lease_ms: int | None = None
     erased: bool = False
+    unlicensed: bool = False
 
     @property
     def count(self) -> int:
@@ -125,6 +128,7 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         policy_purposes=tuple(settings.current(state).policy_purposes),
         emergency_deny=chosen.emergency_deny,
         opt_out=chosen.opt_out,
+        unlicensed=employer is not None and licences.has_lapsed(state, reader, time_ms),
         erased=tombstones.patient_erased(state, patient),
     )
 

@@ -41,6 +41,7 @@ DEALER: Final = b"<"  # compartment:16 -> exposure.Dealer, who generated its sec
 ACCOUNT: Final = b"A"  # patient:16 -> representation.Account, a patient's representatives
 GLASSES_OF: Final = b"B"  # patient:16 clinician:16 -> emergency.Opened, possibly active emergencies
 CREDENTIAL: Final = b"C"  # credential:16 -> credentials.Credential, its issue and revocation (permanent)
+LICENCES: Final = b"|"  # practitioner:16 -> licences.Licences, the unrevoked licences
 GLASS_TIMES: Final = b"E"  # clinician:16 -> emergency.Recent, times of recent emergencies
 GLASS: Final = b"G"  # glass:16 -> emergency.Glass, an emergency and its review (permanent)
 TREATING: Final = b"H"  # patient:16 institution:16 -> treatment.Current, possibly active relationships

@@ -127,7 +127,8 @@ def require_held(
         raise Refused("credential.issuer_not_independent", known.issuer.hex())
 
 
-def _issue(body: IssueCredential, context: OperationContext) -> None:
+def issue(body: IssueCredential, context: OperationContext) -> None:
+    """Execute `credential.issue`."""
     state = context.state
     identity.require_role(state, context.sender, identity.ISSUER)
     if CREDENTIALS.get(state, body.credential) is not None:
@@ -160,7 +161,8 @@ def _require_holder(body: IssueCredential, subject: identity.Identity, context: 
         raise Refused("credential.bad_holder", body.holder.hex())
 
 
-def _revoke(body: RevokeCredential, context: OperationContext) -> None:
+def revoke(body: RevokeCredential, context: OperationContext) -> None:
+    """Execute `credential.revoke`."""
     known = CREDENTIALS.get(context.state, body.credential)
     if known is None:
         raise Refused("credential.unknown", body.credential.hex())
@@ -176,9 +178,9 @@ def _revoke(body: RevokeCredential, context: OperationContext) -> None:
 CONTRACT: Final = Contract(
     name="credential",
     operations=(
-        OperationSpec("credential.issue", IssueCredential, _issue),
+        OperationSpec("credential.issue", IssueCredential, issue),
         OperationSpec(
-            "credential.revoke", RevokeCredential, _revoke, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
+            "credential.revoke", RevokeCredential, revoke, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
         ),
     ),
     slots=(CREDENTIALS,),

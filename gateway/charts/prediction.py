@@ -17,6 +17,7 @@ from consilium.client.rpc import RpcClient
 from consilium.contracts.access import accounting, disclosures
 from consilium.contracts.access.decision import Question, decide_all
 from consilium.contracts.access.facts import gather
+from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.records import records
 from consilium.gateway.charts.successors import successors
 from consilium.gateway.core.requester import FhirRequester
@@ -70,9 +71,11 @@ class LedgerAccessPredictor:
             known = records.visible_record(view, record)
             if known is None:
                 return False
+            patient = records.patient_of(view, known)
             if known.author == institution:
-                return True
-            facts = gather(view, reader, records.patient_of(view, known), time_ms)
+                denied = denied_compartments(view, reader, patient, asker.purpose, time_ms)
+                return denied.isdisjoint((known.compartment, *known.also))
+            facts = gather(view, reader, patient, time_ms)
             asked = []
             for place in (known.compartment, *known.also):
                 compartment = records.COMPARTMENTS.get(view, place)

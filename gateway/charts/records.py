@@ -1,7 +1,8 @@
 """Read a patient's records and assemble them into a chart.
 
-The institution's node decrypts its own records without a ledger decision. Other institutions' records need
-decisions, and the chart expires with the earliest. Later records get their own decisions.
+The institution's node decrypts its own records without a ledger decision, unless the patient has denied them to the
+reader by name. Other institutions' records need decisions, and the chart expires with the earliest. Later
+records get their own decisions.
 
 Opening a chart requests its general records, so the ledger logs a refusal if the reader may not read those.
 Sensitive records are requested only if the reader's scope includes them (`scope`).
@@ -142,7 +143,7 @@ class ChartReader:
                 if one.record not in early
             ]
         shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
-        visible = {one.record for one in shown}
+        visible = {one.record for one in shown if not (one.author == institution and scope.denies(one))}
         known = [one for one in (before.read if before is not None else ()) if one[0].record in visible]
         denied = frozenset() if before is None else before.denied & visible
         new = visible - {one.record for one, _ in known} - denied

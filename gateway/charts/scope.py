@@ -15,6 +15,7 @@ from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import RecordLine
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
+from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.records import records
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
@@ -28,16 +29,22 @@ class Scope:
     """A patient's compartments and those that a reader may read. All are empty for an unknown patient.
 
     `conditional` lists the permitted compartments in which a consent's conditions may exclude single records.
+    `denied` lists the compartments in which the reader may not even read their institution's own records.
     """
 
     general: tuple[bytes, ...] = ()
     sensitive: tuple[bytes, ...] = ()
     permitted: frozenset[bytes] = frozenset()
     conditional: frozenset[bytes] = frozenset()
+    denied: frozenset[bytes] = frozenset()
 
     def permits(self, line: RecordLine) -> bool:
         """Return whether the reader may read all compartments of a record."""
         return self.permitted.issuperset((line.compartment, *line.also))
+
+    def denies(self, line: RecordLine) -> bool:
+        """Return whether the patient has denied one of a record's compartments to the reader by name."""
+        return not self.denied.isdisjoint((line.compartment, *line.also))
 
 
 async def scope_of(asker: FhirRequester, patient: bytes, *, wait: bool = True) -> Scope:
@@ -55,8 +62,11 @@ async def scope_of(asker: FhirRequester, patient: bytes, *, wait: bool = True) -
         for one, entry in zip(known.compartments, entries, strict=True)
     }
     time_ms = max(session.clock_ms, await session.tip_ms())
-    facts = await CertifiedState(session.rpc).judge(
-        lambda state: gather(state, session.identity, patient, time_ms)
+    facts, denied = await CertifiedState(session.rpc).judge(
+        lambda state: (
+            gather(state, session.identity, patient, time_ms),
+            denied_compartments(state, session.identity, patient, asker.purpose, time_ms),
+        )
     )
     rulings = {
         one: decide(Question(facts, one, general, asker.purpose, time_ms))
@@ -67,4 +77,5 @@ async def scope_of(asker: FhirRequester, patient: bytes, *, wait: bool = True) -
         sensitive=tuple(one for one, general in is_general.items() if not general),
         permitted=frozenset(one for one, ruling in rulings.items() if ruling.allow),
         conditional=frozenset(one for one, ruling in rulings.items() if ruling.allow and ruling.obligations),
+        denied=denied,
     )

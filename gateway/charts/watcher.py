@@ -69,6 +69,7 @@ _NEWS: Final = (
     writing.CONFIRMED_BY,
     treatment.ATTESTED,
     mandates.ISSUED,
+    emergency.DECLARED,
 )
 """Events that add records to the chart of their first subject, or let more of them be read."""
 KINDS: Final = tuple(one.name for one in (*_ENDING, *_FOR_ALL, *_NEWS))

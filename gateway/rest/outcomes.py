@@ -37,6 +37,7 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "accounting.denied": ErrorStatus(403, "forbidden"),
     "database.erased": ErrorStatus(404, "not-found"),
     "gateway.deleted": ErrorStatus(410, "deleted"),
+    "credential.lapsed": ErrorStatus(403, "forbidden"),
     "gateway.denied": ErrorStatus(403, "forbidden"),
     "gateway.ended": ErrorStatus(403, "expired"),
     "gateway.no_format": ErrorStatus(406, "not-supported"),

@@ -39,6 +39,8 @@ from consilium.ledger.merkle import InclusionProof, leaf_hash, verify_inclusion
 KEYS_BYTES_MAX: Final = 4_096
 OF_ONE_RECORD: Final = ("erasure", "sealing", "vault")
 """The error code prefixes that concern a single record and must not block the others."""
+DENIED: Final = "readings.denied"
+"""The error for a record that the patient has denied to the reader. It does not block the others either."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,8 +87,8 @@ async def read_own(
         The decrypted records.
 
     Raises:
-        Refused: `erasure.erased`, `vault.*` or `sealing.*` for an unreadable record; `readings.*`, `identity.*`,
-            `rpc.*`, `consent.unknown_purpose`.
+        Refused: `erasure.erased`, `readings.denied`, `vault.*` or `sealing.*` for an unreadable record; `readings.*`,
+            `identity.*`, `credential.lapsed`, `rpc.*`, `consent.unknown_purpose`.
     """
     employer = (await session.identity_of(session.identity)).sponsor or session.identity
     if record_ids is None:
@@ -102,7 +104,7 @@ async def read_own(
         try:
             found += await _read(session, purpose, patient, employer, part)
         except Refused as refusal:  # raised before the node logged anything
-            if refusal.code.partition(".")[0] not in OF_ONE_RECORD:
+            if refusal.code.partition(".")[0] not in OF_ONE_RECORD and refusal.code != DENIED:
                 raise
             if len(part) == 1:
                 found.append(Withheld(0, part[0], refusal))

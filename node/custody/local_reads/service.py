@@ -1,7 +1,8 @@
 """Let an institution's practitioners read its own records without the network, logging each read first.
 
 The institution's key never leaves the node. The service returns only the data keys of the logged records, encrypted
-for the request. Records that this node knows to be erased stay inaccessible.
+for the request. Records that this node knows to be erased stay inaccessible, and so do records that the patient has
+denied to the reader by name.
 """
 
 from __future__ import annotations
@@ -24,8 +25,9 @@ from consilium.client.rpc.local_access_log import (
 )
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import readings
+from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.kernel.purposes import require_purpose
-from consilium.contracts.people import identity
+from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
 from consilium.ledger import codec
 from consilium.ledger.crypto import verify
@@ -74,12 +76,13 @@ class LocalReadService:
     def open(self, asked: LocalAccessRequest) -> bytes:
         """Log the read, and return the records' data keys in order, encrypted for the request's key.
 
-        Raises Refused `readings.*`, `identity.*`, `consent.unknown_purpose`, `erasure.erased`, `vault.*`,
-        `sealing.*`.
+        Raises Refused `readings.*`, `identity.*`, `credential.lapsed`, `consent.unknown_purpose`, `erasure.erased`,
+        `vault.*`, `sealing.*`.
         """
         state = self._state()
         self._require_reader(asked, state)
-        contexts = [self._context(one, asked.patient, state) for one in asked.records]
+        denied = denied_compartments(state, asked.reader, asked.patient, asked.purpose, self._clock())
+        contexts = [self._context(one, asked.patient, denied, state) for one in asked.records]
         heads = [self._head(digest) for _, digest in contexts]
         entry = OwnReading(
             version=READING_VERSION,
@@ -165,13 +168,17 @@ class LocalReadService:
         digest = asked.digest(self._chain_id, self.institution)
         if not verify(asked.reader_key, digest, asked.signature):
             raise Refused("readings.bad_signature", asked.reader.hex())
+        if licences.has_lapsed(state, asked.reader, self._clock()):
+            raise Refused("credential.lapsed", asked.reader.hex())
 
     def _require_clock(self, said_ms: int) -> None:
         now_ms = self._clock()
         if self._clock.apart_ms(said_ms) > CLOCK_MS_MAX:
             raise Refused("readings.bad_times", f"asked at {said_ms} ms; this node's clock says {now_ms}")
 
-    def _context(self, identifier: bytes, patient: bytes, state: StateReader) -> tuple[Context, bytes]:
+    def _context(
+        self, identifier: bytes, patient: bytes, denied: frozenset[bytes], state: StateReader
+    ) -> tuple[Context, bytes]:
         """Return a record's encryption context and envelope digest from the chain."""
         record = records.RECORDS.get(state, identifier)
         place = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
@@ -179,6 +186,8 @@ class LocalReadService:
             raise Refused("readings.not_recorded_here", identifier.hex())
         if record.envelope == tombstones.BLANK or tombstones.covered(state, patient, record):
             raise Refused("erasure.erased", identifier.hex())
+        if not denied.isdisjoint((record.compartment, *record.also)):
+            raise Refused("readings.denied", patient.hex())
         context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
         return context, record.envelope
 

@@ -173,7 +173,7 @@ def test_a_revoked_credential(world: ContractHarness) -> None:
     world.ok(PETRA, w.revoking("c"))
     assert world.ask(DORA, compartments=[PLACE], purpose="BTG").verdicts[0].allow
     world.ok(WEST, credentials.RevokeCredential(w.some("credential/licence")))
-    assert denied(world, DORA, purpose="BTG") == "no-basis"
+    assert denied(world, DORA, purpose="BTG") == "unlicensed"
 
 
 def test_a_rotated_key(world: ContractHarness) -> None:

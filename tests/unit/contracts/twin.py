@@ -84,6 +84,7 @@ class Twin:
 
     employer: dict[str, str] = field(default_factory=dict)
     suspended: set[str] = field(default_factory=set)
+    unlicensed: set[str] = field(default_factory=set)
     erased: set[str] = field(default_factory=set)
     teams: dict[str, set[str]] = field(default_factory=dict)
     grants: list[Grant] = field(default_factory=list)
@@ -107,6 +108,7 @@ class Twin:
         holds = {
             "erased": [(None, None)] if patient in self.erased else [],
             "suspended": self._silent(reader, patient),
+            "unlicensed": [(None, None)] if reader in self.unlicensed else [],
             "emergency_deny": [(None, None)]
             if patient in self.emergency_deny and purpose in below(("ETREAT",))
             else [],

@@ -41,7 +41,7 @@ class Sharing extends Page {
       </div>
       <h2>${t("sharing.allowed")}</h2>
       ${this.#consents(allowed, "sharing.allowed.none", "sharing.revoke")}
-      ${blocked.length ? html`<h2>${t("sharing.blocked")}</h2>${this.#consents(blocked, "", "sharing.unblock")}` : nothing}
+      ${blocked.length ? html`<h2>${t("sharing.blocked")}</h2><p class="soft">${t("sharing.blocked.limit")}</p>${this.#consents(blocked, "", "sharing.unblock")}` : nothing}
       ${this.#rules()}
       ${over.length ? html`<details><summary>${t("sharing.over", { count: over.length })}</summary>
         <ul class="rows">${over.reverse().map((one) => html`<li class="soft" data-consent=${one.consent}>${this.#sentence(one)} ${t(`sharing.over.${one.standing}`)}</li>`)}</ul>

@@ -250,6 +250,7 @@ export default {
   "sharing.allowed": "Wer lesen darf",
   "sharing.allowed.none": "Bisher niemand.",
   "sharing.blocked": "Wer ausgesperrt ist",
+  "sharing.blocked.limit": "Was eine Einrichtung selbst geschrieben hat, darf ihr Personal weiter lesen, außer Sie sperren eine Person namentlich aus. Im Notfall gilt keine Sperre.",
   "sharing.permit": "{who} darf {until} {why} {what} lesen.",
   "sharing.deny": "{who} darf {until} {why} nicht lesen: {what}.",
   "sharing.deny.all": "{who} darf {until} nichts lesen, {why}.",

@@ -250,6 +250,7 @@ export default {
   "sharing.allowed": "Who is allowed to read",
   "sharing.allowed.none": "No one so far.",
   "sharing.blocked": "Who is blocked",
+  "sharing.blocked.limit": "Staff can still read what their own institution wrote, unless you block them by name. A block does not apply in an emergency.",
   "sharing.permit": "{who} may read {what} {why} {until}.",
   "sharing.deny": "{who} may not read {what} {why} {until}.",
   "sharing.deny.all": "{who} may not read anything {why} {until}.",

@@ -49,6 +49,7 @@ def test_the_table_is_the_file_in_the_order_of_the_design() -> None:
     assert [(row["condition"], row["allow"]) for row in rows] == [
         ("erased", False),
         ("suspended", False),
+        ("unlicensed", False),
         ("emergency_deny", False),
         ("legal_mandate", True),
         ("break_glass", True),

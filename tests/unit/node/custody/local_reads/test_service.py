@@ -11,10 +11,12 @@ import pytest
 from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import Context
 from consilium.client.crypto.records import open_with_key
+from consilium.client.operations.consent import consent
 from consilium.client.operations.records import erasure, records as recording
 from consilium.client.rpc.local_access_log import LocalAccessRequest, look_digest
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import readings
+from consilium.contracts.access.consent import Provision
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -150,3 +152,15 @@ async def test_only_the_patient_sees_the_lines(clinic: Clinic) -> None:
     assert (line.batch, line.proof) == (None, None)
     with pytest.raises(Refused, match=r"identity\.key_not_authorised"):
         look(clinic.lee)
+
+
+async def test_a_denial_of_the_reader_holds_at_the_authors_node(clinic: Clinic) -> None:
+    care, colleague = clinic.care, wallet_of("colleague")
+    await recording.enrol(care.north, "practitioner", colleague)
+    until_ms = care.node.clock.now_ms() + 3_600_000
+    denial = Provision(0, "deny", [clinic.lee.identity], None, None, 0, until_ms, False)
+    await consent.grant_provisions(care.patient, [denial])
+    await care.tick()
+    for purpose in ("TREAT", "BTG"):
+        assert clinic.refused(clinic.asked(purpose=purpose)) == "readings.denied"
+    assert clinic.desk.open(clinic.asked(colleague))
