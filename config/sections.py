@@ -677,6 +677,14 @@ class GatewaySection(Section, frozen=True):
             description="The most memory for open charts. The least recently used chart is closed first.",
         ),
     ] = 512 * 1024 * 1024
+    reads_per_minute: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=10_000_000,
+            description="The most reads and searches per minute by one practitioner at this gateway. 0: no limit.",
+        ),
+    ] = 60_000
     node: Annotated[
         str,
         Meta(

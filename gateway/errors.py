@@ -81,9 +81,8 @@ AREAS: Final = {
             "`Group/[id]/$export`.",
         ),
         "gateway.too_often": CatalogueEntry(
-            "You have reached the hourly limit of patient lookups for one user.",
-            "Try again later. To look up many patients, send a Group that lists their medical record "
-            "numbers.",
+            "You have reached a rate limit, such as the limit on reads or on patient lookups.",
+            "Try again later. To read the charts of many patients, export a Group that lists them.",
         ),
         "gateway.unauthorised": CatalogueEntry(
             "The access token is missing, unknown or expired.",

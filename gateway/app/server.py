@@ -32,6 +32,8 @@ from consilium.gateway.core.backlog_metrics import BacklogMetrics
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
@@ -157,7 +159,9 @@ async def serve(
         EndpointStores, hospital, session, own.road, charts, accountings, clock_ms
     )
     exports = stores.bulk.exports
-    charts.followers += [exports, accountings]
+    limits = LedgerLimits(session)
+    charts.followers += [exports, accountings, limits]
+    gate = Gate(limits, settings.reads_per_minute, charts.close_of)
     trail = own.audit.trail if own.audit else None
     subscriptions = await asyncio.to_thread(
         Subscriptions,
@@ -173,6 +177,7 @@ async def serve(
         networks=settings.hook_networks,
         is_tried=smart is None,
         audit=trail,
+        gate=gate,
     )
     review = None
     if smart is not None:
@@ -209,6 +214,7 @@ async def serve(
         is_registered_origin=smart.clients.allows_origin if smart else None,
         heard=heard,
         audit=own.audit.middleware if own.audit else None,
+        gate=gate,
     )
     app[searching.CURSORS] = stores.cursors
     app[SENDERS] = stores.senders

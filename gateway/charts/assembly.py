@@ -105,7 +105,7 @@ def assemble_chart(
     arranged = AssembledChart()
     standing: set[tuple[str, str]] = set()
     for part in parts:
-        entry = _entry(part, chain_id, names)
+        entry = _entry(part, chain_id, patient, names)
         if part.written.standing and not entry.deleted:
             standing.add((entry.type, entry.id))
             arranged.entries.append(entry)
@@ -128,7 +128,7 @@ def placeholder_patient(patient: bytes) -> Entry:
         "identifier": [{"system": IDENTITY_SYSTEM, "value": identifier}],
     }
     body = _encoder.encode(resource)
-    return Entry("Patient", identifier, "1", resource, body, b"", b"", 0, body=body)
+    return Entry("Patient", identifier, "1", resource, body, b"", b"", 0, body=body, patient=patient)
 
 
 def _part(one: ChartRecord) -> _Part:
@@ -241,7 +241,7 @@ def _text(raw: msgspec.Raw | None) -> str:
     return found if isinstance(found, str) else ""
 
 
-def _entry(part: _Part, chain_id: bytes, names: _ReferenceMap) -> Entry:
+def _entry(part: _Part, chain_id: bytes, patient: bytes, names: _ReferenceMap) -> Entry:
     one = part.written
     given = part.members.get("meta")
     written = None if given is None else _values.decode(given)
@@ -266,6 +266,7 @@ def _entry(part: _Part, chain_id: bytes, names: _ReferenceMap) -> Entry:
         body=body,
         confirmed=one.confirmed,
         deleted=DELETED in _marks(written, "tag", "system", DELETED["system"]),
+        patient=patient,
     )
 
 

@@ -19,6 +19,10 @@ from consilium.gateway.charts.polling import PollingDetector
 from consilium.gateway.charts.records import ChartReader, ReadChart
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import (
+    covers_patient,
+    require_patient,
+)
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 from consilium.runtime.transient_errors import is_transient_error
@@ -103,8 +107,7 @@ class OpenCharts:
             Refused: `gateway.ended`, or the errors of `Charts.open`.
         """
         request_facts.report(requester=asker, patients=[patient])
-        if asker.patient is not None and asker.patient != patient:
-            raise Refused("gateway.denied")
+        require_patient(asker, patient)
         key = (asker.whose, patient)
         kept = self._cached(key)
         if kept is not None:
@@ -162,7 +165,7 @@ class OpenCharts:
     def opened(self, asker: FhirRequester) -> list[OpenChart]:
         """Return the requester's cached charts, most recently used first, without contacting the network."""
         mine = [key for key in reversed(self._kept) if key[0] == asker.whose]
-        found = [self._cached(key) for key in mine if asker.patient in (None, key[1])]
+        found = [self._cached(key) for key in mine if covers_patient(asker, key[1])]
         return [kept.read.chart for kept in found if kept is not None]
 
     def _done(self, key: _Key) -> None:

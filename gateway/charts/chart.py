@@ -28,6 +28,7 @@ class Entry:
         confirmed: False if the author had no known basis for writing. Do not build allergy or medication lists
             from unconfirmed entries.
         deleted: Whether this version records the resource's deletion. It is only found among the older versions.
+        patient: The ledger id of the chart's patient.
     """
 
     type: str
@@ -42,6 +43,7 @@ class Entry:
     body: bytes = b""
     confirmed: bool = True
     deleted: bool = False
+    patient: bytes = b""
 
 
 @dataclass(slots=True, eq=False)

@@ -21,6 +21,9 @@ from consilium.contracts.people import identity
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.consent.audit_events import audit_event
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import (
+    require_patient,
+)
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 
@@ -74,8 +77,7 @@ class AccountingCache:
         Raises:
             Refused: `accounting.denied`, also for an unknown patient, or as `disclosures.consult`.
         """
-        if asker.patient not in (None, patient):
-            raise Refused("gateway.denied")
+        require_patient(asker, patient)
         place, now_s = (asker.whose, patient), self._clock_s()
         known = self._kept.get(place)
         if known is None or known[0] + within_s <= now_s:
@@ -157,4 +159,4 @@ def _entry(found: Accounting, numbered: Numbered, line: Line) -> Entry:
     for detail in about["detail"]:
         if detail["type"] == "receipt":
             detail["valueString"] = f"{TYPE}/{event['id']}/$receipt"
-    return Entry(TYPE, event["id"], "1", event, b"", b"", b"", line.time_ms)
+    return Entry(TYPE, event["id"], "1", event, b"", b"", b"", line.time_ms, patient=found.patient)

@@ -26,7 +26,9 @@ from consilium.gateway.consent.fhir_export import write_consent
 from consilium.gateway.consent.fhir_import import Draft, Known
 from consilium.gateway.consent.terminology import ConsentRefused
 from consilium.gateway.core.requester import FhirRequester
-from consilium.ledger.errors import Refused
+from consilium.gateway.gate.token_limits import (
+    require_patient,
+)
 
 PREFIX: Final = "granted-"
 """The id prefix of consents that are on the ledger."""
@@ -42,11 +44,10 @@ class Consents:
 
     async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return a patient's Consents as a chart. It is empty for an unknown patient."""
-        if asker.patient not in (None, patient):
-            raise Refused("gateway.denied")
+        require_patient(asker, patient)
         waiting = [as_resource(one) for one in await self._proposals.of(asker.session, patient)]
         found = [*await in_force(asker.session, patient), *waiting]
-        entries = [Entry("Consent", one["id"], "1", one, b"", b"", b"", 0) for one in found]
+        entries = [Entry("Consent", one["id"], "1", one, b"", b"", b"", 0, patient=patient) for one in found]
         return OpenChart(patient, entries, 0)
 
     async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:

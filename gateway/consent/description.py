@@ -19,9 +19,11 @@ from consilium.gateway.consent.fhir_import import Draft
 WITHOUT_END_MS: Final = 253_370_764_800_000
 """The start of the year 9999. Later end dates are shown as open-ended."""
 PERSONAL_DENIAL: Final = (
-    "This also applies inside the institution that wrote a record, but not in a declared emergency."
+    "This also applies at the institution that wrote a record, but not in a declared emergency."
 )
-OTHER_DENIAL: Final = "Staff of the institution that wrote a record can still read it. To stop one of them, deny that person by name."
+OTHER_DENIAL: Final = (
+    "Staff of the institution that wrote a record can still read it, unless you deny one of them by name."
+)
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _DAY_MS: Final = 86_400_000

@@ -26,8 +26,15 @@ from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import declare
+from consilium.gateway.gate.token_limits import (
+    covers_patient,
+    require_patient,
+    require_scope,
+)
 from consilium.gateway.rest.addresses import ROOT, base_of, patient_of
-from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.bundles import declare_entry
 from consilium.gateway.rest.responses import JSON, attachment, body_of, fhir_response, read_resource
 from consilium.gateway.search import routes as searching
 from consilium.ledger.errors import Refused
@@ -85,7 +92,7 @@ class _Decisions:
         asker = await self._who(request, "c", "Consent")
         await read_resource(request)
         found = await self._drafts.propose(asker.session, await body_of(request), base_of(request))
-        if asker.patient not in (None, found.patient):
+        if not covers_patient(asker, found.patient):
             await self._drafts.withdraw(found.id)
             raise Refused("gateway.denied")
         place = f"{base_of(request)}/Consent/{found.id}"
@@ -107,8 +114,10 @@ class _Decisions:
     async def _proposal(self, request: web.Request, interaction: str) -> drafts.ProposedConsent:
         asker = await self._who(request, interaction, "Consent")
         found = await self._drafts.find(asker.session, request.match_info["id"])
-        if found is None or asker.patient not in (None, found.patient):
+        if found is None or not covers_patient(asker, found.patient):
             raise Refused("gateway.not_found", "the proposed consent does not exist or has expired")
+        if interaction == "r":
+            declare("Consent", found.patient)
         return found
 
     async def read_consent(self, request: web.Request) -> web.StreamResponse:
@@ -116,6 +125,7 @@ class _Decisions:
         found = await consents.find(asker.session, request.match_info["id"], asker.patient)
         if found is None:
             raise Refused("gateway.not_found", "no active consent with this id applies to you")
+        declare("Consent")
         return await fhir_response(request, found)
 
     # --- access log ---------------------------------------------------------------------------------------------------
@@ -137,12 +147,14 @@ class _Decisions:
             await opened_anywhere(self._searched, asker, containing(accounting.TYPE, identifier))
         if (found := self._accountings.find(asker, identifier)) is None:
             raise _forgotten()
+        declare_entry(found[0])
         return found
 
     async def proof(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "s", accounting.TYPE)
         patient = patient_of(request.query.get("patient", "").removeprefix("Patient/"))
         found = await self._accountings.ask(asker, patient, within_s=KEPT_S)
+        declare(accounting.TYPE, patient)
         return attachment(found.accounting.to_json(), "application/json", "accounting.proof.json")
 
     # --- emergencies ---
@@ -150,8 +162,7 @@ class _Decisions:
     async def break_the_glass(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "r", "Patient")
         patient = patient_of(request.match_info["id"])
-        if asker.patient not in (None, patient):
-            raise Refused("gateway.denied")
+        require_patient(asker, patient)
         parameters = await read_resource(request)
         return await fhir_response(request, await emergency.declaration(asker, patient, parameters))
 

@@ -38,3 +38,7 @@ class Settings(Protocol):
     @property
     def memory_bytes(self) -> int:
         """The memory limit for all cached charts."""
+
+    @property
+    def reads_per_minute(self) -> int:
+        """The rate limit for each practitioner's reads, or 0 for none."""

@@ -1,4 +1,4 @@
-"""The endpoint's aiohttp application, with middleware for timeouts, CORS and errors.
+"""The endpoint's aiohttp application, with middleware for timeouts, CORS, errors and authorization.
 
 Every `Refused` error becomes an OperationOutcome. Browser applications may call the endpoint from listed origins.
 
@@ -17,7 +17,9 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Middleware
 
 from consilium.gateway.charts.polling import QUESTION
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.addresses import BASE, route_of
+from consilium.gateway.rest.enforcement import GATE, gate_middleware
 from consilium.gateway.rest.outcomes import (
     RETRY_AFTER_S,
     HttpError,
@@ -67,6 +69,7 @@ def application(
     is_registered_origin: OriginCheck | None = None,
     heard: Callable[[object], object] = lambda protocol: None,
     audit: Middleware | None = None,
+    gate: Gate | None = None,
 ) -> web.Application:
     """Build the HTTP application.
 
@@ -77,6 +80,7 @@ def application(
         is_registered_origin: Decides about any other origin.
         heard: Called with the connection of each request.
         audit: A middleware that sees each response before it is written.
+        gate: The authorization gate. The default checks only tokens.
     """
 
     async def allows_origin(origin: str) -> bool:
@@ -97,10 +101,17 @@ def application(
             return response
 
     app = web.Application(
-        middlewares=[bounded, *([audit] if audit else []), _cors_middleware, _error_middleware],
+        middlewares=[
+            bounded,
+            *([audit] if audit else []),
+            _cors_middleware,
+            _error_middleware,
+            gate_middleware,
+        ],
         client_max_size=BODY_BYTES_MAX,
     )
     app[BASE] = base
+    app[GATE] = gate or Gate()
     app[_ALLOWS_ORIGIN] = allows_origin
     app.add_routes([web.RouteDef(one.method, one.path + SLASH, one.handler, one.kwargs) for one in routes])
     return app

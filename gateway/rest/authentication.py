@@ -1,4 +1,4 @@
-"""Authenticate requests by bearer token, and enforce SMART scopes.
+"""Authenticate requests by bearer token, and present them to the authorization gate.
 
 Source: RFC 6750, section 2.1.
 """
@@ -13,6 +13,7 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT
+from consilium.gateway.rest.enforcement import ADMITTED, GATE, is_read
 from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
@@ -30,10 +31,13 @@ class TokenResolver(Protocol):
 async def authenticate_request(request: web.Request, askers: TokenResolver) -> FhirRequester:
     """Authenticate a request and apply its purpose header. In the URL of a read, resolve the sender's own id.
 
-    Raises Refused `gateway.unauthorised`, or as `for_purpose`.
+    Raises Refused `gateway.unauthorised`, or as `for_purpose` and `Gate.admit`.
     """
     requester = for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
     request_facts.report(requester=requester)
+    if ADMITTED not in request:
+        await request.app[GATE].admit(requester, is_read=is_read(request))
+    request[ADMITTED] = requester
     senders = request.app.get(SENDERS)
     if senders is not None and await senders.has_own_ids(requester):
         request[SENDER] = requester
@@ -60,9 +64,3 @@ def requester_practitioner(asker: FhirRequester) -> dict[str, Any]:
     """Return the requester as the Practitioner resource to which `fhirUser` refers."""
     person = {"resourceType": "Practitioner", "id": asker.session.identity.hex(), "active": True}
     return {**person, "name": [{"text": asker.name}]} if asker.name else person
-
-
-def require_scope(asker: FhirRequester, interaction: str, resource_type: str) -> None:
-    """Check that the scopes allow a SMART interaction, such as `r` or `s`. Raises Refused `gateway.out_of_scope`."""
-    if not asker.scopes.may(interaction, resource_type):
-        raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction}")

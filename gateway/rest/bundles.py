@@ -13,11 +13,18 @@ import msgspec
 
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import partial_results
+from consilium.gateway.gate.disclosures import declare
 from consilium.gateway.rest.responses import encode
 
 
+def declare_entry(entry: Entry) -> None:
+    """Tell the gate that the response contains a resource, or data derived from it."""
+    declare(entry.type, entry.patient, entry.record)
+
+
 def raw(entry: Entry) -> msgspec.Raw:
-    """Return a resource's encoded JSON for embedding in a response, preserving the author's decimal digits."""
+    """Declare a resource to the gate, and return its encoded JSON with the author's decimal digits."""
+    declare_entry(entry)
     return msgspec.Raw(entry.body or encode(entry.resource))
 
 

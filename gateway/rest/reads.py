@@ -23,14 +23,17 @@ from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import (
+    may_read,
+    require_scope,
+)
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
 from consilium.gateway.rest.authentication import (
     TokenResolver,
     authenticate_request,
     requester_practitioner,
-    require_scope,
 )
-from consilium.gateway.rest.bundles import bundle_entry, raw, searchset
+from consilium.gateway.rest.bundles import bundle_entry, declare_entry, raw, searchset
 from consilium.gateway.rest.parameters import OperationParameters, read_parameters
 from consilium.gateway.rest.responses import JSON, attachment, fhir_response, format_of, http_date
 from consilium.gateway.rest.senders import SENDERS, charts_of
@@ -114,7 +117,7 @@ class _Reader:
         wanted = await asyncio.to_thread(
             lambda: list(_wanted(chart, asked))
         )  # Filtering may parse 10,000 dates, so it runs in a thread.
-        found = [one for one in wanted if asker.scopes.may("r", one.type)]
+        found = [one for one in wanted if may_read(asker, one.type)]
         if (order := asked.one("_sort")) == NEWEST_FIRST:
             found.reverse()
         elif order is not None:
@@ -154,6 +157,7 @@ class _Reader:
                 if entry.original and entry.record.hex() == identifier:
                     request_facts.report(patients=[chart.patient])
                     require_scope(asker, "r", entry.type)
+                    declare_entry(entry)
                     if not _wants_fhir(request):
                         return attachment(entry.original, JSON)
                     data = base64.b64encode(entry.original).decode()
@@ -199,12 +203,14 @@ async def _queued(request: web.Request, asker: FhirRequester, kind: str) -> Entr
 
 async def _binary(request: web.Request, asker: FhirRequester, binary: Entry) -> web.StreamResponse:
     require_scope(asker, "r", "Binary")
+    declare_entry(binary)
     if binary.deleted or _wants_fhir(request):
         return await _one(request, binary)
     return attachment(_content(binary), str(binary.resource.get("contentType", "")))
 
 
 def _history_entry(version: Entry, base: str) -> dict[str, Any]:
+    declare_entry(version)
     url = f"{version.type}/{version.id}"
     method, status = (
         ("DELETE", "204")
@@ -264,6 +270,7 @@ def _etag(entry: Entry) -> str:
 async def _one(request: web.Request, entry: Entry) -> web.StreamResponse:
     if entry.deleted:
         raise Refused("gateway.deleted", f"in version {entry.version}")
+    declare_entry(entry)  # A 304 response also reveals the version.
     headers: dict[str, str] = {hdrs.ETAG: _etag(entry)}
     if entry.recorded_ms:
         headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)

@@ -14,9 +14,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 from aiohttp import web
 
-from consilium.client.certified_state import CertifiedState
 from consilium.client.session import Session
-from consilium.contracts.people import identity
 from consilium.database import Database
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.rest.authentication import TokenResolver
@@ -135,10 +133,9 @@ class ReviewRoutes:
                 return await service.discard(number, asked.reason)
 
     async def _service(self, request: web.Request) -> ReviewService:
-        """Authenticate a reviewer. The ledger does not decide these reads, so this checks for a suspension."""
+        """Authenticate a reviewer."""
         asker = await person(request, self._askers)
         who = asker.session.identity
         if who.hex() not in self._reviewers:
             raise Refused("review.not_a_reviewer")
-        await CertifiedState(self._institution.rpc).judge(lambda state: identity.require(state, who))
         return ReviewService(self._queue, Reviewer(asker.name or "a practitioner", who), self._audit)

@@ -22,8 +22,12 @@ from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import (
+    may_read,
+    require_scope,
+)
 from consilium.gateway.rest.addresses import ROOT, TYPE, base_of, patient_of
-from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.responses import fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
@@ -116,7 +120,7 @@ class _Searcher:
         patient = request.match_info.get("patient")
         charts = await self._charts_for(asker, query, patient, asked, senders.writes if senders else None)
         page = await asyncio.to_thread(
-            search, charts, query, after=after, may=lambda one: asker.scopes.may("r", one)
+            search, charts, query, after=after, may=lambda one: may_read(asker, one)
         )
         cursor = None if page.further is None else cursors.write(page.further, mark)
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"

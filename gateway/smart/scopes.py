@@ -74,8 +74,8 @@ class ScopeSet:
         """Return whether an interaction is both supported for the type and covered by a scope."""
         if interaction not in SERVED_TO_SYSTEMS.get(resource_type, RECORDS):
             return False
-        # Only a service may delete a patient list, although a user's `*.d` covers every type.
-        needs_system = interaction == "d" and resource_type in SERVED_TO_SYSTEMS.keys() - SERVED.keys()
+        # Only a service may change a patient list, although a user's `*.ud` covers every type.
+        needs_system = interaction in "ud" and resource_type in SERVED_TO_SYSTEMS.keys() - SERVED.keys()
         rights = [one for one in self.rights if one.whose == SYSTEM or not needs_system]
         return any(interaction in one.letters and one.type in (ALL, resource_type) for one in rights)
 

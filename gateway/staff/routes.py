@@ -28,12 +28,13 @@ from consilium.client.session import Session
 from consilium.database import Database
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff import declarations, draft_texts, handovers, patients
 from consilium.gateway.staff.declarations import Declarations
 from consilium.gateway.staff.draft_store import DraftStore
 from consilium.gateway.staff.draft_texts import DraftTexts
-from consilium.gateway.staff.handovers import Handover, Handovers
+from consilium.gateway.staff.handovers import Handover, Handovers, Line
 from consilium.gateway.staff.patients import Attended, Patients
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
@@ -46,6 +47,7 @@ A whole hospital may share one proxy, and each waiting page polls once a second.
 guessing one of the 28⁸ codes in ten minutes is one in six million.
 """
 VERSION_DIGITS_MAX: Final = 15
+WITHHELD: Final = "You may not read this patient's records. Another colleague must take over."
 
 People = Callable[[], Iterable[tuple[bytes, str]]]
 """Returns each staff member's id and name. It blocks."""
@@ -166,7 +168,8 @@ class StaffWorkspace:
 
     async def _given(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        return private_json_response(await self._database.query(self._handovers.of, asker.session.identity))
+        found = await self._database.query(self._handovers.of, asker.session.identity)
+        return private_json_response(await _released(request, asker, found))
 
     async def _give(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
@@ -181,19 +184,20 @@ class StaffWorkspace:
 
     async def _confirm(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        confirm, identifier = self._take_over, request.match_info["id"]
-        return private_json_response(await self._database.run(confirm, asker.session.identity, identifier))
+        taker, identifier = asker.session.identity, request.match_info["id"]
+        stored = await self._database.run(self._handovers.confirm, taker, identifier, self._clock_ms())
+        (confirmed,) = await _released(request, asker, [stored])
+        await self._database.run(self._take_over, taker, confirmed)
+        return private_json_response(confirmed)
 
-    def _take_over(self, taker: bytes, identifier: str) -> Handover:
-        """Confirm a handover, and add its patients to the recipient's list."""
-        confirmed = self._handovers.confirm(taker, identifier, self._clock_ms())
+    def _take_over(self, taker: bytes, confirmed: Handover) -> None:
+        """Add a handover's patients to the recipient's list."""
         try:
             for line in confirmed.lines:
                 self._patients.attend(taker, Attended(line.patient, line.name))
         except Refused as refusal:
             if refusal.code != "staffroom.full":  # A full patient list must not block the handover.
                 raise
-        return confirmed
 
     async def _colleagues(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
@@ -203,6 +207,21 @@ class StaffWorkspace:
 
     async def _person(self, request: web.Request) -> FhirRequester:
         return await person(request, self._askers)
+
+
+async def _released(request: web.Request, asker: FhirRequester, found: list[Handover]) -> list[Handover]:
+    """Replace the notes that the gate withholds. Dropping them would hide that a patient has no clinician."""
+    named = {bytes.fromhex(line.patient) for one in found for line in one.lines}
+    hidden = {one.hex() for one in await request.app[GATE].hidden_patients(asker, named)}
+    return [
+        msgspec.structs.replace(
+            one,
+            lines=[
+                Line(line.patient, "", WITHHELD) if line.patient in hidden else line for line in one.lines
+            ],
+        )
+        for one in found
+    ]
 
 
 async def person(request: web.Request, askers: TokenResolver) -> FhirRequester:

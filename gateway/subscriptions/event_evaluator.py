@@ -9,6 +9,8 @@ from typing import Final
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.polling import QUESTION
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.subscriptions import notifications, requests
 from consilium.gateway.subscriptions.models import REMOVED, NumberedEvent, QueuedEvent, Subscription
@@ -25,8 +27,14 @@ class EventEvaluator:
     """Checks and numbers queued events. `sources` maps topics to event sources, and `base` is the endpoint's URL."""
 
     def __init__(
-        self, store: Store, sources: Mapping[str, Source], base: str, clock_ms: Callable[[], int]
+        self,
+        store: Store,
+        sources: Mapping[str, Source],
+        base: str,
+        clock_ms: Callable[[], int],
+        gate: Gate | None = None,
     ) -> None:
+        self._gate = gate or Gate()
         self._store = store
         self._sources = sources
         self._base = base
@@ -52,7 +60,9 @@ class EventEvaluator:
                     found = await source.changes(asker, waiting.patient, notified) | found
         finally:
             QUESTION.reset(asking)
-        news = [(focus, about) for focus, about in found.items() if _may(asker, focus.partition("/")[0])]
+        disclosures = {item: _disclosure(waiting.patient, *item) for item in found.items()}
+        withheld = await self._gate.withheld(asker, disclosures.values())
+        news = [item for item, disclosure in disclosures.items() if disclosure not in withheld]
         await self._store.database.run(self._store.tell, one.id, waiting, news)
 
     async def _matching(
@@ -93,9 +103,10 @@ class EventEvaluator:
     ) -> list[NumberedEvent]:
         """Return the events that the subscriber may still see. Raises the same errors as `look`."""
         source, found = self._sources[one.asked.topic], []
-        for event in events:
-            is_read = _may(asker, event.focus.partition("/")[0])
-            if is_read and await source.stands(asker, event.patient, event.about):
+        disclosures = [_disclosure(event.patient, event.focus, event.about) for event in events]
+        withheld = await self._gate.withheld(asker, disclosures)
+        for event, disclosure in zip(events, disclosures, strict=True):
+            if disclosure not in withheld and await source.stands(asker, event.patient, event.about):
                 found.append(event)
         return found
 
@@ -133,5 +144,7 @@ class EventEvaluator:
         return chart.find(kind, identifier)
 
 
-def _may(asker: FhirRequester, kind: str) -> bool:
-    return asker.scopes.may("r", kind)
+def _disclosure(patient: bytes, focus: str, about: bytes) -> Disclosure:
+    """Describe an event to the gate. A subscriber must learn of a removal, also after an erasure or a denial."""
+    kind = focus.partition("/")[0]
+    return Disclosure(kind) if about == REMOVED else Disclosure(kind, patient, about)

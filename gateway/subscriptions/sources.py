@@ -17,6 +17,9 @@ from consilium.gateway.consent.accounting import FRESH_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import PREFIX
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import (
+    covers_patient,
+)
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
 from consilium.gateway.search.query import Query
@@ -221,11 +224,11 @@ class Proposals:
 
     async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester's token covers the patient."""
-        return asker.patient in (None, patient)
+        return covers_patient(asker, patient)
 
     async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester's token still covers the patient."""
-        return asker.patient in (None, patient)
+        return covers_patient(asker, patient)
 
     async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return the patient's Consents as a chart."""

@@ -18,6 +18,7 @@ from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.subscriptions import notifications, topics
 from consilium.gateway.subscriptions.event_collector import EventCollector
@@ -61,6 +62,7 @@ class Subscriptions:
         networks: Sequence[str],
         is_tried: bool,
         audit: AuditTrail | None = None,
+        gate: Gate | None = None,
     ) -> None:
         """Open the store and build the components. This blocks, and raises Refused `database.*`."""
         ledger = LedgerAccessPredictor(rpc)
@@ -72,7 +74,7 @@ class Subscriptions:
         }
         self._store = Store(database)
         self._hooks = WebhookClient(networks, is_tried=is_tried)
-        looking = EventEvaluator(self._store, sources, base, clock_ms)
+        looking = EventEvaluator(self._store, sources, base, clock_ms, gate)
 
         async def greeting(identifier: str) -> bytes:
             one = await database.query(self._store.find, identifier)

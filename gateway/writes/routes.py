@@ -23,8 +23,9 @@ from consilium.formats.fhir import definitions
 from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
-from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.bundles import raw as encoded
 from consilium.gateway.rest.responses import PRIVATE, decode, encode, fhir_response, format_of, http_date
 from consilium.gateway.rest.senders import SENDER

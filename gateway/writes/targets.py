@@ -21,7 +21,7 @@ from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.authentication import require_scope
+from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
 from consilium.gateway.search.predicates import remove_escapes, split

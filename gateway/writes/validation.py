@@ -9,7 +9,7 @@ from typing import Final
 
 from consilium.formats.fhir.values import parts
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.authentication import require_scope
+from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.incoming import HEAVY_BYTES

@@ -86,6 +86,7 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
         processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, renderer],
     )
     handler = logging.StreamHandler(target) if stream is not None else _Handler(_own_writer())
+    handler.addFilter(_hide_malformed_request)
     handler.addFilter(_RepeatFilter())
     handler.setFormatter(formatter)
     root = logging.getLogger()
@@ -184,6 +185,17 @@ class _Handler(logging.Handler):
     def flush(self) -> None:
         """Wait for queued lines. The logging module calls this at exit."""
         self._writer.flush()
+
+
+def _hide_malformed_request(record: logging.LogRecord) -> bool:
+    """Remove an HTTP parser's error. It quotes the URL or a header, which may have a patient's name or a token."""
+    error = record.exc_info[1] if record.exc_info else None
+    if (
+        type(error).__module__ == "aiohttp.http_exceptions"
+    ):  # Importing aiohttp here would slow every command.
+        record.msg, record.args = "http.malformed_request: %s", (type(error).__name__,)
+        record.exc_info = record.exc_text = None
+    return True
 
 
 class _RepeatFilter(logging.Filter):

@@ -21,6 +21,7 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.simulated_clock import clock_environment
 from consilium.config.staff_names import StaffNames
 from consilium.database import new_staff
+from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.subscriptions import requests, topics
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
@@ -286,7 +287,9 @@ async def test_two_gateways_lose_nothing_and_record_nothing_twice(tmp_path):
             "actual": True,
             "member": [{"entity": {"reference": f"Patient/{ward.who}"}}],
         }
-        await balancer.ask("PUT", f"{FHIR}/Group/ward", 201, json=group)
+        await balancer.ask("PUT", f"{FHIR}/Group/ward", 403, json=group)  # Only a service writes lists.
+        with await asyncio.to_thread(database_of, node.path) as database:
+            PatientListStore(database).write("Group", "ward", {**group, "id": "ward"})
         await an_outage_gives_503_and_ends(balancer, ward, server, tokens["refresh_token"])
 
         created, under_load = {}, asyncio.Event()

@@ -20,6 +20,9 @@ from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.charts.successors import successors
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import (
+    may_read,
+)
 from consilium.gateway.shared import rows
 
 IN_ERROR: Final = "entered-in-error"
@@ -68,7 +71,7 @@ class DeletionTracker:
         names = {*gone, *(name for name, one in earlier.items() if one.gone_ms > self._since_ms)}
         if self._since_ms:
             names |= {_reference(one.entry) for one in deletions if one.since_ms >= self._since_ms}
-        return sorted(one for one in names if self._requester.scopes.may("r", one.partition("/")[0]))
+        return sorted(one for one in names if may_read(self._requester, one.partition("/")[0]))
 
     async def _gone(self, patient: bytes, chart: OpenChart | None, copies: Mapping[str, _Copy]) -> list[str]:
         """Return the copies that are gone, or that were retracted by a version that this export leaves out."""

@@ -1,8 +1,8 @@
 """Run bulk export jobs and delete their files.
 
     exports = Exports(database, charts, clock_ms)
-    export = await exports.begin(asker, order)
-    (await exports.find(asker, export.id)).files
+    export = await exports.begin(asker, order, gate)
+    (await exports.find(asker, export.id, gate)).files
 
 Jobs and files are in the database, so any gateway can report on a job and serve its files. If a job's gateway stops,
 the next gateway that the requester polls restarts the job, with that request's authority.
@@ -32,6 +32,11 @@ from consilium.gateway.bulk.export.writing import DELETED, Files
 from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, open_readable_charts
 from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.token_limits import (
+    covered_patients,
+    may_read,
+)
 from consilium.ledger.errors import Refused
 
 AT_ONCE_MAX: Final = 2
@@ -76,7 +81,7 @@ class Exports:
         self._erased: set[bytes] = set()
         self._saving = asyncio.Lock()
 
-    async def begin(self, asker: FhirRequester, order: ExportRequest) -> Export:
+    async def begin(self, asker: FhirRequester, order: ExportRequest, gate: Gate) -> Export:
         """Start an export. Raises Refused `gateway.too_often` if there are too many."""
         await self._save_evictions()
         now_ms = self._clock_ms()
@@ -89,13 +94,16 @@ class Exports:
             patients=len(order.patients),
             begun_ms=now_ms,
             ends_ms=now_ms + KEPT_MS,
+            limits=await gate.fingerprint(asker, order.patients),
         )
         await self._database.run(self._store.add, export, order)
         self._start(_Run(export.run, asker, order, export.begun_ms))
         return export
 
-    async def find(self, asker: FhirRequester, identifier: str) -> Export:
+    async def find(self, asker: FhirRequester, identifier: str, gate: Gate) -> Export:
         """Return one of the requester's exports, and restart it if it is abandoned.
+
+        If an erasure or a personal denial has changed what the requester may read, this deletes the export.
 
         Raises Refused `gateway.not_found`.
         """
@@ -104,6 +112,10 @@ class Exports:
         found = await self._database.query(self._store.find, identifier)
         is_too_narrow = found is not None and asker.patient is not None and found.reach != self._reach(asker)
         if found is None or found.requester != asker.whose or is_too_narrow:
+            raise Refused("gateway.not_found", "the export does not exist or has expired")
+        patients = await self._database.query(self._store.patients_of, identifier)
+        if found.limits != await gate.fingerprint(asker, patients):
+            await self.remove(found)
             raise Refused("gateway.not_found", "the export does not exist or has expired")
         self._stored_others |= found.has_others
         is_running_here = any(run.id == found.run for run in self._runs)
@@ -117,7 +129,7 @@ class Exports:
         """Return whether a token may read a file. The list of deletions may name any type that the export could."""
         if name == DELETED:
             return export.reach == self._reach(asker)
-        return asker.scopes.may("r", export.files[name].type)
+        return may_read(asker, export.files[name].type)
 
     async def read(self, export: Export, name: str, offset: int) -> bytes:
         """Return the next bytes of a file, or nothing if it has been deleted."""
@@ -205,7 +217,7 @@ class Exports:
     # --- running ------------------------------------------------------------------------------------------------------
 
     def _reach(self, asker: FhirRequester) -> bytes:
-        readable = [one for one in sorted(definitions.resource_types()) if asker.scopes.may("r", one)]
+        readable = [one for one in sorted(definitions.resource_types()) if may_read(asker, one)]
         return self._database.lookup("exports.reach", asker.patient or b"", *readable)
 
     def _start(self, run: _Run) -> None:
@@ -234,7 +246,7 @@ class Exports:
         files, copies = Files(format_of(run.order.format)), ExportPolicy(run.asker, self._clock_ms())
         processed, is_incomplete = 0, False
         tracker = DeletionTracker(database, run.asker, run.begun_ms, run.order.since_ms)
-        unopened = dict.fromkeys(one for one in run.order.patients if run.asker.patient in (None, one))
+        unopened = dict.fromkeys(covered_patients(run.asker, run.order.patients))
         async for some in open_readable_charts(self._charts, run.asker, run.order.patients):
             # Register the charts before any await, so that no revocation is missed.
             others_of = [chart.patient for chart in some if _note_others(run, chart)]
@@ -279,4 +291,4 @@ def _takes(run: _Run, copy: ExportableEntry) -> bool:
         return False
     is_wanted = not order.types or entry.type in order.types
     is_new = copy.since_ms >= order.since_ms
-    return is_wanted and is_new and run.asker.scopes.may("r", entry.type)
+    return is_wanted and is_new and may_read(run.asker, entry.type)

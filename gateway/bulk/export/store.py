@@ -55,6 +55,7 @@ class Export(msgspec.Struct):
         others_until_ms: The earliest expiry of the decisions that allowed other institutions' records, if any.
         others_ended: Whether other institutions' records have been removed.
         is_incomplete: Whether an allowed record of one of the charts could not be retrieved.
+        limits: The gate's fingerprint of the erasures and denials that applied when it began.
     """
 
     id: str
@@ -75,6 +76,7 @@ class Export(msgspec.Struct):
     others_until_ms: int | None = None
     others_ended: bool = False
     is_incomplete: bool = False
+    limits: bytes = b""
 
     @property
     def has_others(self) -> bool:
@@ -107,6 +109,12 @@ class ExportStore:
         """Return a job, or None."""
         with self._database.read() as transaction:
             return next(iter(_jobs(transaction, JOBS.c.id == identifier)), None)
+
+    def patients_of(self, identifier: str) -> list[bytes]:
+        """Return a job's patients, or an empty list if it has been deleted."""
+        with self._database.read() as transaction:
+            order = transaction.execute(sa.select(JOBS.c.order).where(JOBS.c.id == identifier)).scalar()
+            return [] if order is None else transaction.unpack(order, ExportRequest).patients
 
     def add(self, export: Export, order: ExportRequest) -> None:
         """Store a new job. Raises Refused `gateway.too_often` if EXPORTS_MAX is reached."""

@@ -20,7 +20,9 @@ from consilium.gateway.bulk.routes.patient_lists import LIST_ID, patients_on
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.core import partial_results, request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.gate.disclosures import declare
 from consilium.gateway.rest.addresses import ROOT, base_of, patient_of, self_of
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.files import FileDownload
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError, outcome_of
 from consilium.gateway.rest.parameters import prefer_values, read_parameters
@@ -60,12 +62,14 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
             types=frozenset(asked.listed("_type")),
             since_ms=0 if since is None else since.start_ms or 0,
         )
-        export = await exports.begin(asker, order)
+        export = await exports.begin(asker, order, request.app[GATE])
         request_facts.report(patients=patients)
         return web.Response(status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _address(request, export)})
 
     async def find(request: web.Request) -> Export:
-        return await exports.find(await parts.asker(request, "r", "Group"), request.match_info["export"])
+        return await exports.find(
+            await parts.asker(request, "r", "Group"), request.match_info["export"], request.app[GATE]
+        )
 
     async def poll(request: web.Request) -> web.StreamResponse:
         export = await find(request)
@@ -83,7 +87,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
 
     async def fetch(request: web.Request) -> web.StreamResponse:
         asker, name = await parts.asker(request, "r", "Group"), request.match_info["file"]
-        export = await exports.find(asker, request.match_info["export"])
+        export = await exports.find(asker, request.match_info["export"], request.app[GATE])
         if export.done_ms is None or export.error is not None:
             raise Refused("gateway.not_found", "the export has no files yet")
         if name == NOTES:
@@ -97,6 +101,8 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
             raise Refused(
                 "gateway.out_of_scope", "this token may read less than the one that started the export"
             )
+        if name != DELETED:
+            declare(file.type)
         media_type = NDJSON.media_type if name == DELETED else export.format
         return FileDownload(request, file.size_bytes, media_type, partial(exports.read, export, name))
 

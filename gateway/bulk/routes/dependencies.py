@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.gateway.bulk.match.lookup_limit import LookupLimit
 from consilium.gateway.bulk.wards.members import KnownPatients, NoKnownPatients
 from consilium.gateway.charts.chart import Charts
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
+from consilium.gateway.gate.token_limits import (
+    require_scope,
+)
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class RouteDependencies:
     """Shared route dependencies.
 
@@ -28,6 +33,11 @@ class RouteDependencies:
     names: Callable[[], Names] = lambda: NO_NAMES
     known: KnownPatients = field(default_factory=NoKnownPatients)
     systems: Sequence[str] = ()
+
+    @cached_property
+    def lookups(self) -> LookupLimit:
+        """The limit on patient lookups."""
+        return LookupLimit(self.clock_ms)
 
     async def asker(self, request: web.Request, interaction: str, resource_type: str) -> FhirRequester:
         """Authenticate a request and check its scope.

@@ -9,6 +9,7 @@ nothing is added to any access log.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -17,14 +18,18 @@ from aiohttp import web
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID
 from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.bulk.wards.members import KINDS, named_members
+from consilium.gateway.bulk.wards.members import KINDS, named_members, record_numbers
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.core.capability import DeclaredCapabilities
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import declare
+from consilium.gateway.gate.token_limits import (
+    may_read,
+    require_all_patients,
+)
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
-from consilium.gateway.rest.bundles import searchset
+from consilium.gateway.rest.bundles import declare_entry, searchset
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.responses import fhir_response
-from consilium.ledger.errors import Refused
 
 _OPERATION: Final = "urn:consilium:operation:"
 ABOUT_A_PERSON: Final = ("name", "birthDate", "gender")
@@ -42,7 +47,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
 
     async def every(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", KINDS[0])
-        _require_many(asker, KINDS[0])
+        require_all_patients(asker, KINDS[0])
         found = await lists.database.query(lists.all)
         base = base_of(request)
         entries = [
@@ -52,27 +57,34 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
                 "search": {"mode": "match"},
             }
             for one in found
-            if asker.scopes.may("r", one["resourceType"])
+            if may_read(asker, one["resourceType"])
         ]
+        declare(KINDS[0])
         return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
 
     def of(kind: str) -> web.RouteDef:
         async def people(request: web.Request) -> web.StreamResponse:
             asker = await parts.asker(request, "r", kind)
-            _require_many(asker, kind)
+            require_all_patients(asker, kind)
 
-            def read() -> dict[bytes, str]:
-                listed = lists.read(kind, request.match_info["id"])
-                return named_members(listed, parts.known, parts.systems, parts.clock_ms())
-
-            found = await lists.database.query(read)
-            opened = {
-                one.patient: one.find("Patient", one.patient.hex()) for one in parts.charts.opened(asker)
-            }
+            query, now_ms = lists.database.query, parts.clock_ms()
+            listed = await query(lists.read, kind, request.match_info["id"])
+            if (
+                asker.automated
+            ):  # A service can write any numbers into a list, so these are lookups like `$match`.
+                numbers = await asyncio.to_thread(record_numbers, listed, parts.systems, now_ms)
+                parts.lookups.take_numbers(asker.session.identity, numbers)
+            found = await query(named_members, listed, parts.known, parts.systems, now_ms)
+            hidden = await request.app[GATE].hidden_patients(asker, found)
+            found = {patient: called for patient, called in found.items() if patient not in hidden}
+            charts = parts.charts.opened(asker) if may_read(asker, "Patient") else []
+            opened = {one.patient: one.find("Patient", one.patient.hex()) for one in charts}
+            declare(kind)
             base = base_of(request)
             entries = []
             for patient, called in found.items():
-                known = opened.get(patient)
+                if (known := opened.get(patient)) is not None:
+                    declare_entry(known)
                 person = _person(patient, called, None if known is None else known.resource)
                 entries.append(
                     {
@@ -86,12 +98,6 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
         return web.get(f"{ROOT}/{kind}/{LIST_ID}/$members", people)
 
     return [web.get(f"{ROOT}/$lists", every), *map(of, KINDS)]
-
-
-def _require_many(asker: FhirRequester, kind: str) -> None:
-    if asker.patient is not None:
-        told = f"{kind}.r: the application was launched for one patient, so it cannot read patient lists"
-        raise Refused("gateway.out_of_scope", told)
 
 
 def _person(patient: bytes, called: str, known: Mapping[str, Any] | None) -> dict[str, Any]:

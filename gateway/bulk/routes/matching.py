@@ -9,7 +9,6 @@ Source: FHIR R4 patient-operation-match.html, extension-match-grade.html.
 from __future__ import annotations
 
 import asyncio
-import math
 from typing import Any, Final
 
 import structlog
@@ -22,6 +21,9 @@ from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.gate.token_limits import (
+    covers_patient,
+)
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, searchset
 from consilium.gateway.rest.outcomes import outcome_of
@@ -29,22 +31,17 @@ from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.errors import Refused
-from consilium.runtime.rate_limit import RateLimiter
 
 SERVED: Final = DeclaredCapabilities(
     operations={"Patient": {"match": "http://hl7.org/fhir/OperationDefinition/Patient-match"}}
 )
-TRIES_MAX: Final = 120
-TRIES_MS: Final = 60 * 60 * 1000
-"""The rate limit's window. The limit suits a busy reception, but prevents enumerating the institution's patients."""
 GRADE: Final = "http://hl7.org/fhir/StructureDefinition/match-grade"
 
 _log = structlog.get_logger("gateway")
 
 
-def routes(parts: RouteDependencies, members: Members, tries_max: int = TRIES_MAX) -> list[web.RouteDef]:
+def routes(parts: RouteDependencies, members: Members) -> list[web.RouteDef]:
     """Return the rate-limited `$match` route."""
-    limiter = RateLimiter(tries_max, TRIES_MS, clock_ms=parts.clock_ms)
 
     async def match(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "s", "Patient")
@@ -56,16 +53,13 @@ def routes(parts: RouteDependencies, members: Members, tries_max: int = TRIES_MA
         faults = check_resource(patient).faults
         if faults:
             raise Refused("gateway.bad_request", ": ".join(faults[0]))
-        if wait_s := math.ceil(limiter.take(asker.session.identity)):
-            raise Refused(
-                "gateway.too_often", f"the limit is {tries_max} lookups per hour; try again in {wait_s} s"
-            )
+        parts.lookups.take(asker.session.identity)
         patient = with_systems(patient, parts.systems)
         own = await asyncio.to_thread(find_own, patient, parts.known, parts.systems)
         found = (
             NetworkMatchResult(own) if own is not None else await find_others(patient, asker.session, members)
         )
-        if asker.patient not in (None, found.patient):
+        if not covers_patient(asker, found.patient):
             found = NetworkMatchResult()
         request_facts.report(patients=filter(None, [found.patient]))
         _log.info("gateway.matched", asker=asker.session.identity.hex(), found=found.patient is not None)

@@ -15,8 +15,11 @@ from consilium.gateway.bulk.docref import documents, has_summary, summary_refere
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.summary.document import PROFILES, summarize
 from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.gate.token_limits import (
+    may_read,
+)
 from consilium.gateway.rest.addresses import ID, ROOT, base_of, patient_of, self_of
-from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.bundles import bundle_entry, declare_entry, searchset
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response
 from consilium.gateway.rest.senders import SENDER, SENDERS, charts_of
@@ -40,13 +43,16 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         if asked.one("profile") not in (None, *_SUMMARY_PROFILES):
             raise Refused("gateway.bad_request", f"the only supported profile is {PROFILES}Bundle-uv-ips")
         chart = await charts_of(request, parts.charts).open(asker, patient_of(request.match_info["id"]))
+        for entry in chart:  # The narrative may quote any readable resource.
+            if may_read(asker, entry.type):
+                declare_entry(entry)
         made = await asyncio.to_thread(
             summarize,
             chart,
             base=base_of(request),
             made_ms=parts.clock_ms(),
             names=parts.names(),
-            may_read=lambda kind: asker.scopes.may("r", kind),
+            may_read=lambda kind: may_read(asker, kind),
         )
         return await fhir_response(request, made)
 
@@ -63,7 +69,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         chart = await charts_of(request, parts.charts).open(asker, patient_of(patient))
         found = [] if on_demand else documents(chart, types, start, end)
         entries: list[dict[str, Any]] = [bundle_entry(one, base) for one in found]
-        if has_summary(types, on_demand) and asker.scopes.may("r", "Patient"):
+        if has_summary(types, on_demand) and may_read(asker, "Patient"):
             made = summary_reference(chart, base, instant(parts.clock_ms()))
             entries.append({"resource": made, "search": {"mode": "match"}})
         bundle = searchset(entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)

@@ -14,10 +14,16 @@ from aiohttp import hdrs, web
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.wards.list_charts import entries_of
 from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.bulk.wards.members import KINDS, members, require_list
+from consilium.gateway.bulk.wards.members import KINDS, accounts_of, members, require_list, without_members
 from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.gate.disclosures import declare
+from consilium.gateway.gate.token_limits import (
+    may_read,
+    require_all_patients,
+)
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response, read_resource
 from consilium.ingest.validation.structure import check_resource
@@ -50,14 +56,14 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
     def of(kind: str) -> list[web.RouteDef]:
         async def read(request: web.Request) -> web.StreamResponse:
             asker = await parts.asker(request, "r", kind)
-            if asker.patient is not None:
-                told = (
-                    f"{kind}.r: the application was launched for one patient, so it cannot read patient lists"
-                )
-                raise Refused("gateway.out_of_scope", told)
-            return await fhir_response(
-                request, await lists.database.query(lists.read, kind, request.match_info["id"])
-            )
+            require_all_patients(asker, kind)
+            query = lists.database.query
+            listed = await query(lists.read, kind, request.match_info["id"])
+            accounts = await query(accounts_of, listed, parts.known, parts.systems)
+            if hidden := await request.app[GATE].hidden_patients(asker, accounts):
+                listed = await query(without_members, listed, hidden, parts.known, parts.systems)
+            declare(kind)
+            return await fhir_response(request, listed)
 
         async def write(request: web.Request) -> web.StreamResponse:
             await parts.asker(request, "u", kind)
@@ -87,7 +93,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
                 lambda one: (
                     (not types or one.type in types)
                     and one.recorded_ms >= since_ms
-                    and asker.scopes.may("r", one.type)
+                    and may_read(asker, one.type)
                 ),
             )
             entries = [bundle_entry(one, base_of(request)) for one in found]

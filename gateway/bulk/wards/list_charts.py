@@ -11,6 +11,9 @@ from typing import Final
 
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import (
+    covered_patients,
+)
 from consilium.ledger.errors import Refused
 
 OPENED_AT_ONCE: Final = 8
@@ -27,7 +30,7 @@ async def open_readable_charts(
 
     A single-patient token opens only one.
     """
-    wanted = [one for one in patients if asker.patient in (None, one)]
+    wanted = covered_patients(asker, patients)
     for start in range(0, len(wanted), OPENED_AT_ONCE):
         yield await charts.open_many(asker, wanted[start : start + OPENED_AT_ONCE])
 

@@ -5,7 +5,7 @@ Lists must enumerate their members. A descriptive Group ("all women over 50") wo
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
@@ -107,6 +107,28 @@ def _is_current(period: Any, now_ms: int) -> bool:
     except (ValueError, OverflowError, TypeError):
         return True
     return end_ms is None or end_ms > now_ms
+
+
+def accounts_of(resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]) -> set[bytes]:
+    """Return the accounts of all members, including former ones. This blocks."""
+    listed = (member for field in MEMBER_FIELDS for member in resource.get(field) or ())
+    return {account for member in listed if (account := subject_of(member, known, systems)[0]) is not None}
+
+
+def without_members(
+    resource: Mapping[str, Any], hidden: Container[bytes | None], known: KnownPatients, systems: Sequence[str]
+) -> dict[str, Any]:
+    """Return a list without the members who have one of the `hidden` accounts. This blocks."""
+    kept = {
+        field: [one for one in resource.get(field) or () if subject_of(one, known, systems)[0] not in hidden]
+        for field in MEMBER_FIELDS
+    }
+    return {name: value for name, value in {**resource, **kept}.items() if value or name not in MEMBER_FIELDS}
+
+
+def record_numbers(resource: Mapping[str, Any], systems: Sequence[str], now_ms: int) -> set[PatientKey]:
+    """Return the keys of the record numbers by which a list names its current members."""
+    return {keys[0] for one in _references(resource, now_ms) if (keys := _named_by(one, systems)[1])}
 
 
 def subject_of(

@@ -8,21 +8,25 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from consilium.gateway.rest.authentication import bearer
+from consilium.gateway.rest.authentication import authenticate_request, bearer
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.smart.browser_sessions import Asked, BrowserSessions
 from consilium.gateway.smart.requesters import TokenAskers
+from consilium.gateway.smart.store import Grant
 
 
 def routes(at_portal: TokenAskers, screens: BrowserSessions) -> list[web.RouteDef]:
     """Return the routes. `at_portal` accepts only the portal's tokens, so no other application gets a signing key."""
 
+    async def grant_of(request: web.Request) -> Grant:
+        await authenticate_request(request, at_portal)
+        return (await at_portal.known(bearer(request))).grant
+
     async def tell(request: web.Request) -> web.Response:
-        return private_json_response(await screens.about((await at_portal.known(bearer(request))).grant))
+        return private_json_response(await screens.about(await grant_of(request)))
 
     async def begin(request: web.Request) -> web.Response:
-        grant = (await at_portal.known(bearer(request))).grant
-        await screens.begin(grant, await read_value(request, Asked))
+        await screens.begin(await grant_of(request), await read_value(request, Asked))
         return private_json_response({}, 201)
 
     return [web.get("/smart/shift", tell), web.post("/smart/shift", begin)]

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from consilium.gateway.bulk.match.lookup_limit import LOOKUPS_MAX
 from consilium.gateway.bulk.routes import list_members, patient_lists
 from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.smart import scopes
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, CAI, FakeAskers, FakeCharts, a_chart
 
 MEMBERS = [
@@ -59,3 +61,28 @@ async def test_an_application_for_one_patient_reads_no_list(people):
     for path in ("/fhir/$lists", "/fhir/Group/ward-3/$members"):
         async with client.get(path) as answer:
             assert answer.status == 403
+
+
+@pytest.mark.integration
+async def test_a_token_without_the_patient_scope_gets_nothing_from_open_charts(people):
+    charts = FakeCharts(a_chart(patient=ADA))
+    client = await people(charts, askers=FakeAskers(scopes=scopes.read("user/Group.r")))
+    charts.asked.append(ADA)
+    assert (await entries(client, "/fhir/Group/ward-3/$members"))[0]["name"] == [{"text": "Ada E."}]
+
+
+@pytest.mark.integration
+async def test_a_service_cannot_use_a_list_to_exceed_the_limit_on_lookups(people):
+    client = await people(FakeCharts(), askers=FakeAskers(automated=True), systems=("urn:mrn",))
+
+    async def status(numbers):
+        members = [
+            {"entity": {"identifier": {"system": "urn:mrn", "value": f"A-71{one}"}}} for one in numbers
+        ]
+        assert (await client.put("/fhir/Group/all", json={**WARD, "member": members})).ok
+        return (await client.get("/fhir/Group/all/$members")).status
+
+    assert await status(range(LOOKUPS_MAX + 1)) == 429
+    assert await status(range(LOOKUPS_MAX)) == 200
+    assert await status(range(LOOKUPS_MAX)) == 200
+    assert await status([LOOKUPS_MAX]) == 429

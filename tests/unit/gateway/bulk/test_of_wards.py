@@ -116,8 +116,12 @@ async def test_a_patient_is_named_by_record_number_too(ward):
 
 
 async def test_an_application_writes_lists_if_it_was_let(serve, lists):
-    asked = scopes.read("system/*.cruds")
-    for allowed, status in (("system/*.rs", 403), ("system/*.rs system/Group.ud", 201)):
+    asked = scopes.read("system/*.cruds user/*.cruds")
+    for allowed, status in (
+        ("system/*.rs", 403),
+        ("user/*.cruds", 403),
+        ("system/*.rs system/Group.ud", 201),
+    ):
         granted = scopes.grant(asked, scopes.read(allowed))
         client = await serve(
             FakeCharts(), partial(patient_lists.routes, lists=lists), askers=FakeAskers(scopes=granted)

@@ -18,10 +18,11 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.emergency import Declare
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.app import application
 from consilium.gateway.staff import draft_store
 from consilium.gateway.staff.patients import Patients
-from consilium.gateway.staff.routes import StaffWorkspace
+from consilium.gateway.staff.routes import WITHHELD, StaffWorkspace
 from consilium.gateway.staff.schema import SCHEMA
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -208,3 +209,20 @@ async def test_what_is_kept_ends_and_is_bounded(room: Room) -> None:
     now_s[0] = 61
     assert kept.find(b"a", "1") is None
     assert kept.of(b"a") == {}
+
+
+async def test_a_handover_note_is_withheld_from_a_colleague_whom_the_patient_has_denied(room, monkeypatch):
+    async def hidden_patients(gate, requester, patients):
+        return {bytes.fromhex(PATIENT)} if requester.name == "sam" else set()
+
+    monkeypatch.setattr(Gate, "hidden_patients", hidden_patients)
+    lines = [{"patient": one, "name": "Ada", "text": "Blood count at six."} for one in (PATIENT, "cd" * 16)]
+    given = await room.ask("POST", "handovers", {"to": room.sam.identity.hex(), "lines": lines}, 201)
+    (listed,) = await room.ask("GET", "handovers", token="sam")
+    confirmed = await room.ask("POST", f"handovers/{given['id']}/confirmed", token="sam")
+    assert (
+        listed["lines"]
+        == confirmed["lines"]
+        == [{"patient": PATIENT, "name": "", "text": WITHHELD}, lines[1]]
+    )
+    assert (await room.ask("GET", "handovers"))[0]["lines"] == lines

@@ -1,0 +1,44 @@
+"""Collect what the response to the current request discloses, so that the gate can check it before it is sent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+
+class Disclosure(NamedTuple):
+    """A resource that is about to leave the gateway. `patient` and `record` are ledger ids, or empty if it has none."""
+
+    type: str
+    patient: bytes = b""
+    record: bytes = b""
+
+
+@dataclass(slots=True)
+class _Collector:
+    disclosures: set[Disclosure] = field(default_factory=set)
+    is_open: bool = True
+
+
+_current: ContextVar[_Collector | None] = ContextVar("disclosures", default=None)
+
+
+@contextmanager
+def collecting() -> Iterator[set[Disclosure]]:
+    """Collect the disclosures of this task and its children. A child that outlives the block adds nothing more."""
+    collector = _Collector()
+    token = _current.set(collector)
+    try:
+        yield collector.disclosures
+    finally:
+        collector.is_open = False
+        _current.reset(token)
+
+
+def declare(resource_type: str, patient: bytes = b"", record: bytes = b"") -> None:
+    """Declare that the current response contains a resource, or data derived from it."""
+    if (collector := _current.get()) is not None and collector.is_open:
+        collector.disclosures.add(Disclosure(resource_type, patient, record))

@@ -1,0 +1,125 @@
+"""Decide whether a requester is admitted, and which resources the gateway may release to them."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Callable, Collection
+from typing import Final
+
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure
+from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
+from consilium.gateway.gate.token_limits import covers_patient, may_read
+from consilium.ledger.errors import Refused
+from consilium.runtime.rate_limit import RateLimiter
+
+LEDGER_TYPES: Final = frozenset({"AuditEvent", "Consent"})
+"""Resources that describe the ledger and are not records. An erasure or a denial does not hide them."""
+
+
+class Gate:
+    """The authorization gate of one gateway.
+
+    Args:
+        ledger: The ledger's limits. Without them, the gate checks only tokens.
+        reads_per_minute: The rate limit for each practitioner, or 0 for none.
+        evict: Closes a patient's cached charts, after the gate has found a record in them that it must withhold.
+    """
+
+    def __init__(
+        self,
+        ledger: LedgerLimits | None = None,
+        reads_per_minute: int = 0,
+        evict: Callable[[bytes], None] = lambda patient: None,
+    ) -> None:
+        self._ledger = ledger
+        self._reads = RateLimiter(reads_per_minute) if reads_per_minute else None
+        self._evict = evict
+
+    async def admit(self, requester: FhirRequester, *, is_read: bool) -> None:
+        """Admit a request. Raises Refused `gateway.too_often`, `identity.suspended` or `credential.lapsed`."""
+        if is_read and self._reads and (wait_s := math.ceil(self._reads.take(requester.session.identity))):
+            raise Refused(
+                "gateway.too_often",
+                f"the limit is {self._reads.limit} reads per minute; try again in {wait_s} s",
+            )
+        if code := await self._requester_problem(requester):
+            raise Refused(code, requester.session.identity.hex())
+
+    async def withheld(
+        self,
+        requester: FhirRequester,
+        disclosures: Collection[Disclosure],
+        *,
+        is_search: bool = False,
+        is_write: bool = False,
+    ) -> set[Disclosure]:
+        """Return the disclosures that must not leave the gateway.
+
+        Args:
+            requester: The recipient.
+            disclosures: The resources of a response or a notification.
+            is_search: Whether the search scope is enough.
+            is_write: Whether they answer a write, which must succeed while the node is unreachable.
+
+        Raises:
+            Refused: `gateway.unreachable`.
+        """
+        if not disclosures or await self._requester_problem(requester):
+            return set(disclosures)
+        types = {
+            kind
+            for kind in {one.type for one in disclosures}
+            if may_read(requester, kind) or (is_search and requester.scopes.may("s", kind))
+        }
+        withheld = {
+            one
+            for one in disclosures
+            if one.type not in types or (one.patient and not covers_patient(requester, one.patient))
+        }
+        in_charts = [one for one in disclosures if one.patient and one.type not in LEDGER_TYPES]
+        limits = await self._limits(requester, {one.patient for one in in_charts}, may_be_unknown=is_write)
+        for patient, limit in limits.items():
+            withheld |= await self._beyond(limit, [one for one in in_charts if one.patient == patient])
+        return withheld
+
+    async def hidden_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> set[bytes]:
+        """Return the patients whom a list must leave out. Raises Refused `gateway.unreachable`."""
+        return {
+            one for one, limit in (await self._limits(requester, patients)).items() if limit.hides_patient
+        }
+
+    async def fingerprint(self, requester: FhirRequester, patients: Collection[bytes]) -> bytes:
+        """Return a hash of the limits on these patients. A stored result is valid only while the hash is unchanged.
+
+        Raises:
+            Refused: `gateway.unreachable`.
+        """
+        limits = await self._limits(requester, patients)
+        described = sorted((patient, limit.code, sorted(limit.denied)) for patient, limit in limits.items())
+        return hashlib.sha256(repr(described).encode()).digest() if limits else b""
+
+    async def _requester_problem(self, requester: FhirRequester) -> str:
+        return "" if self._ledger is None else (await self._ledger.of_requester(requester)).code
+
+    async def _limits(
+        self, requester: FhirRequester, patients: Collection[bytes], *, may_be_unknown: bool = False
+    ) -> dict[bytes, Limit]:
+        """Return the limits of those patients who have any."""
+        if self._ledger is None:
+            return {}
+        found = await self._ledger.of_patients(requester, patients)
+        if not may_be_unknown and any(one not in found for one in patients):
+            raise Refused("gateway.unreachable", "erasures and denials cannot be checked at present")
+        return {patient: limit for patient, limit in found.items() if limit != NO_LIMIT}
+
+    async def _beyond(self, limit: Limit, disclosures: Collection[Disclosure]) -> set[Disclosure]:
+        """Return one patient's disclosures that a limit forbids."""
+        if limit.code or self._ledger is None:
+            return set(disclosures)
+        denied = await self._ledger.denied_records(limit, [one.record for one in disclosures if one.record])
+        found = {one for one in disclosures if one.record in denied}
+        for patient in {one.patient for one in found}:
+            self._evict(patient)  # A denial can begin, and an emergency can end, without an event.
+        return found

@@ -1,0 +1,47 @@
+"""The limits of an access token: its SMART scopes and its launch patient.
+
+Handlers call these functions to refuse a request early and to leave out what the gate would not release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from consilium.gateway.core.requester import FhirRequester
+from consilium.ledger.errors import Refused
+
+
+def may_read(requester: FhirRequester, resource_type: str) -> bool:
+    """Return whether the scopes allow reading a resource type."""
+    return requester.scopes.may("r", resource_type)
+
+
+def require_scope(requester: FhirRequester, interaction: str, resource_type: str) -> None:
+    """Check that the scopes allow a SMART interaction, such as `r` or `s`. Raises Refused `gateway.out_of_scope`."""
+    if not requester.scopes.may(interaction, resource_type):
+        raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction}")
+
+
+def covers_patient(requester: FhirRequester, patient: bytes | None) -> bool:
+    """Return whether the token is for this patient or for all patients."""
+    return requester.patient in (None, patient)
+
+
+def covered_patients(requester: FhirRequester, patients: Iterable[bytes]) -> list[bytes]:
+    """Return the distinct patients whom the token covers, in order."""
+    return [one for one in dict.fromkeys(patients) if covers_patient(requester, one)]
+
+
+def require_patient(requester: FhirRequester, patient: bytes | None) -> None:
+    """Check that the token covers a patient. Raises Refused `gateway.denied`."""
+    if not covers_patient(requester, patient):
+        raise Refused("gateway.denied")
+
+
+def require_all_patients(requester: FhirRequester, resource_type: str) -> None:
+    """Check that the token may use a patient list. Raises Refused `gateway.out_of_scope`."""
+    if requester.patient is not None:
+        raise Refused(
+            "gateway.out_of_scope",
+            f"{resource_type}.r: the application was launched for one patient, so it cannot read patient lists",
+        )

@@ -1,0 +1,79 @@
+"""The middleware that passes every response through the authorization gate.
+
+A route is closed by default: its response is withheld unless the gate admitted the request, or OPEN_ROUTES lists it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
+
+import structlog
+from aiohttp import hdrs, web
+
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate import disclosures
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.rest.addresses import route_of
+from consilium.gateway.rest.responses import PRIVATE
+from consilium.ledger.errors import Refused
+
+GATE: Final = web.AppKey("gate", Gate)
+ADMITTED: Final = web.RequestKey("admitted", FhirRequester)
+"""The requester whom the gate has admitted."""
+
+_NO_DATA: Final = "It has no data about patients."
+_LOGIN: Final = "It is a step of OAuth 2.0, which has its own authentication."
+OPEN_ROUTES: Final[Mapping[str, str]] = {
+    "/fhir/metadata": _NO_DATA,
+    "/fhir/.well-known/smart-configuration": _NO_DATA,
+    "/smart/.well-known/openid-configuration": _NO_DATA,
+    "/smart/keys": _NO_DATA,
+    "/health": _NO_DATA,
+    "/healthz": _NO_DATA,
+    "/livez": _NO_DATA,
+    "/metrics": _NO_DATA,
+    "/smart/authorize": _LOGIN,
+    "/smart/callback": _LOGIN,
+    "/smart/demo": _LOGIN,
+    "/smart/introspect": _LOGIN,
+    "/smart/launch": _LOGIN,
+    "/smart/logout": _LOGIN,
+    "/smart/patient": _LOGIN,
+    "/smart/revoke": _LOGIN,
+    "/smart/token": _LOGIN,
+    "/fhir/notifications": "A binding token authenticates the WebSocket, and the gate checks each notification.",
+    "/staff/declarations/{code}": "The code authenticates the second clinician, who may work elsewhere.",
+}
+"""The routes that need no access token, each with the reason."""
+
+_log = structlog.get_logger("gateway")
+
+
+def is_read(request: web.Request) -> bool:
+    """Return whether a request reads data: a GET, a search, or an operation such as `$everything`."""
+    last = request.path.rstrip("/").rpartition("/")[2]
+    return request.method in (hdrs.METH_GET, hdrs.METH_HEAD) or last == "_search" or last.startswith("$")
+
+
+@web.middleware
+async def gate_middleware(
+    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+) -> web.StreamResponse:
+    """Check a response before it is sent. A write has already happened, so it keeps its status and loses its body."""
+    with disclosures.collecting() as declared:
+        response = await handler(request)
+    requester = request.get(ADMITTED)
+    if requester is None:
+        if declared or route_of(request) not in OPEN_ROUTES:
+            _log.error("gateway.gate_bypassed", route=route_of(request))
+            raise Refused("gateway.unauthorised", "the request did not pass the authorization gate")
+        return response
+    reads = is_read(request)
+    is_search = reads and "id" not in request.match_info
+    if not await request.app[GATE].withheld(requester, declared, is_search=is_search, is_write=not reads):
+        return response
+    if reads:
+        raise Refused("gateway.denied")
+    kept = {name: response.headers[name] for name in (hdrs.ETAG, hdrs.LOCATION) if name in response.headers}
+    return web.Response(status=response.status, headers={**kept, **PRIVATE})

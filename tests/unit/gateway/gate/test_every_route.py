@@ -1,0 +1,109 @@
+"""Enumerate the routes of a complete gateway, and fail for any that bypasses the authorization gate."""
+
+import asyncio
+import itertools
+import re
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
+
+from consilium.appkit import plugins
+from consilium.client.operations.identity import identity
+from consilium.client.operations.records import records
+from consilium.config.sections import GatewaySection
+from consilium.gateway.app import server
+from consilium.gateway.bulk.wiring import Hospital
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.enforcement import OPEN_ROUTES
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.requesters import TokenAskers
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.chain import wallet_of
+from tests.unit.gateway.smart.hospital import hospital
+
+pytestmark = pytest.mark.integration
+
+ID = "a" * 32
+VALUES = (ID, 2 * ID, "Observation", "Consent", "AuditEvent", "ward", "1", f"proposed-{ID}", f"granted-{ID}")
+"""Candidates for the variables in a route's path."""
+WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift")
+"""Routes that return the requester's own subscriptions, or that only the portal may use."""
+
+
+@asynccontextmanager
+async def complete_gateway(database, tmp_path, tokens):
+    """Yield the application that `serve` builds, and its network. `tokens` maps access tokens to requesters."""
+
+    async def resolve(self, token):
+        if token not in tokens:
+            raise Refused("gateway.unauthorised")
+        return tokens[token]
+
+    built, build = [], server.application
+    listener = SimpleNamespace(open=lambda: None, close=mock.AsyncMock(), heard=lambda protocol: None)
+    listening, stop = asyncio.Event(), asyncio.Event()
+    with (
+        mock.patch.object(TokenAskers, "asker", resolve),
+        mock.patch.object(server, "application", lambda *a, **k: built.append(build(*a, **k)) or built[0]),
+        mock.patch.object(server, "BEGINNING_S", 0),
+    ):
+        async with hospital(database, demo=True) as north, asyncio.TaskGroup() as group:
+            smart, session = north.smart, north.care.north
+            context = server.InstitutionContext(
+                session, [], "", mock.AsyncMock(), tmp_path, plugins.staff_actions()
+            )
+            arguments = (GatewaySection(), context, Hospital(database), smart.askers, smart.standing, smart)
+            group.create_task(server.serve(*arguments, lambda _: listener, stop, listening.set))
+            await listening.wait()
+            async with TestClient(TestServer(built[0])) as http:
+                yield built[0], http, north.care
+            stop.set()
+
+
+async def path_to(app, route):
+    """Return a path that the router resolves to this route."""
+    template = route.resource.canonical.removesuffix("{slash}")
+    names = re.findall(r"{(\w+)}", template)
+    for values in itertools.product(VALUES, repeat=len(names)):
+        path = template.format(**dict(zip(names, values, strict=True)))
+        if (await app.router.resolve(make_mocked_request(route.method, path, app=app))).route is route:
+            return path
+    pytest.fail(f"add a value for {route.method} {template} to VALUES")
+
+
+async def test_every_route_passes_the_gate(database, tmp_path):
+    tokens = {}
+    async with complete_gateway(database, tmp_path, tokens) as (app, http, care):
+        lee, kim = wallet_of("lee"), wallet_of("kim")
+        for one in (lee, kim):
+            await records.enrol(care.north, "practitioner", one)
+        await identity.suspend(care.north, kim.identity)
+        await care.tick()
+        tokens["suspended"] = FhirRequester(care.session(kim))
+        tokens["no-scope"] = FhirRequester(care.session(lee), scopes=scopes.read("openid"))
+
+        async def refusal(method, path, token):
+            async with http.request(method, path, headers={"Authorization": f"Bearer {token}"}) as response:
+                if response.status < 400:
+                    return response.status
+                return (await response.json())["issue"][0]["details"]["coding"][0]["code"]
+
+        routes = {one: one.resource.canonical.removesuffix("{slash}") for one in app.router.routes()}
+        assert set(OPEN_ROUTES) <= set(routes.values())
+        closed = [
+            one for one, template in routes.items() if template not in OPEN_ROUTES and one.method != "HEAD"
+        ]
+        assert len(closed) > 70
+        bypasses = []
+        for route in closed:
+            path = await path_to(app, route)
+            expected = {"unknown": "gateway.unauthorised", "suspended": "identity.suspended"}
+            if not path.startswith(WITHOUT_SCOPE) and path != "/fhir":  # A Bundle's entries have the scopes.
+                expected["no-scope"] = "gateway.out_of_scope"
+            for token, code in expected.items():
+                if (found := await refusal(route.method, path, token)) != code:
+                    bypasses.append((route.method, routes[route], token, found))
+        assert bypasses == []
