@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from consilium.formats.fhir.definitions import resource_types
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
@@ -20,6 +21,12 @@ def require_scope(requester: FhirRequester, interaction: str, resource_type: str
     """Check that the scopes allow a SMART interaction, such as `r` or `s`. Raises Refused `gateway.out_of_scope`."""
     if not requester.scopes.may(interaction, resource_type):
         raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction}")
+
+
+def require_any_read_scope(requester: FhirRequester) -> None:
+    """Check that the scopes allow reading some resource type. Raises Refused `gateway.out_of_scope`."""
+    if not any(may_read(requester, kind) for kind in resource_types()):
+        raise Refused("gateway.out_of_scope", "the token may not read any resource type")
 
 
 def covers_patient(requester: FhirRequester, patient: bytes | None) -> bool:

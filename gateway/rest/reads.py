@@ -25,6 +25,7 @@ from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import (
     may_read,
+    require_any_read_scope,
     require_scope,
 )
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
@@ -141,6 +142,7 @@ class _Reader:
     async def original(self, request: web.Request) -> web.StreamResponse:
         """Serve a record's original bytes, wrapped in a Binary if the client accepts only FHIR."""
         asker = await authenticate_request(request, self._askers)
+        require_any_read_scope(asker)  # The record's type is known only after its chart is opened.
         identifier = request.match_info["id"]
         if (queued := await _queued(request, asker, "Binary")) is not None:
             return await _binary(request, asker, queued)

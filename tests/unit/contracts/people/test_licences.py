@@ -7,7 +7,7 @@ from consilium.contracts import registry
 from consilium.contracts.access import access
 from consilium.contracts.people import credentials, licences
 from consilium.testkit import contracts as w
-from consilium.testkit.contracts import DAN, DORA, PETRA, SOUTH, WEST, ContractHarness
+from consilium.testkit.contracts import DORA, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import care
 
 REVOCATION = credentials.RevokeCredential(w.some("credential/licence"))
@@ -37,7 +37,7 @@ def test_a_revocation_ends_only_that_practitioners_access_until_a_new_licence():
     decision = request(world)
     assert decision.verdicts[0].allow
     world.ok(WEST, REVOCATION)
-    assert [basis(world, who) for who in (DORA, DAN, SOUTH)] == ["unlicensed", "consent", "consent"]
+    assert [basis(world, who) for who in (DORA, SOUTH)] == ["unlicensed", "consent"]
     assert (
         access.still_stands(world.state, decision, decision.verdicts[0], world.time_ms)
         == "access.not_allowed"

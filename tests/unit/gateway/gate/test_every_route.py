@@ -42,6 +42,9 @@ async def complete_gateway(database, tmp_path, tokens):
             raise Refused("gateway.unauthorised")
         return tokens[token]
 
+    async def idle(self):
+        await asyncio.Event().wait()
+
     built, build = [], server.application
     listener = SimpleNamespace(open=lambda: None, close=mock.AsyncMock(), heard=lambda protocol: None)
     listening, stop = asyncio.Event(), asyncio.Event()
@@ -49,6 +52,9 @@ async def complete_gateway(database, tmp_path, tokens):
         mock.patch.object(TokenAskers, "asker", resolve),
         mock.patch.object(server, "application", lambda *a, **k: built.append(build(*a, **k)) or built[0]),
         mock.patch.object(server, "BEGINNING_S", 0),
+        # The network in memory has no event stream.
+        mock.patch.object(server.RevocationWatcher, "run", idle),
+        mock.patch.object(server.Subscriptions, "run", idle),
     ):
         async with hospital(database, demo=True) as north, asyncio.TaskGroup() as group:
             smart, session = north.smart, north.care.north

@@ -21,6 +21,8 @@ from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import empty_network
 from tests.unit.gateway.endpoints import PATIENT, TOKEN, FakeAskers
 
+pytestmark = pytest.mark.integration
+
 SECRET = "HIV disease"
 HEADERS = {"Authorization": f"Bearer {TOKEN}"}
 

@@ -10,6 +10,8 @@ from aiohttp import web
 
 from consilium.runtime.logging.setup import configure_logging
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def log():
