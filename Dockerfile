@@ -35,7 +35,7 @@ ENV PATH=/opt/consilium/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 C
 USER consilium
 WORKDIR /var/lib/consilium
 VOLUME /var/lib/consilium
-EXPOSE 7100 7200
+EXPOSE 7100 7200 7400
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
   CMD ["python", "-I", "-m", "consilium.node.app.healthcheck"]

@@ -38,12 +38,19 @@ def port_faults(config: Config) -> Iterator[tuple[str, Refused]]:
     The error is `config.port_taken`, naming the process if known, or `config.invalid_value` if the host is not
     local.
     """
-    for name, what, section in (("p2p", "for nodes", config.p2p), ("rpc", "of the RPC", config.rpc)):
-        if not is_local_host(section.host):
-            detail = f"[{name}] host: {section.host} is not an address or host name of this machine"
+    p2p, rpc = config.p2p, config.rpc
+    listeners = [
+        ("p2p", "host", "for nodes", p2p.host, p2p.port),
+        ("rpc", "host", "of the RPC", rpc.host, rpc.port),
+    ]
+    if rpc.portal_port:
+        listeners.append(("rpc", "portal_host", "of the portal", rpc.portal_host, rpc.portal_port))
+    for name, key, what, host, port in listeners:
+        if not is_local_host(host):
+            detail = f"[{name}] {key}: {host} is not an address or host name of this machine"
             yield name, Refused("config.invalid_value", detail)
-        elif section.port and not is_free(section.host, section.port):
-            yield name, Refused("config.port_taken", describe_port_conflict(section.port, what))
+        elif port and not is_free(host, port):
+            yield name, Refused("config.port_taken", describe_port_conflict(port, what))
 
 
 def describe_port_conflict(port: int, what: str) -> str:

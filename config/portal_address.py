@@ -24,26 +24,31 @@ HTTPS_PORT: Final = 443
 async def address(config: Config) -> str:
     """Return a local node's portal URL. Raises `Refused` (`rpc.unreachable`, `portal.no_name`, `portal.missing`)."""
     own = rpc_url(config)
-    port = read_ports(config.ports_path)["rpc"]
+    host, port = _listeners(config)[0]
     if config.rpc.tls_certificate:
         shown = _named(config.rpc.hosts, port)
-    elif is_here(config.rpc.host):
+    elif is_here(host):
         shown = f"http://{LOOPBACK}:{port}/"
     else:
-        raise Refused("portal.no_name", f"{config.folder} listens on {config.rpc.host} without a certificate")
+        raise Refused("portal.no_name", f"{config.folder} listens on {host} without a certificate")
     await require_pages(f"{own}/", own_tls(config))
     return shown
 
 
 def addresses(config: Config) -> tuple[str, ...]:
     """Return every URL at which browsers may reach the portal, even through a proxy, for login redirects."""
-    port = read_ports(config.ports_path)["rpc"]
-    names = [one for one in config.rpc.hosts if _is_name(one)]
-    named = [url for one in names for url in dict.fromkeys((f"https://{one}/", f"https://{one}:{port}/"))]
-    here = (
-        [f"http://{LOOPBACK}:{port}/"] if not config.rpc.tls_certificate and is_here(config.rpc.host) else []
-    )
-    return tuple(here + named)
+    listeners = _listeners(config)
+    suffixes = ["", *(f":{port}" for _, port in listeners)]
+    named = [f"https://{one}{suffix}/" for one in config.rpc.hosts if _is_name(one) for suffix in suffixes]
+    here = [f"http://{LOOPBACK}:{port}/" for host, port in listeners if is_here(host)]
+    return tuple(named if config.rpc.tls_certificate else here + named)
+
+
+def _listeners(config: Config) -> list[tuple[str, int]]:
+    """Return the hosts and ports that serve the portal, beginning with the portal listener if it is enabled."""
+    rpc = config.rpc
+    own = (rpc.host, read_ports(config.ports_path)["rpc"])
+    return [(rpc.portal_host, rpc.portal_port), own] if rpc.portal_port else [own]
 
 
 def is_here(host: str) -> bool:

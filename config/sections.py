@@ -122,6 +122,16 @@ class RpcSection(Section, frozen=True):
         ),
     ] = "localhost"
     port: Annotated[Port, Meta(description="0 asks the system for a free port.")] = 0
+    portal_host: Annotated[Host, Meta(description="The address on which the portal listener listens.")] = (
+        "localhost"
+    )
+    portal_port: Annotated[
+        Port,
+        Meta(
+            description="The port of the portal listener, which is safe to expose to the internet "
+            "(docs/guides/operators/portal-listener.md). 0: disabled."
+        ),
+    ] = 0
     token_file: Annotated[
         Text, Meta(description="The file with the bearer token for privileged methods; mode 0600.")
     ] = "rpc.token"

@@ -268,6 +268,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The connection has reached its subscription limit.",
             "End one with `events.unsubscribe`, or open another connection.",
         ),
+        "portal.unauthorised": _entry(
+            "This information concerns a patient. Only that patient, their representatives and staff may read it here.",
+            "Log in with a wallet that may read it, and check that the device's clock is correct.",
+        ),
         "rpc.unauthorised": _entry(
             "The method is restricted to the node's own institution and requires the node's bearer token.",
             "Send the token from the node's token file: `Authorization: Bearer TOKEN`.",

@@ -33,11 +33,15 @@ services:
       # This applies inside the container. `ports` controls access from outside.
       CONSILIUM_RPC_HOST: "::"
       CONSILIUM_RPC_PORT: "7200"
+      CONSILIUM_RPC_PORTAL_HOST: "::"
+      CONSILIUM_RPC_PORTAL_PORT: "7400"
     ports:
       - "7100:7100"
-      # For programs of this machine, and for a proxy with a certificate (deploy/nginx).
+      # The RPC, for programs on this machine only.
       - "127.0.0.1:7200:7200"
+      # The FHIR endpoint and the portal listener, for a proxy with a certificate (deploy/nginx).
       - "127.0.0.1:7300:7300"
+      - "127.0.0.1:7400:7400"
 
   # The FHIR endpoint: `docker compose --profile fhir up -d`.
   fhir:

@@ -70,6 +70,7 @@ from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.messages import LIMITS, Kind, Tip
 from consilium.node.peers.port import BulkLane
+from consilium.node.portal.listener import portal_listener, portal_methods
 from consilium.node.portal.pages import Pages, shown_at
 from consilium.node.recovery.coordinator import (
     CAPABILITY as RECOVERS,
@@ -496,33 +497,36 @@ class _Node:
             own_records=self._institution.own_records,
             staff=self._institution.staff,
         )
+        at_portal = portal_methods(self._clock)
         self._sealed_answers = (
             None
             if (wallet := parts.wallet) is None
             else EncryptedCallHandler(
-                lambda: wallet.encryption, service, METHODS, metrics=self._metrics, on_broken=self._break
+                lambda: wallet.encryption,
+                service,
+                METHODS,
+                metrics=self._metrics,
+                on_broken=self._break,
+                portal_methods=at_portal,
             )
         )
         backups = BackupStream(
             lambda: backup(parts.stores, parts.genesis, parts.key, self._clock()), self._break
         )
-        self._rpc = RpcServer(
-            service,
-            config.rpc,
-            parts.token,
-            metrics=self._metrics,
-            on_broken=self._break,
-            streams=(
-                *backups.routes,
-                *self._backups.routes,
-                *VaultStreams(self._custody.vault, self._break, self._vault_room).routes,
-                *ReleasedFiles(service.release_file, self._custody.vault, self._break).routes,
-                *DocumentRoutes(store, self._break).routes,
-                *Pages(
-                    parts.genesis, endpoint=partial(gateway_address.read, config.data_dir, config.gateway.url)
-                ).routes,
-            ),
+        routes = (
+            *backups.routes,
+            *self._backups.routes,
+            *VaultStreams(self._custody.vault, self._break, self._vault_room).routes,
+            *ReleasedFiles(service.release_file, self._custody.vault, self._break).routes,
+            *DocumentRoutes(store, self._break).routes,
+            *Pages(
+                parts.genesis, endpoint=partial(gateway_address.read, config.data_dir, config.gateway.url)
+            ).routes,
         )
+        self._rpc = RpcServer(
+            service, config.rpc, parts.token, metrics=self._metrics, on_broken=self._break, streams=routes
+        )
+        self._portal = portal_listener(service, config.rpc, at_portal, routes, self._metrics, self._break)
         self._metrics.at(store.tip.height)
         self._metrics.watch(self._mesh.metrics, lambda: self._driver.view_changes)
         self._metrics.syncing(self._snapshots.status)
@@ -563,6 +567,8 @@ class _Node:
         await self._mesh.start()
         try:
             rpc_port = await self._rpc.start()
+            if self._portal is not None:
+                await self._portal.start()
             await asyncio.to_thread(write_ports, self._config, {"p2p": self._mesh.port, "rpc": rpc_port})
             _log.info(
                 "node.started",
@@ -578,7 +584,7 @@ class _Node:
         finally:
             self._snapshots.close()
             self._waiters.close("rpc.shutting_down")
-            await self._rpc.stop()
+            await asyncio.gather(*(one.stop() for one in (self._rpc, self._portal) if one is not None))
             await self._mesh.stop()
 
     async def _run_tasks(self, stop: asyncio.Event) -> None:
@@ -686,6 +692,8 @@ class _Node:
         self._config = msgspec.structs.replace(self._config, rpc=fresh.rpc)
         self._take_peers(fresh)
         await self._rpc.take(fresh.rpc)
+        if self._portal is not None:
+            await self._portal.take(fresh.rpc)
 
     def _take_peers(self, fresh: Config) -> None:
         """Apply the peer addresses and names of a new configuration."""

@@ -7,7 +7,8 @@ need from other institutions.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -51,6 +52,8 @@ ANSWERED: Final = frozenset(
 )
 """The methods that an encrypted call may use."""
 RUNNING_MAX: Final = 64
+FROM_PORTAL: Final = b"consilium/portal"
+"""The prefix that a portal listener adds to a call. It cannot read the call, so the recipient must restrict it."""
 
 
 class AskParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -80,8 +83,21 @@ ASK: Final = Method(
 """A row of `methods.METHODS`."""
 
 
+async def ask_from_portal(context: Context, params: AskParams) -> Any:
+    """Forward a call, and tell its recipient to apply the portal listener's rules."""
+    if len(marked := FROM_PORTAL + params.sealed) > CALL_BYTES_MAX:
+        raise Refused("rpc.request_too_large", f"at most {CALL_BYTES_MAX - len(FROM_PORTAL)} bytes")
+    return await ask(context, AskParams(params.institution, marked))
+
+
+ASK_FROM_PORTAL: Final = replace(ASK, handler=ask_from_portal)
+
+
 class EncryptedCallHandler:
-    """Decrypts calls with the key that `own` returns, dispatches them to `methods`, and encrypts the responses."""
+    """Decrypts calls with the key that `own` returns, dispatches them to `methods`, and encrypts the responses.
+
+    A call that came through a portal listener is dispatched to `portal_methods` instead.
+    """
 
     def __init__(
         self,
@@ -91,15 +107,19 @@ class EncryptedCallHandler:
         *,
         metrics: Metrics,
         on_broken: Callable[[InvariantBroken], None],
+        portal_methods: Mapping[str, Method] | None = None,
     ) -> None:
         self._own = own
-        self._dispatcher = Dispatcher(
-            api,
-            {name: methods[name] for name in ANSWERED},
-            metrics=metrics,
-            in_flight_max=RUNNING_MAX,
-            batch_requests_max=1,
-            on_broken=on_broken,
+        self._dispatcher, self._portal_dispatcher = (
+            Dispatcher(
+                api,
+                {name: method for name, method in table.items() if name in ANSWERED},
+                metrics=metrics,
+                in_flight_max=RUNNING_MAX,
+                batch_requests_max=1,
+                on_broken=on_broken,
+            )
+            for table in (methods, portal_methods or {})
         )
 
     async def answer(self, sealed: bytes) -> bytes | None:
@@ -107,9 +127,11 @@ class EncryptedCallHandler:
 
         Raises Refused `sealing.*` if the call cannot be decrypted.
         """
+        dispatcher = self._portal_dispatcher if sealed.startswith(FROM_PORTAL) else self._dispatcher
+        sealed = sealed.removeprefix(FROM_PORTAL)
         own = addressed_key(self._own(), sealed)
         reply, call = open_call(own, sealed)
-        said = await self._dispatcher.answer(call, Caller(privileged=False, passed_on=True))
+        said = await dispatcher.answer(call, Caller(privileged=False, passed_on=True))
         if said is None:
             return None
         if len(said) > ANSWER_BYTES_MAX - SEAL_BYTES:

@@ -78,7 +78,9 @@ class RpcServer:
         on_broken: Callable[[InvariantBroken], None],
         methods: Mapping[str, Method] = METHODS,
         streams: Sequence[Route] = (),
+        serves_metrics: bool = True,
     ) -> None:
+        self._serves_metrics = serves_metrics
         self._api = api
         self._streams = streams
         self._section = section
@@ -109,7 +111,8 @@ class RpcServer:
         app.router.add_options(PATH, self._preflight)
         app.router.add_get("/livez", self._alive)
         app.router.add_get("/healthz", self._health)
-        app.router.add_get("/metrics", self._exposition)
+        if self._serves_metrics:
+            app.router.add_get("/metrics", self._exposition)
         for route in self._streams:
             handler = route.handler if route.is_public else self._for_the_institution(route.handler)
             app.router.add_route(route.method, route.path, handler)
@@ -198,7 +201,8 @@ class RpcServer:
         if self._entrance is not None:
             self._entrance.heard(request.protocol)
         server = self._runner.server if self._runner is not None else None
-        self._metrics.rpc_connections(len(server.connections) if server is not None else 0)
+        if self._serves_metrics:
+            self._metrics.rpc_connections(len(server.connections) if server is not None else 0)
         client = self._client(request)
         if client is None:
             response = await handler(request) if request.path in PROBES else _full()

@@ -47,19 +47,18 @@ async def _nginx(config: Path, port: int) -> AsyncIterator[None]:
 
 async def test_a_node_is_served_behind_nginx(tmp_path: Path) -> None:
     program("nginx")
-    settings = {"rpc": {"hosts": [RECORDS]}}
     certificate = self_signed(tmp_path)
     tls = ssl.create_default_context(cafile=certificate[0])
     tls.check_hostname = False
-    with Reservation(3) as reserved:
-        plain, secure, fhir = reserved.ports
+    with Reservation(4) as reserved:
+        plain, secure, fhir, portal = reserved.ports
+    settings = {"rpc": {"hosts": [RECORDS], "portal_host": "127.0.0.1", "portal_port": portal}}
     url = f"https://127.0.0.1:{secure}"
     async with (
         LocalCluster(nodes=1, settings=settings) as cluster,
         endpoint_of(cluster, 0, None, port=str(fhir), url=f"https://{FHIR}/fhir"),
     ):
-        rpc = int(cluster.clients[0].urls[0].split(":")[2].partition("/")[0])
-        ports = {80: plain, 443: secure, 7200: rpc, 7300: fhir}
+        ports = {80: plain, 443: secure, 7400: portal, 7300: fhir}
         async with (
             _nginx(nginx_for(tmp_path, certificate, ports), secure),
             aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls)) as http,

@@ -69,6 +69,8 @@ class Visitor:
     async def go(self, cluster: Any, node: int = 0) -> None:
         """To the portal of a node."""
         address = cluster.clients[node].urls[0].removesuffix("/rpc").replace("127.0.0.1", "localhost")
+        if port := cluster.nodes[node].config().rpc.portal_port:
+            address = f"http://localhost:{port}"
         await self.page.goto(address)
         await self.page.locator("h1").wait_for()
 

@@ -2,7 +2,7 @@
 
 import { fromBase64 } from "./base64.js";
 import { eventOf } from "./codec.js";
-import { pause } from "./rpc.js";
+import { authenticated, pause } from "./rpc.js";
 import { Socket } from "./socket.js";
 
 const GIVE_UP_MS = 60_000;
@@ -40,7 +40,7 @@ export async function* follow(rpc, { after, kinds, subject, signal } = {}) {
       });
       if (signal?.aborted) return;
       const choice = Object.entries({ after, kinds, subject }).filter(([, value]) => value !== undefined);
-      const begun = await socket.call("events.subscribe", Object.fromEntries(choice));
+      const begun = await authenticated(rpc, Object.fromEntries(choice), (params) => socket.call("events.subscribe", params));
       after = begun.after;
       // A phone that changes its network is not told that the connection is gone.
       beat = setInterval(() => socket.call("node.status").catch(() => socket.close()), BEAT_MS);

@@ -17,6 +17,7 @@ import { answerOf, doorOf, newPasscode, newSecret, ownHalf, sealLetter, secretIn
 import { tagged } from "./hash.js";
 import { fetchLetter, leave, letterDigest } from "./letters.js";
 import { Refused, require } from "./refused.js";
+import { UNAUTHORISED } from "./rpc.js";
 import { newId } from "./session.js";
 import { loadSodium, sodium } from "./sodium.js";
 import { Wallet } from "./wallet.js";
@@ -110,8 +111,14 @@ async function shutAt(session, given, taken, nowMs) {
 }
 
 // With the patient's erasure everything ends.
+// A portal listener does not tell an anonymous visitor about an erasure. The link then fails when the visitor opens it.
+function nothingIfUnauthorised(error) {
+  if (error.code !== UNAUTHORISED) throw error;
+  return null;
+}
+
 async function endOf(session, { patient, not_after: end }) {
-  const { stones = [] } = (await session.state("erased_patient", patient)) ?? {};
+  const { stones = [] } = (await session.state("erased_patient", patient).catch(nothingIfUnauthorised)) ?? {};
   return Math.min(end, ...stones.map((one) => one.until_ms));
 }
 

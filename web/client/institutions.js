@@ -5,7 +5,7 @@ import { fromHex, join, toHex } from "../msgpack.js";
 import { fromBase64, toBase64 } from "./base64.js";
 import { openBetween, sealTo } from "./boxes.js";
 import { Refused, require } from "./refused.js";
-import { resultOf } from "./rpc.js";
+import { authenticated, resultOf } from "./rpc.js";
 import { sodium } from "./sodium.js";
 
 const STATUS_MS = 2_000;
@@ -22,7 +22,11 @@ export class Institution {
   }
 
   /** @param {string} method @param {Record<string, any>} params @returns {Promise<any>} */
-  async call(method, params) {
+  call(method, params) {
+    return authenticated(this.#session.rpc, params, (given) => this.#ask(method, given));
+  }
+
+  async #ask(method, params) {
     this.#key ??= this.#session.state("identity", this.id);
     const known = await this.#key;
     require(known, "identity.unknown", this.id);

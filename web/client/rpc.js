@@ -36,7 +36,12 @@ export function refusalOf({ code, message, data }) {
   return new Refused(data.code, data.detail ?? "", { retryAfterMs: data.retry_after_ms });
 }
 
+/** The error with which a portal listener asks for a token, or refuses one. */
+export const UNAUTHORISED = "portal.unauthorised";
+
 export class Rpc {
+  /** Signs a token for a portal listener. @type {(() => string) | null} */
+  token = null;
   #current = 0;
   #number = 0;
   #gathered = [];
@@ -55,7 +60,14 @@ export class Rpc {
 
   /** Each node by itself: custodians are asked one by one. @returns {Rpc[]} */
   get each() {
-    return this.urls.map((url) => new Rpc(url, { timeoutMs: this.timeoutMs }));
+    return this.urls.map((url) => Object.assign(new Rpc(url, { timeoutMs: this.timeoutMs }), { token: this.token }));
+  }
+
+  /** Return a client for the same nodes, without the token. */
+  anonymous() {
+    const copy = new Rpc(this.urls, { timeoutMs: this.timeoutMs });
+    copy.#current = this.#current;
+    return copy;
   }
 
   /**
@@ -66,8 +78,10 @@ export class Rpc {
    * @returns {Promise<any>}
    */
   call(method, params = {}, { timeoutMs = this.timeoutMs, opened = (result) => result } = {}) {
-    const one = this.#request(method, params);
-    return this.#ask(one, (answer, url) => opened(resultOf(answer, one.id, url)), timeoutMs, ONCE.has(method));
+    return authenticated(this, params, (given) => {
+      const one = this.#request(method, given);
+      return this.#ask(one, (answer, url) => opened(resultOf(answer, one.id, url)), timeoutMs, ONCE.has(method));
+    });
   }
 
   /**
@@ -75,6 +89,10 @@ export class Rpc {
    * @param {string} method @param {Record<string, any>} params @returns {Promise<any>}
    */
   gathered(method, params) {
+    return authenticated(this, params, (given) => this.#gather(method, given));
+  }
+
+  #gather(method, params) {
     const { promise, resolve, reject } = Promise.withResolvers();
     if (!this.#gathered.length) setTimeout(() => this.#sendGathered());
     this.#gathered.push({ one: this.#request(method, params), resolve, reject });
@@ -146,6 +164,20 @@ export class Rpc {
     };
     next();
     return promise;
+  }
+}
+
+/**
+ * Make a call, and repeat it with a token if a portal listener asks for one. A token identifies the wallet, so calls that
+ * need none stay anonymous.
+ * @param {Rpc} rpc @param {Record<string, any>} params @param {(params: Record<string, any>) => Promise<any>} call
+ */
+export async function authenticated(rpc, params, call) {
+  try {
+    return await call(params);
+  } catch (error) {
+    if (error.code !== UNAUTHORISED || !rpc.token) throw error;
+    return call({ ...params, token: rpc.token() });
   }
 }
 

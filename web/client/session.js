@@ -5,10 +5,11 @@
 //   const done = await session.act("consent.revoke", { consent });
 //   const consent = await session.state("consent", id);
 
-import { fromHex, toHex } from "../msgpack.js";
+import { fromHex, packed, toHex } from "../msgpack.js";
 import { readGenesis, verifyReceipt } from "../receipt.js";
 import { fromBase64, toBase64 } from "./base64.js";
 import { operation, resultOf, stateKey, stateValue } from "./codec.js";
+import { tagged } from "./hash.js";
 import { Refused, require } from "./refused.js";
 import { Rpc, pause } from "./rpc.js";
 import { sodium } from "./sodium.js";
@@ -51,6 +52,14 @@ export class Session {
     this.founding = genesis.operations;
     this.#genesis = genesis;
     this.ageMsMax = ageMsMax;
+    if (wallet) rpc.token = () => this.#portalToken();
+  }
+
+  // Prove control of the wallet's key to a portal listener (node/portal/access.py).
+  #portalToken() {
+    const [key, timeMs] = [this.wallet.signingKey, Date.now()];
+    const digest = tagged("consilium/portal-token/1", packed([fromHex(this.chainId), fromHex(key), BigInt(timeMs)]));
+    return `${key}.${timeMs}.${toHex(this.wallet.sign(digest))}`;
   }
 
   /**
@@ -80,7 +89,7 @@ export class Session {
 
   /** A session of another wallet on the same network. @param {Wallet} wallet */
   as(wallet) {
-    return new Session(this.rpc, wallet, this.#genesis, this.ageMsMax);
+    return new Session(this.rpc.anonymous(), wallet, this.#genesis, this.ageMsMax);
   }
 
   /** Whom this session speaks for; empty without a wallet. */

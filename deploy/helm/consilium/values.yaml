@@ -42,7 +42,7 @@ peers:
   port: 7100
   annotations: {}
 
-# The RPC, with the patients' portal.
+# The RPC (service RELEASE-rpc, for the cluster only) and the portal listener (service RELEASE-portal, for an Ingress).
 rpc:
   # Names by which callers outside this cluster know it, such as records.st-anna.example.
   hosts: []

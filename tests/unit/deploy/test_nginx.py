@@ -20,7 +20,7 @@ from tests.deployed import NGINX, nginx_for, program
 def test_nginx_takes_the_file(tmp_path: Path) -> None:
     nginx = program("nginx")
     with Reservation(4) as reserved:
-        ports = dict(zip((80, 443, 7200, 7300), reserved.ports, strict=True))
+        ports = dict(zip((80, 443, 7400, 7300), reserved.ports, strict=True))
     config = nginx_for(tmp_path, self_signed(tmp_path), ports)
     done = subprocess.run(
         [nginx, "-t", "-c", str(config), "-p", str(tmp_path)], capture_output=True, text=True

@@ -41,6 +41,8 @@ securityContext:
 - { name: CONSILIUM_P2P_PORT, value: "7100" }
 - { name: CONSILIUM_RPC_HOST, value: "::" }
 - { name: CONSILIUM_RPC_PORT, value: "7200" }
+- { name: CONSILIUM_RPC_PORTAL_HOST, value: "::" }
+- { name: CONSILIUM_RPC_PORTAL_PORT, value: "7400" }
 - name: CONSILIUM_RPC_HOSTS
   value: {{ include "consilium.hosts" . | quote }}
 {{- if .Values.passphrase.secret }}

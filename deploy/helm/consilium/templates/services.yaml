@@ -23,6 +23,17 @@ spec:
   selector: {{- include "consilium.labels" . | nindent 4 }}
   ports:
     - { name: rpc, port: 7200, targetPort: rpc }
+---
+# Point an Ingress at this service. The RPC's service shows the whole ledger without a login.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-portal
+  labels: {{- include "consilium.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "consilium.labels" . | nindent 4 }}
+  ports:
+    - { name: portal, port: 7400, targetPort: portal }
 {{- if .Values.fhir.enabled }}
 ---
 apiVersion: v1

@@ -51,6 +51,7 @@ spec:
           ports:
             - { name: peers, containerPort: 7100 }
             - { name: rpc, containerPort: 7200 }
+            - { name: portal, containerPort: 7400 }
           # Opening a large chain may take minutes.
           startupProbe:
             httpGet: { path: /livez, port: rpc{{ if .Values.rpc.tlsSecret }}, scheme: HTTPS{{ end }} }

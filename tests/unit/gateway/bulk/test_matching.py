@@ -10,6 +10,7 @@ import pytest
 from consilium.client.operations.identity import patients
 from consilium.client.wallet import cards
 from consilium.formats.national_identifiers import official_number
+from consilium.gateway.bulk.match import lookup_limit
 from consilium.gateway.bulk.match.identifier_input import with_systems
 from consilium.gateway.bulk.match.network_match import CARD_SYSTEM, KEY_SYSTEM, ReachableInstitutions, nobody
 from consilium.gateway.bulk.routes import matching
@@ -58,8 +59,8 @@ def found_in(entries: list[dict]) -> list[str]:
 
 @pytest.fixture
 def desk(serve):
-    async def start(known: Known | None = None, members=nobody, tries_max: int = 100, **more):
-        routes = partial(matching.routes, members=members, tries_max=tries_max)
+    async def start(known: Known | None = None, members=nobody, **more):
+        routes = partial(matching.routes, members=members)
         return await serve(FakeCharts(), routes, known=known or known_as(), systems=[MRN], **more)
 
     return start
@@ -100,8 +101,9 @@ async def test_what_is_not_certain_is_no_match(desk, told, known):
     assert entries[0]["resource"]["resourceType"] == "OperationOutcome"
 
 
-async def test_nobody_asks_without_end(desk):
-    client = await desk(tries_max=2)
+async def test_nobody_asks_without_end(desk, monkeypatch):
+    monkeypatch.setattr(lookup_limit, "LOOKUPS_MAX", 2)
+    client = await desk()
     for _ in range(2):
         await asked(client, ADA_EK)
     body = {"resourceType": "Parameters", "parameter": [{"name": "resource", "resource": ADA_EK}]}

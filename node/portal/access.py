@@ -1,0 +1,114 @@
+"""Decide what a caller of the portal listener may learn about patients from the ledger.
+
+The caller proves control of a signing key with a token that they sign themselves. Staff of member institutions may read
+everything, as they can at their own node. Patients, representatives and guests may read about the patients for whom
+they act. The functions are pure, so that `CertifiedState.judge` can run them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+from consilium.contracts.kernel import keys
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.people import identity, representation
+from consilium.contracts.registry import default_registry
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, Tag, verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.runtime.clock import NodeClock
+
+TOKEN_PATTERN: Final = r"\A(?:[0-9a-f]{64}\.[0-9]{1,15}\.[0-9a-f]{128})?\Z"
+"""A token is `KEY.TIME_MS.SIGNATURE`, or empty for an anonymous caller."""
+TOKEN_AGE_MS_MAX: Final = 60 * 60 * 1000
+"""The largest difference between a token's time and the node's. A phone's clock may be wrong."""
+STAFF_PREFIXES: Final = (keys.REVIEWS, keys.OPENINGS, keys.UNFOUNDED, keys.GLASS_TIMES)
+"""State entries that are stored under an institution or a clinician, but lead to patients."""
+PART_ALIGNMENT_BYTES: Final = 8
+
+_TOKEN: Final = Tag("consilium/portal-token/1")
+_SHARED_KINDS: Final = frozenset(one for one in default_registry().events if not one.startswith("erasure."))
+
+
+class Credentials(NamedTuple):
+    """A signing key whose control the caller has proved, or None, and the node's time."""
+
+    key: bytes | None
+    time_ms: int
+
+
+def token_digest(chain_id: bytes, key: bytes, time_ms: int) -> Digest:
+    """Return the digest that a token's signature covers."""
+    return _TOKEN.digest(codec.encode((chain_id, key, time_ms)))
+
+
+def verify_token(token: str, chain_id: bytes, clock: NodeClock) -> Credentials:
+    """Verify a token that matches TOKEN_PATTERN. Raises Refused `portal.unauthorised`."""
+    if not token:
+        return Credentials(None, clock())
+    key, time, signature = token.split(".")
+    if clock.apart_ms(int(time)) > TOKEN_AGE_MS_MAX:
+        raise Refused("portal.unauthorised", "the token has expired, or this device's clock is wrong")
+    public = bytes.fromhex(key)
+    if not verify(public, token_digest(chain_id, public, int(time)), bytes.fromhex(signature)):
+        raise Refused("portal.unauthorised", "the token's signature is invalid")
+    return Credentials(public, clock())
+
+
+def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> bool:
+    """Return whether the caller may read a state entry.
+
+    An entry whose key contains no patient is public, or is stored under a random id that only those involved know.
+    Identities are public, because a browser needs them to restore a wallet.
+    """
+    if key.startswith(keys.IDENTITY):
+        return True
+    start = keys.APPLICATION_PREFIX_BYTES if key.startswith(keys.APPLICATION) else 1
+    parts = [key[at : at + ID_BYTES] for at in range(start, len(key) - ID_BYTES + 1, PART_ALIGNMENT_BYTES)]
+    patients = [one for one in parts if _kind(state, one) == identity.PATIENT]
+    if not patients and not key.startswith(STAFF_PREFIXES):
+        return True
+    caller = _caller(state, credentials)
+    return _is_staff(state, caller) or any(_acts_for(state, caller, one, credentials) for one in patients)
+
+
+def may_read_events(
+    credentials: Credentials, subject: bytes | None, kinds: Collection[str] | None, state: StateReader
+) -> bool:
+    """Return whether the caller may read the events that these filters select."""
+    if subject is not None and _kind(state, subject) is None and kinds and _SHARED_KINDS.isdisjoint(kinds):
+        return True  # The subject is a random id, such as that of a prescription or an erasure.
+    caller = _caller(state, credentials)
+    return _is_staff(state, caller) or (
+        subject is not None and _acts_for(state, caller, subject, credentials)
+    )
+
+
+def _kind(state: StateReader, who: bytes | None) -> str | None:
+    known = None if who is None else identity.IDENTITIES.get(state, who)
+    return None if known is None else known.kind
+
+
+def _caller(state: StateReader, credentials: Credentials) -> bytes | None:
+    """Return the identity for which the key may sign. A suspended or erased patient still sees their own history."""
+    entry = None if credentials.key is None else identity.KEYS.get(state, credentials.key)
+    if entry is None or entry.revoked_ms is not None:
+        return None
+    return entry.identity if entry.not_after is None or credentials.time_ms < entry.not_after else None
+
+
+def _is_staff(state: StateReader, caller: bytes | None) -> bool:
+    is_member = _kind(state, caller) in (identity.INSTITUTION, identity.PRACTITIONER)
+    return caller is not None and is_member and identity.standing(state, caller) is None
+
+
+def _acts_for(state: StateReader, caller: bytes | None, subject: bytes, credentials: Credentials) -> bool:
+    known = None if caller is None else identity.IDENTITIES.get(state, caller)
+    if known is None or known.kind not in (identity.PATIENT, identity.GUEST):
+        return False
+    if caller == subject or (known.kind == identity.GUEST and known.sponsor == subject):
+        return True
+    representatives = representation.account_of(state, subject).representatives
+    return any(one.identity == caller and credentials.time_ms < one.not_after for one in representatives)

@@ -1,0 +1,117 @@
+"""The portal listener: a second RPC server for the internet, which offers only the methods that browsers need.
+
+A method that could reveal a patient's activity takes the additional parameter `token`, which `access` evaluates.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial, reduce
+from operator import or_
+from typing import Annotated, Any, Final, get_args
+
+import msgspec
+
+from consilium.client.certified_state import CertifiedState
+from consilium.config.sections import RpcSection
+from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.ledger.state import StateReader
+from consilium.node.metrics.registry import Metrics
+from consilium.node.portal import access
+from consilium.node.rpc.api import NodeApi
+from consilium.node.rpc.dispatch import Context, Method
+from consilium.node.rpc.institutions import ASK_FROM_PORTAL
+from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.server import RpcServer
+from consilium.node.rpc.streams import Route
+from consilium.runtime.clock import NodeClock
+
+PUBLIC: Final = (
+    *("rpc.discover", "node.status", "node.genesis", "node.newest", "documents.list", "patients.key"),
+    *("receipt.extend", "events.unsubscribe"),
+)
+"""Methods that reveal nothing about patients."""
+SELF_AUTHENTICATED: Final = (
+    *("transaction.submit", "transaction.commit", "transaction.wait", "acts.carry"),
+    *("custodian.deposit", "custodian.conditions", "custodian.release", "custodian.piece"),
+    *("accounting.list", "readings.lines", "staff.names", "letters.leave", "letters.fetch"),
+    *(
+        "patients.look",
+        "patients.part",
+        "patients.seen",
+        "patients.withdraw",
+        "patients.leave",
+        "patients.take",
+    ),
+    *("rooms.say", "rooms.hear", "rooms.relays"),
+)
+"""Methods whose parameters carry a signature, or a secret such as the id of the caller's transaction."""
+
+Token = Annotated[str, msgspec.Meta(max_length=256, pattern=access.TOKEN_PATTERN)]
+Rule = Callable[[access.Credentials, Any, StateReader], bool]
+
+
+def _state_rule(credentials: access.Credentials, params: Any, state: StateReader) -> bool:
+    key = getattr(params, "key", None)  # The other receipts need a transaction's id.
+    return key is None or access.may_read_state(credentials, bytes(key), state)
+
+
+def _events_rule(credentials: access.Credentials, params: Any, state: StateReader) -> bool:
+    subject = None if params.subject is None else bytes(params.subject)
+    return access.may_read_events(credentials, subject, params.kinds, state)
+
+
+GUARDED: Final[Mapping[str, Rule]] = {
+    "state.get": _state_rule,
+    "receipt.get": _state_rule,
+    "events.list": _events_rule,
+    "events.subscribe": _events_rule,
+}
+
+
+def portal_methods(clock: NodeClock) -> dict[str, Method]:
+    """Return the listener's method table. A method that is not named above is not offered."""
+    return {
+        **{name: METHODS[name] for name in (*PUBLIC, *SELF_AUTHENTICATED)},
+        **{name: _guarded(METHODS[name], rule, clock) for name, rule in GUARDED.items()},
+        ASK_FROM_PORTAL.name: ASK_FROM_PORTAL,
+    }
+
+
+def _guarded(method: Method, rule: Rule, clock: NodeClock) -> Method:
+    async def handler(context: Context, params: Any) -> Any:
+        credentials = access.verify_token(params.token, context.api.genesis.chain_id, clock)
+        if not await CertifiedState(context.api).judge(partial(rule, credentials, params)):
+            raise Refused("portal.unauthorised", method.name)
+        return await method.handler(context, params)
+
+    kinds = [
+        msgspec.defstruct(kind.__name__, [("token", Token, "")], bases=(kind,))
+        for kind in get_args(method.params) or (method.params,)
+    ]
+    return replace(method, params=reduce(or_, kinds), handler=handler)
+
+
+def portal_listener(
+    api: NodeApi,
+    rpc: RpcSection,
+    methods: Mapping[str, Method],
+    routes: Sequence[Route],
+    metrics: Metrics,
+    on_broken: Callable[[InvariantBroken], None],
+) -> RpcServer | None:
+    """Return the listener with the public ones of `routes`, or None if it is disabled."""
+    if not rpc.portal_port:
+        return None
+    return RpcServer(
+        api,
+        msgspec.structs.replace(rpc, host=rpc.portal_host, port=rpc.portal_port),
+        secrets.token_hex(),  # No caller is privileged here.
+        metrics=metrics,
+        on_broken=on_broken,
+        methods=methods,
+        streams=[one for one in routes if one.is_public],
+        serves_metrics=False,
+    )

@@ -1,0 +1,87 @@
+"""The portal works through its own listener, which shows a patient's activity to nobody else."""
+
+import json
+from base64 import b64decode, b64encode
+
+import aiohttp
+import pytest
+
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.encrypted_calls import open_answer, seal_call
+from consilium.config.editor import change_config
+from consilium.config.layout import CONFIG_FILE
+from consilium.contracts.records import records
+from consilium.ledger.errors import Refused
+from consilium.node.portal.access import token_digest
+from consilium.runtime.net.ports import reserve_port
+from consilium.testkit.shared_cluster import SharedCluster
+from tests.portal import test_links_page
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.xdist_group("portal listener")]
+
+
+@pytest.fixture(scope="module")
+def network(tmp_path_factory):
+    with reserve_port("127.0.0.1", 0) as port:
+
+        def configure(cluster):
+            change_config(cluster.nodes[0].path / CONFIG_FILE, {"rpc.portal_port": str(port)}, {})
+
+        with SharedCluster(
+            folder=tmp_path_factory.mktemp("listener") / "cluster", prepare=configure
+        ) as cluster:
+            yield cluster, f"http://localhost:{port}"
+
+
+@pytest.fixture
+def cluster(network):
+    with network[0].for_one_test() as running:
+        yield running
+
+
+def token_of(session):
+    key, time_ms = session.wallet.signing, session.clock_ms
+    signature = key.sign(token_digest(session.chain_id, key.public, time_ms))
+    return f"{key.public.hex()}.{time_ms}.{signature.hex()}"
+
+
+async def test_the_listener_refuses_strangers_and_the_rpc_port_does_not(network, cluster):
+    ada, ben = cluster.patient, await cluster.new_patient()
+    await cluster.wait_level()
+    key, events = records.PATIENTS.key(ada.identity).hex(), {"subject": ada.identity.hex()}
+    calls = {"events.list": events, "state.get": {"key": key}, "receipt.get": {"kind": "state", "key": key}}
+    async with RpcClient(network[1]) as portal, aiohttp.ClientSession() as http:
+        for method, params in calls.items():
+            assert await cluster.clients[0].call(method, params)
+            assert await portal.call(method, {**params, "token": token_of(ada)})
+            for stranger in ({}, {"token": token_of(ben)}):
+                with pytest.raises(Refused, match=r"portal\.unauthorised"):
+                    await portal.call(method, {**params, **stranger})
+        with pytest.raises(Refused, match=r"rpc\.unknown_method"):
+            await portal.call("block.get", {"height": 1})
+        for path in ("metrics", "backup", "vault"):
+            async with http.get(f"{network[1]}/{path}") as response:
+                assert response.status == 404
+        async with http.ws_connect(f"{network[1]}/rpc") as socket:
+            await socket.send_json(
+                {"jsonrpc": "2.0", "id": 1, "method": "events.subscribe", "params": events}
+            )
+            assert (await socket.receive_json(timeout=60))["error"]["data"]["code"] == "portal.unauthorised"
+
+        async def forwarded(node, params):
+            institution = cluster.session(node)
+            public = institution.wallet.encryption_public
+            call = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "events.list", "params": params}).encode()
+            sealed, reply = seal_call(public, call)
+            asked = {"institution": institution.identity.hex(), "sealed": b64encode(sealed).decode()}
+            answer = await portal.call("institutions.ask", asked)
+            return json.loads(open_answer(reply, public, b64decode(answer["sealed"])))
+
+        for node in (0, 1):
+            assert (await forwarded(node, events))["error"]["data"]["code"] == "portal.unauthorised"
+            assert (await forwarded(node, {**events, "token": token_of(ada)}))["result"]["events"]
+
+
+async def test_a_patient_and_a_guest_use_the_portal_through_the_listener(network, cluster, visitor):
+    await test_links_page.test_a_patient_shares_by_a_link(cluster, visitor)
+    assert visitor.page.url.startswith(network[1])

@@ -1,0 +1,107 @@
+"""Who may learn what about a patient at the portal listener."""
+
+import pytest
+
+from consilium.contracts.access import accounting, consent, emergency
+from consilium.contracts.kernel import settings
+from consilium.contracts.people import identity
+from consilium.contracts.records import records
+from consilium.ledger.errors import Refused
+from consilium.node.portal import access
+from consilium.node.portal.listener import GUARDED, portal_methods
+from consilium.node.rpc.methods import METHODS
+from consilium.runtime.clock import NodeClock
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DORA, NOBODY, PAUL, PETRA, SOUTH, ContractHarness
+from tests.unit.contracts import care
+
+CHAIN, NOW_MS = bytes(32), 10**12
+ABOUT_PETRA = (records.PATIENTS.key(PETRA.id), consent.GRANTS.key(PETRA.id, SOUTH.id), b"a" + PETRA.id)
+
+
+@pytest.fixture
+def world():
+    return ContractHarness().populate()
+
+
+def credentials(world, who):
+    return access.Credentials(None if who is None else who.key.public, world.time_ms)
+
+
+def sees_petra(world, who):
+    known = credentials(world, who)
+    answers = {access.may_read_state(known, key, world.state) for key in ABOUT_PETRA}
+    (answer,) = answers | {access.may_read_events(known, PETRA.id, ["erasure.requested"], world.state)}
+    return answer
+
+
+def test_only_the_patient_and_staff_see_a_patients_activity(world):
+    callers = (None, NOBODY, PAUL, APP, PETRA, DORA, SOUTH)
+    assert [one for one in callers if sees_petra(world, one)] == [PETRA, DORA, SOUTH]
+    w.settle(world, DORA, "suspended")
+    assert not sees_petra(world, DORA)
+
+
+def test_a_representative_and_a_guest_see_it_until_their_time_ends(world):
+    world.ok(PETRA, care.appointing(PAUL), care.inviting(world))
+    assert sees_petra(world, PAUL)
+    assert sees_petra(world, care.GUEST)
+    assert not access.may_read_events(credentials(world, care.GUEST), PAUL.id, None, world.state)
+    world.time_ms += 400 * w.DAY_MS
+    assert not sees_petra(world, PAUL)
+    assert not sees_petra(world, care.GUEST)
+
+
+@pytest.mark.parametrize(
+    ("subject", "kinds"),
+    [
+        (None, None),
+        (None, [accounting.DECIDED.name]),
+        (SOUTH.id, ["claims.filed"]),
+        (DORA.id, None),
+        (care.TEAM, None),
+        (consent.EVERYBODY, [consent.GRANTED.name]),
+    ],
+)
+def test_only_staff_list_the_events_of_several_patients(world, subject, kinds):
+    allowed = [
+        access.may_read_events(credentials(world, one), subject, kinds, world.state)
+        for one in (None, PETRA, DORA)
+    ]
+    assert allowed == [False, False, True]
+
+
+def test_an_anonymous_caller_reads_what_is_public_or_has_a_random_id(world):
+    anonymous, state = credentials(world, None), world.state
+    for key in (
+        settings.SETTINGS.key(),
+        identity.IDENTITIES.key(PETRA.id),
+        records.RECORDS.key(w.some("record")),
+    ):
+        assert access.may_read_state(anonymous, key, state)
+    assert not access.may_read_state(anonymous, emergency.REVIEWS.key(SOUTH.id), state)
+    assert access.may_read_events(anonymous, w.some("prescription"), ["prescription.changed"], state)
+
+
+def token(chain=CHAIN, time_ms=NOW_MS, signer=PETRA):
+    signature = signer.key.sign(access.token_digest(chain, PETRA.key.public, time_ms))
+    return f"{PETRA.key.public.hex()}.{time_ms}.{signature.hex()}"
+
+
+def test_a_token_proves_a_key_on_one_network_for_an_hour():
+    clock = NodeClock(lambda: NOW_MS)
+    assert access.verify_token(token(), CHAIN, clock).key == PETRA.key.public
+    for invalid in (
+        token(chain=b"x" * 32),
+        token(time_ms=NOW_MS - access.TOKEN_AGE_MS_MAX - 1),
+        token(signer=PAUL),
+    ):
+        with pytest.raises(Refused, match=r"portal\.unauthorised"):
+            access.verify_token(invalid, CHAIN, clock)
+
+
+def test_the_listener_offers_no_privileged_method_and_no_blocks():
+    offered = portal_methods(NodeClock(lambda: NOW_MS))
+    assert not any(one.privileged for one in offered.values())
+    assert offered.keys().isdisjoint({"block.get", "transaction.get", "records.reasons", "emergency.alarms"})
+    assert all(offered[name].handler is not METHODS[name].handler for name in GUARDED)
