@@ -52,13 +52,13 @@ async def test_the_listener_refuses_strangers_and_the_rpc_port_does_not(network,
     calls = {"events.list": events, "state.get": {"key": key}, "receipt.get": {"kind": "state", "key": key}}
     async with RpcClient(network[1]) as portal, aiohttp.ClientSession() as http:
         for method, params in calls.items():
-            assert await cluster.clients[0].call(method, params)
-            assert await portal.call(method, {**params, "token": token_of(ada)})
+            assert await cluster.clients[0].call(method, **params)
+            assert await portal.call(method, **params, token=token_of(ada))
             for stranger in ({}, {"token": token_of(ben)}):
                 with pytest.raises(Refused, match=r"portal\.unauthorised"):
-                    await portal.call(method, {**params, **stranger})
+                    await portal.call(method, **params, **stranger)
         with pytest.raises(Refused, match=r"rpc\.unknown_method"):
-            await portal.call("block.get", {"height": 1})
+            await portal.call("block.get", height=1)
         for path in ("metrics", "backup", "vault"):
             async with http.get(f"{network[1]}/{path}") as response:
                 assert response.status == 404
@@ -74,7 +74,7 @@ async def test_the_listener_refuses_strangers_and_the_rpc_port_does_not(network,
             call = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "events.list", "params": params}).encode()
             sealed, reply = seal_call(public, call)
             asked = {"institution": institution.identity.hex(), "sealed": b64encode(sealed).decode()}
-            answer = await portal.call("institutions.ask", asked)
+            answer = await portal.call("institutions.ask", **asked)
             return json.loads(open_answer(reply, public, b64decode(answer["sealed"])))
 
         for node in (0, 1):

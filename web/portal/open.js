@@ -70,7 +70,7 @@ class Open extends Part {
     clearTimeout(this.#timer);
     const { token } = this;
     try {
-      const link = await linkAt(this.#session, token);
+      const link = await linkAt(this.shared?.session ?? this.#session, token);
       if (token !== this.token) return;
       this.link = link;
     } catch (error) {
