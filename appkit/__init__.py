@@ -94,6 +94,7 @@ if TYPE_CHECKING:
         Waits,
     )
     from consilium.appkit.manifest import Application, Store
+    from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.staff_actions import Act, Desk
     from consilium.config.loader import Config
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
@@ -144,6 +145,7 @@ __all__ = [
     "Packs",
     "Payments",
     "Priced",
+    "PrivacyHooks",
     "Report",
     "Retry",
     "Retyped",

@@ -23,11 +23,13 @@ class Store:
         description: What the store contains, for the operator.
         schema: The module whose `SCHEMA` declares the store's tables in the institution's database. Without it, the
             store is a file or folder at `path`, which is neither encrypted nor erased automatically.
+        personal: Whether the store may contain data about patients. It then needs a schema and privacy hooks.
     """
 
     path: str
     description: str
     schema: str | None = None
+    personal: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +46,7 @@ class Application:
         commands: The module whose `app` holds the commands of `consilium <name>`.
         errors: The module whose `REFUSALS` lists the errors that the client raises in addition to the contract's.
         stores: The application's off-chain data.
+        privacy: The module whose `PRIVACY` holds the hooks that erase, export and account for personal data.
         hooks: The module with the functions that other applications may call (`appkit.hooks`).
         staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
         portal: The folder with the application's portal pages.
@@ -57,6 +60,7 @@ class Application:
     commands: str
     errors: str | None = None
     stores: tuple[Store, ...] = ()
+    privacy: str | None = None
     hooks: str | None = None
     staff_actions: str | None = None
     portal: str | None = None
@@ -67,12 +71,19 @@ class Application:
             raise ValueError(f"{self.name!r} is not a valid application name: {NAME_RULE}")
         if not self.contracts or not isinstance(self.contracts, tuple):
             raise ValueError('`contracts` must be a tuple of module names, such as ("contract",)')
+        for store in self.stores:
+            if store.personal and not (store.schema and self.privacy):
+                raise ValueError(
+                    f"the store {store.path} may contain personal data, so it needs a `schema` and the application "
+                    "needs `privacy` hooks. If it contains none, declare it with `personal=False`"
+                )
 
     @property
     def modules(self) -> tuple[str, ...]:
         """The names of all modules that the manifest declares."""
         optional = (
             self.errors,
+            self.privacy,
             self.hooks,
             self.staff_actions,
             self.demo,

@@ -12,6 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from consilium.appkit.discovery import Plugin, discover
+from consilium.appkit.privacy import PrivacyHooks
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:  # A caller that only needs names does not wait for the contracts to load.
@@ -42,11 +43,42 @@ def schemas() -> list[StoreSchema]:
     from consilium.database.registry import built_in_schemas
 
     found = built_in_schemas()
-    for plugin in installed().values():
-        found += [
-            plugin.attribute(store.schema, "SCHEMA") for store in plugin.manifest.stores if store.schema
-        ]
+    for name in installed():
+        found += _schemas_of(name)
     return found
+
+
+def _schemas_of(name: str) -> list[StoreSchema]:
+    """Return an application's stores, with its erasure hook registered on the first."""
+    from consilium.database.schema import PATIENT
+
+    plugin, found = installed()[name], []
+    for store in plugin.manifest.stores:
+        if store.schema:
+            found.append(schema := plugin.attribute(store.schema, "SCHEMA"))
+            if not store.personal and any(PATIENT in table.c for table in schema.tables):
+                raise Refused(
+                    "application.broken",
+                    f"{plugin.folder}: the store {store.path} has a patient column, so it cannot have `personal=False`",
+                )
+    erase = _privacy_hooks_of(plugin).erase if plugin.manifest.privacy and found else None
+    if erase is not None and erase not in found[0].erasure_hooks:
+        found[0].before_erasure(erase)
+    return found
+
+
+def privacy_hooks() -> dict[str, PrivacyHooks]:
+    """Return the privacy hooks of each application that has them."""
+    return {
+        name: _privacy_hooks_of(plugin) for name, plugin in installed().items() if plugin.manifest.privacy
+    }
+
+
+def _privacy_hooks_of(plugin: Plugin) -> PrivacyHooks:
+    hooks = plugin.attribute(str(plugin.manifest.privacy), "PRIVACY")
+    if not isinstance(hooks, PrivacyHooks):
+        raise Refused("application.broken", f"{plugin.folder}: PRIVACY must be an instance of PrivacyHooks")
+    return hooks
 
 
 @cache

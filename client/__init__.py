@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from consilium.client.events import Bookmark, EventCursor, first_position, wait_until_visible
     from consilium.client.format_version import refuse_newer
     from consilium.client.operations.charts import charts, research
+    from consilium.client.operations.charts.patient_data import log_disclosure, require_not_erased
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
     from consilium.client.operations.consent import consent
     from consilium.client.operations.consent.representation import new_key_proof
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
         letter_digest,
     )
     from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, EventAt, RpcClient
+    from consilium.client.rpc.disclosure_log import Disclosure
     from consilium.client.rpc.private_data_calls import check_of
     from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
     from consilium.client.session import RefusedByLedger, Session, new_id, require_at_most, slices
@@ -82,6 +84,7 @@ __all__ = [
     "CertifiedState",
     "Committed",
     "Cursor",
+    "Disclosure",
     "EventAt",
     "EventCursor",
     "HeaderFields",
@@ -128,6 +131,7 @@ __all__ = [
     "kept_out",
     "lacks_reason",
     "letter_digest",
+    "log_disclosure",
     "named_file",
     "new_id",
     "new_key_proof",
@@ -147,6 +151,7 @@ __all__ = [
     "registry",
     "rehearse",
     "require_at_most",
+    "require_not_erased",
     "research",
     "save",
     "slices",

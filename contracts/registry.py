@@ -20,7 +20,7 @@ from consilium.contracts.access import (
     summaries,
     treatment,
 )
-from consilium.contracts.custody import resharing
+from consilium.contracts.custody import members_attest, resharing
 from consilium.contracts.erasure import (
     erasure,
     retention,
@@ -122,6 +122,7 @@ _LATEST: Final = {
 _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.CONTRACT, guests.CONTRACT)
 _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = (
     licences.CONTRACT,  # a practitioner's access ends with their last licence
+    members_attest.ERASURE,  # every member attests the erasure of a whole patient
 )
 """The contracts that replace version 4's contracts of the same name."""
 _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (

@@ -11,7 +11,7 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database.keys import Key, PatientRef, key_id_of
-from consilium.database.schema import COUNTERS, RETIRED_KEYS
+from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -93,6 +93,11 @@ class DatabaseTransaction:
     def pages(self, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> Iterator[Sequence[sa.Row[Any]]]:
         """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
         return pages_of(self.connection, table, *conditions)
+
+    def rows_of(self, table: sa.Table, patient: bytes) -> Iterator[sa.Row[Any]]:
+        """Yield the rows of the patient with this id on the ledger, in the order of the table's primary key."""
+        for page in self.pages(table, table.c[PATIENT] == self.database.patient_ref(patient)):
+            yield from page
 
     def next_number(self, counter: str, count: int = 1) -> int:
         """Reserve `count` consecutive numbers of a named counter, and return the first. Counters start at 1."""

@@ -32,6 +32,7 @@ from consilium.client.operations.charts import (
     linking,
     moving,
     own_records,
+    patient_data,
     research,
     unlinking,
 )
@@ -139,6 +140,7 @@ __all__ = [
     "mandates",
     "moving",
     "own_records",
+    "patient_data",
     "patients",
     "preferences",
     "pseudonyms",
@@ -302,6 +304,7 @@ SUBJECTS: Final[dict[str, str]] = {
     "mandates": "issue and withdraw countersigned legal mandates",
     "moving": "move a record to another sensitivity category or account",
     "own_records": "read an institution's own records without the ledger, and audit those reads as a patient",
+    "patient_data": "fetch what applications store and have disclosed about a patient, and log disclosures",
     "patients": "find a patient by card, one-time key or national identifier",
     "preferences": "set a patient's network-wide preferences",
     "pseudonyms": "derive a separate identity for each institution from one wallet",

@@ -14,6 +14,7 @@ APPLICATION = Application(
             "accounts",
             "Pending payments and the notes that say what each payment was for.",
             schema="database.schema",
+            personal=False,
         ),
     ),
     hooks="hooks",

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from datetime import date
 from typing import Annotated, Final
 from weakref import WeakKeyDictionary
@@ -42,6 +43,7 @@ from consilium.client import (
     Carried,
     CertifiedState,
     Committed,
+    Disclosure,
     Outbox,
     OutboxStore,
     Registry,
@@ -52,9 +54,11 @@ from consilium.client import (
     former_keys,
     institutions_of,
     letter_digest,
+    log_disclosure,
     operation,
     private_data as letters,
     rehearse,
+    require_not_erased,
 )
 from consilium.contracts.api import (
     DAY_MS,
@@ -142,7 +146,7 @@ async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tu
         The version number and its content, or None if there is no newer version.
 
     Raises:
-        Refused: `claims.unreadable`, `letters.*`.
+        Refused: `claims.unreadable`, `letters.*`, `erasure.erased`.
     """
     found = None
     while True:
@@ -158,7 +162,9 @@ async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tu
         return None
     place, key = shown.payer + shown.place(found), shown.reading_key(found)
     letter = await letters.fetch(session, (), contract.COVERAGE_LETTER, place, key)
-    return found, private_data.unseal(shown.text_key, letter, CoverText)
+    text = private_data.unseal(shown.text_key, letter, CoverText)
+    await require_not_erased(session, text.person)
+    return found, text
 
 
 async def payer_of(session: Session, look: bytes) -> PresentedCard:
@@ -313,6 +319,7 @@ async def submit(
     evidence: contract.Evidence | None = None,
     handed: Slip | None = None,
     is_seen: bool = True,
+    patient: bytes | None = None,
     keep: Keep | None = None,
 ) -> bytes:
     """Submit a claim or a prior authorisation request, as the provider.
@@ -327,6 +334,7 @@ async def submit(
         evidence: An attestation that supports the claim.
         handed: A patient's service confirmation, which is submitted with the claim as its evidence.
         is_seen: Pass False if an earlier operation in the same transaction makes the evidence.
+        patient: The coverage's `person`, for the disclosure log. By default, it is read from the coverage.
         keep: Saves the operation before submission, so that `finish` can resume it.
 
     Returns:
@@ -364,7 +372,25 @@ async def submit(
     await _submit_with_private_data(
         session, acts, [(contract.CLAIM_LETTER, claim, letter)], asked, made, keep=keep
     )
+    # The claim is on the ledger, so a failure must not fail this call. `privacy.account` then reports the claim.
+    with suppress(Refused):
+        if patient is None and (covered := await coverage(session, view)) is not None:
+            patient = covered[1].person
+        await log_disclosure(session, disclosure_of(claim, view.payer), [] if patient is None else [patient])
     return claim
+
+
+def disclosure_of(claim: bytes, payer: bytes) -> Disclosure:
+    """Describe a claim for the patient's accounting of disclosures.
+
+    Args:
+        claim: The claim's id.
+        payer: The payer that received it.
+
+    Returns:
+        The disclosure, with the purpose of payment.
+    """
+    return Disclosure("claims", claim, payer, "HPAYMT")
 
 
 async def answer(

@@ -12,5 +12,6 @@ APPLICATION = Application(
     stores=(
         Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
     ),
+    privacy="privacy",
     demo="demo",
 )

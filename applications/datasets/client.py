@@ -40,8 +40,10 @@ from consilium.client import (
     Act,
     CertifiedState,
     Committed,
+    Disclosure,
     Session,
     as_one,
+    log_disclosure,
     new_id,
     published_documents as documents,
     registry,
@@ -405,6 +407,8 @@ async def deliver(
     sealed = delivery.encrypt_table(table, (await session.identity_of(known.buyer)).encryption_key)
     body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
     await _dry_run(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
+    disclosure = Disclosure("datasets", identifier, known.buyer, research.RESEARCH)
+    await log_disclosure(session, disclosure, [one for one in patients if one not in out])
     keep(sealed)
     await _send_operation(session, "datasets.deliver", body)
     return Parcel(sealed, body.content, body.people, out)

@@ -10,6 +10,7 @@ APPLICATION = Application(
     commands="cli.commands",
     errors="errors",
     stores=(Store("devices.sqlite", "Device assignments, readings and alerts.", schema="store.schema"),),
+    privacy="privacy",
     portal="portal",
     demo="demo",
 )

@@ -10,6 +10,7 @@ APPLICATION = Application(
     commands="cli.commands",
     errors="errors",
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
+    privacy="privacy",
     staff_actions="staff",
     portal="portal",
     demo="demo",

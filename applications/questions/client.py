@@ -39,8 +39,10 @@ from consilium.client import (
     RESEARCH as RESEARCH,
     CertifiedState,
     Committed,
+    Disclosure,
     Session,
     kept_out,
+    log_disclosure,
     new_id,
     published_documents as documents,
     registry,
@@ -328,6 +330,8 @@ async def commit(
         else:
             used = await _within_budget(session, shelf, within)
             counted = await engine.noisy(asked, columns(asked, used), place.cost)
+        disclosure = Disclosure("questions", inquiry, place.asker, RESEARCH)
+        await log_disclosure(session, disclosure, [one.patient for one in used])
         counting = Counting(asked, counted, len(used), len(rows) - len(within), len(within) - len(used))
         content, salt = results.written(counting.counted), secrets.token_bytes(SALT_BYTES)
         counts = [one.count for one in counting.counted.cells] if known.about.way == EXACT else []

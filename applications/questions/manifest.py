@@ -16,5 +16,6 @@ APPLICATION = Application(
             schema="database.schema",
         ),
     ),
+    privacy="privacy",
     demo="demo",
 )

@@ -9,7 +9,11 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("rewards", "Pending transactions of reward programmes.", schema="database.schema"),),
+    stores=(
+        Store(
+            "rewards", "Pending transactions of reward programmes.", schema="database.schema", personal=False
+        ),
+    ),
     portal="portal",
     demo="demo",
 )

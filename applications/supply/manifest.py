@@ -10,7 +10,12 @@ APPLICATION = Application(
     commands="cli.commands",
     errors="errors",
     stores=(
-        Store("supply.sqlite", "Serial numbers, packaging and supply chain events.", schema="store.schema"),
+        Store(
+            "supply.sqlite",
+            "Serial numbers, packaging and supply chain events.",
+            schema="store.schema",
+            personal=False,
+        ),
     ),
     hooks="hooks",
     portal="portal",

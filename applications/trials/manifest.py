@@ -10,6 +10,7 @@ APPLICATION = Application(
     commands="cli.commands",
     errors="errors",
     stores=(Store("trials", "A site's participants and trial data.", schema="database.schema"),),
+    privacy="privacy",
     portal="portal",
     demo="demo",
 )

@@ -22,6 +22,7 @@ from consilium.appkit.cli.output import Answer, Report, error_value, example, ta
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, onlooker, person, signed
+from consilium.cli.consent import application_disclosures
 from consilium.cli.context.display_names import load_display_names
 from consilium.client.documents import accounting_files
 from consilium.client.operations.charts import accounting_export, disclosures, own_records
@@ -201,12 +202,16 @@ async def show_accounting(
     """Request a patient's complete accounting of disclosures.
 
     The patient, a representative or an auditor with a credential may request it. The request itself becomes an
-    entry. The patient also sees which staff of this node's institution read the institution's own records.
+    entry. The patient also sees which staff of this node's institution read the institution's own records, and
+    the claims, prescriptions, datasets and queries that each member's applications have disclosed.
     """
     whose, wallet = patient or session.identity, session.wallet
     own = await records.class_map_from(session, wallet) if whose == wallet.identity else None
     found = await disclosures.consult(session, whose, credential, own)
     readings = await _readings(session, report) if whose == session.identity else {}
+    disclosed, disclosed_rows = (
+        await application_disclosures.collect(session, report) if whose == session.identity else ({}, None)
+    )
     out, receipts = kept
     if out is not None:
         report.stands(_value(found, None), partial(_show, found))
@@ -220,8 +225,9 @@ async def show_accounting(
         people |= {one["reader"] for one in readings.get("own_readings") or ()}
         await load_display_names(session, whose, [bytes.fromhex(one) for one in people if one])
     shown = _table(found) if form is None else Verbatim(_rendered(found, form).decode())
-    rows = readings.pop("rows", None)
-    return Answer({**_value(found, out), **readings}, Group(shown, rows) if rows and form is None else shown)
+    rows = [one for one in (readings.pop("rows", None), disclosed_rows) if one]
+    value = {**_value(found, out), **readings, **disclosed}
+    return Answer(value, Group(shown, *rows) if rows and form is None else shown)
 
 
 async def _readings(session: Session, report: Report) -> dict[str, Any]:

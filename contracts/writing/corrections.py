@@ -177,7 +177,7 @@ def _supersede(body: Correct, before: Version, context: OperationContext) -> Non
 # --- erasing --------------------------------------------------------------------------------------------------------
 
 
-def _request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
+def request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     """Request an erasure, extended to all versions of the named records."""
     if body.records is not None:
         body = msgspec.structs.replace(body, records=_with_versions(body.records, context))
@@ -217,6 +217,6 @@ CONTRACT: Final = Contract(
     events=(CORRECTED, READ_BEFORE),
 )
 ERASURE: Final = amended(
-    erasure.CONTRACT, {"erasure.request": _request_erasure, "erasure.carry_out": _carry_out_erasure}
+    erasure.CONTRACT, {"erasure.request": request_erasure, "erasure.carry_out": _carry_out_erasure}
 )
 """The erasure contract of version 1, extended to cover all versions of a record."""

@@ -33,6 +33,7 @@ from consilium.node.custody.resharing.service import RepairPolicy
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
+from consilium.node.services.patient_data.service import PatientDataService
 from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
 from consilium.node.services.patient_index.service import PatientIndexService
 from consilium.node.services.private_data.forwarding import PrivateDataForwarder
@@ -153,6 +154,16 @@ class Institution:
                 submitter=submitter,
                 clock_ms=parts.clock,
                 counted=metrics.own_readings,
+            )
+
+        self.patient_data: PatientDataService | None = None
+        if self.own_records is not None and self.database is not None:
+            self.patient_data = PatientDataService(
+                reads=self.own_records,
+                database=self.database,
+                chain_id=store.chain_id,
+                state=lambda: store.state,
+                clock=parts.clock,
             )
 
         self.staff: StaffDirectory | None = None

@@ -495,6 +495,7 @@ class _Node:
             rooms=rooms,
             status=status,
             own_records=self._institution.own_records,
+            patient_data=self._institution.patient_data,
             staff=self._institution.staff,
         )
         at_portal = portal_methods(self._clock)

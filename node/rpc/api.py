@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
 from consilium.client.rpc.dependencies import Dependencies
+from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.results import AccountingRow, Committed, EventAt, Released, StoredBlock, Submission
@@ -19,6 +20,7 @@ from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.emergency.api import EmergencyService
+from consilium.node.services.patient_data.service import Signed
 from consilium.node.services.patient_index.api import PatientDiscovery
 from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
@@ -98,6 +100,16 @@ class NodeApi(Protocol):
 
         Raises Refused `readings.not_yours`, and the errors of `LocalReadService.open`.
         """
+        ...
+
+    async def log_disclosure(self, disclosure: Disclosure, patients: list[bytes], signed: Signed) -> int:
+        """Log an application's disclosure. Raises Refused `readings.not_yours`, and as `PatientDataService.log`."""
+        ...
+
+    async def patient_data(
+        self, patient: bytes, part: Part, after: int, ephemeral: bytes, signed: Signed
+    ) -> PageValue:
+        """Answer a patient's request. Raises Refused `readings.not_yours`, and as `PatientDataService.page`."""
         ...
 
     async def own_readings(

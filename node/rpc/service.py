@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from consilium.client.crypto.obligations import digest_of_sealed
 from consilium.client.rpc.dependencies import Dependencies
+from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
@@ -30,6 +31,7 @@ from consilium.node.rpc.released_files import part_of
 from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
 from consilium.node.rpc.submissions import Submissions
+from consilium.node.services.patient_data.service import PatientDataService, Signed
 from consilium.node.services.patient_index.api import PatientDiscovery
 from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
@@ -70,6 +72,7 @@ class Service:
         rooms: SignalingApi,
         status: NodeStatus,
         own_records: LocalReadService | None = None,
+        patient_data: PatientDataService | None = None,
         staff: StaffDirectory | None = None,
     ) -> None:
         self._genesis = genesis
@@ -89,6 +92,9 @@ class Service:
         self._rooms = rooms
         self._status = status
         self._own_records = own_records
+        self._patient_data = patient_data
+        self._disclosure_calls = Bulkhead("disclosure log", "rpc.busy")
+        self._patient_data_calls = Bulkhead("patient data", "rpc.busy")
         self._staff = staff
         self._receipts = ReceiptBuilder(store, genesis)
 
@@ -137,6 +143,24 @@ class Service:
         """See `NodeApi.own_readings`."""
         desk = self._require_own_records()
         return desk.institution, await asyncio.to_thread(desk.lines, patient, key, asked_ms, signature, after)
+
+    async def log_disclosure(self, disclosure: Disclosure, patients: list[bytes], signed: Signed) -> int:
+        """See `NodeApi.log_disclosure`."""
+        return await self._disclosure_calls.run(
+            self._require_patient_data().log, disclosure, patients, signed
+        )
+
+    async def patient_data(
+        self, patient: bytes, part: Part, after: int, ephemeral: bytes, signed: Signed
+    ) -> PageValue:
+        """See `NodeApi.patient_data`."""
+        page = self._require_patient_data().page
+        return await self._patient_data_calls.run(page, patient, part, after, ephemeral, signed)
+
+    def _require_patient_data(self) -> PatientDataService:
+        if self._patient_data is None:
+            raise Refused("readings.not_yours")
+        return self._patient_data
 
     def _require_own_records(self) -> LocalReadService:
         if self._own_records is None:

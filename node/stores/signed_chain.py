@@ -48,9 +48,14 @@ def signed(entry: Entry, key: SigningKey) -> tuple[bytes, bytes]:
     return key.public, key.sign(entry.hash)
 
 
+def version_of(raw: bytes) -> int | None:
+    """Return the version of a stored entry, or None if it has none."""
+    return codec.leading_version(raw[1:])  # Skip the outer array's header. The entry is its first element.
+
+
 def newer(raw: bytes, sequence: int, known: int) -> str:
     """Return an error message if a stored entry has a newer version than `known`, or else an empty string."""
-    version = codec.leading_version(raw[1:])  # Skip the outer array's header. The entry is its first element.
+    version = version_of(raw)
     if version is None or version <= known:
         return ""
     return f"entry {sequence} is of version {version}: a newer program wrote it, and this one knows {known}"

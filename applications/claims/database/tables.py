@@ -110,6 +110,10 @@ class ClaimsTables:
         rows = self._all(COVERAGES.select().where(COVERAGES.c.key.in_(named)).limit(NAMED_MAX))
         return sorted(map(self._cover, rows), key=lambda one: one.view.look)
 
+    def covers_of(self, patient: bytes) -> list[KnownCover]:
+        """Return the coverages that name a patient."""
+        return [self._cover(row) for row in self._transaction.rows_of(COVERAGES, patient)]
+
     def _reassign(self, look: bytes, patient: PatientRef) -> None:
         """Move everything on a coverage to the patient whom it now names, so that the right erasure reaches it."""
         claims = sa.select(CLAIMS.c.key).where(CLAIMS.c.coverage == self._key(look))

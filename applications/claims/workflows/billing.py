@@ -64,7 +64,7 @@ from consilium.applications.claims.store import (
 )
 from consilium.applications.claims.workflows import coverage_match
 from consilium.applications.claims.workflows.published_plans import Plans
-from consilium.client import Session, Wallet
+from consilium.client import Session, Wallet, require_not_erased
 from consilium.ledger.api import Refused
 
 EARLIEST_ZONE_LEAD: Final = timedelta(hours=14)
@@ -173,6 +173,7 @@ class Billing:
         if newer is not None:
             known = known._replace(version=newer[0], text=newer[1])
             await self.book.keep_cover(known)
+        await require_not_erased(self.session, known.text.person)
         coverage_match.require_covered(known, bill)
         return known
 
@@ -279,6 +280,7 @@ class Billing:
                     evidence=evidence,
                     handed=handed,
                     is_seen=is_seen,
+                    patient=cover.text.person,
                     keep=DatabaseOutbox(self.book, claim),
                 )
             except Refused as refusal:

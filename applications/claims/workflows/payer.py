@@ -59,7 +59,13 @@ from consilium.applications.claims.store import (
 )
 from consilium.applications.claims.workflows.billing import LATEST_ZONE_LAG, resume, used_on
 from consilium.applications.claims.workflows.published_plans import Plans
-from consilium.client import Session, as_one, private_data, reading_private_data as reading
+from consilium.client import (
+    Session,
+    as_one,
+    private_data,
+    reading_private_data as reading,
+    require_not_erased,
+)
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
 
@@ -110,6 +116,7 @@ class PayerService:
             person: The patient's 16-byte network id, which is the same for every payer.
             plan: The digest of the published benefit plan.
         """
+        await require_not_erased(self.session, person)
         known = next((one for one in await self.book.covers(cover.names) if one.card is not None), None)
         card = cards.new(self.session.identity) if known is None or known.card is None else known.card
         text = _text(card, cover, person, plan)

@@ -423,6 +423,12 @@ def closed(transaction: DatabaseTransaction, look: bytes, time_ms: int, note: st
         mark_for_the_night(transaction, day, time_ms, days)
 
 
+def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[StoredAlert]:
+    """Return all of a patient's alerts, oldest first."""
+    is_theirs = tables.ALERTS.c.patient == transaction.database.patient_ref(patient)
+    return [one.alert for one in _select(transaction, is_theirs)]
+
+
 def _id_hash(transaction: DatabaseTransaction, look: bytes) -> bytes:
     """Return the keyed hash of an alert's id. The id itself is public, and would link the patient to the ledger."""
     return transaction.database.lookup("devices.alert", look)

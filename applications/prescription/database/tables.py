@@ -79,6 +79,10 @@ class SlipTables:
         query = SLIPS.select().where(SLIPS.c.holder == self._holder(pharmacy))
         return [self._unpack(row).kept for row in self._transaction.execute(query).all()]
 
+    def of_patient(self, patient: bytes) -> list[tuple[bytes, Kept]]:
+        """Return the slips that name a patient's id on the ledger, each with its key in the table."""
+        return [(row.key, self._unpack(row).kept) for row in self._transaction.rows_of(SLIPS, patient)]
+
     def merge(self, saved: Saved) -> None:
         """Import an earlier release's file. If the slip is already saved, keep both names and the newer state."""
         slip = saved.kept.slip()

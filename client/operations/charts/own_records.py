@@ -18,6 +18,7 @@ from consilium.client.operations.charts.access import Fetched, Opened, Withheld,
 from consilium.client.operations.network.history import in_parts, records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import readings as rpc
+from consilium.client.rpc.disclosure_log import DisclosureLeaf
 from consilium.client.rpc.local_access_log import (
     COMMITTED_WITHIN_MS,
     RECORDS_MAX,
@@ -206,13 +207,7 @@ async def _verified(session: Session, institution: bytes, line: ProvedReading, n
         known = await session.state(identity.KEYS, key)
         if known is None or known.identity != who or not verify(key, signed, signature):
             raise Refused("accounting.broken", f"access log entry {number} is not signed by {who.hex()}")
-    committed_ms = None
-    if line.batch is not None and line.proof is not None:
-        # The batch is None until a header certifies it.
-        batch = await session.state(readings.BATCHES, institution, readings.batch_bytes(line.batch))
-        if batch is not None:
-            _require_proved(line.proof, entry, batch)
-            committed_ms = batch.committed_ms
+    committed_ms = await committed_at(session, entry, line.batch, line.proof, f"access log entry {number}")
     return Reading(
         institution=institution,
         number=number,
@@ -225,10 +220,34 @@ async def _verified(session: Session, institution: bytes, line: ProvedReading, n
     )
 
 
-def _require_proved(proof: InclusionProof, entry: OwnReading, batch: readings.ReadingBatch) -> None:
+async def committed_at(
+    session: Session,
+    entry: OwnReading | DisclosureLeaf,
+    number: int | None,
+    proof: InclusionProof | None,
+    name: str,
+) -> int | None:
+    """Verify a log entry against its commitment on the ledger.
+
+    Args:
+        entry: The entry of an institution's log.
+        number: The number of the commitment that the institution names, if any.
+        proof: The entry's proof in that commitment.
+        name: What an error calls the entry.
+
+    Returns:
+        The commitment's block time, or None if no header certifies it yet.
+
+    Raises:
+        Refused: `accounting.broken`.
+    """
+    if number is None or proof is None:
+        return None
+    batch = await session.state(readings.BATCHES, entry.institution, readings.batch_bytes(number))
+    if batch is None:
+        return None
     at_place = (proof.index, proof.size) == (entry.sequence - batch.first, batch.count)
     leaf = leaf_hash(entry.hash)
     if not at_place or not verify_inclusion(leaf, proof.index, proof.size, proof.path, batch.root):
-        raise Refused(
-            "accounting.broken", f"access log entry {entry.number} does not match the ledger's commitment"
-        )
+        raise Refused("accounting.broken", f"{name} does not match the ledger's commitment")
+    return batch.committed_ms

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import structlog
 
-from consilium.client.rpc.local_access_log import COMMITTED_WITHIN_MS, LoggedReading
+from consilium.client.rpc.local_access_log import COMMITTED_WITHIN_MS
 from consilium.contracts.access import readings
 from consilium.contracts.network import rules
 from consilium.contracts.registry import operation
@@ -22,6 +22,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OK
 from consilium.ledger.merkle import merkle_root
 from consilium.ledger.state import StateReader
+from consilium.node.custody.local_reads.log import Logged
 from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.mempool.submitter import OperationSubmitter
 
@@ -99,7 +100,7 @@ class ReadingsCommitter:
             "damage": self._owed.damage,
         }
 
-    def _due(self) -> tuple[readings.ReadingLog, list[LoggedReading]]:
+    def _due(self) -> tuple[readings.ReadingLog, list[Logged]]:
         known = readings.log_of(self._state(), self._desk.institution)
         try:
             return known, self._desk.log.batch(known)
@@ -107,12 +108,12 @@ class ReadingsCommitter:
             self._desk.log.damage = refusal.detail
             return known, []
 
-    def _is_time(self, batch: list[LoggedReading]) -> bool:
+    def _is_time(self, batch: list[Logged]) -> bool:
         """Return whether a batch is due: it is full, its oldest entry is old enough, or the clock went back."""
         waited_ms = self._clock_ms() - batch[0].entry.read_ms
         return len(batch) == readings.LINES_PER_BATCH_MAX or not -GATHER_MS < waited_ms < GATHER_MS
 
-    def _owing(self, batch: list[LoggedReading]) -> ReadBacklog:
+    def _owing(self, batch: list[Logged]) -> ReadBacklog:
         state = self._state()
         known = readings.log_of(state, self._desk.institution)
         shared = rules.shared_version(state, self._tip_ms())

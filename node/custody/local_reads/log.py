@@ -1,6 +1,7 @@
 """The log of local reads of the institution's own records. Each entry is durable before the record is decrypted.
 
-It lives in the share store, so every backup includes it, and has an index by patient. A corrupt log is never
+It also holds the anonymous leaves of the disclosure log. It lives in the share store, so every backup includes it,
+and has an index of the reads by patient. A corrupt log is never
 repaired: local reads stop, and the first invalid entry is reported. A log that was lost or restored from an older
 backup continues from the chain's last commitment.
 """
@@ -8,28 +9,30 @@ backup continues from the chain's last commitment.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
-from typing import Final
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, TypeAlias
 
 import msgspec
 
+from consilium.client.rpc.disclosure_log import LEAF_VERSION, DisclosureLeaf, LoggedDisclosure
 from consilium.client.rpc.local_access_log import (
     LINE_BYTES_MAX,
     READING_VERSION,
     LoggedReading,
     OwnReading,
-    ProvedReading,
 )
 from consilium.contracts.access.readings import FIRST, LINES_PER_BATCH_MAX, ReadingBatch, ReadingLog
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
-from consilium.ledger.merkle import inclusion_proof, merkle_root
+from consilium.ledger.merkle import InclusionProof, inclusion_proof, merkle_root
 from consilium.node.stores import signed_chain
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue
 
 LOGGED_BYTES_MAX: Final = LINE_BYTES_MAX + 128
+
+Logged: TypeAlias = LoggedReading | LoggedDisclosure
 
 
 class OwnReadingLog:
@@ -57,9 +60,7 @@ class OwnReadingLog:
     def write(self, entry: OwnReading, key: SigningKey, committed: ReadingLog) -> LoggedReading:
         """Number, sign and durably append an entry. Raises Refused `readings.bad_log`."""
         with self._lock:
-            self._require_sound()
-            if self.count < committed.lines:
-                self.count, self._last = committed.lines, committed.last
+            self._prepare_append(committed)
             numbered = msgspec.structs.replace(entry, number=self._count_of(entry.patient) + 1)
             line = signed_chain.with_log_position(numbered, self._institution, self.count + 1, self._last)
             logged = LoggedReading(line, *signed_chain.signed(line, key))
@@ -71,18 +72,41 @@ class OwnReadingLog:
             self.count, self._last = line.sequence, line.hash
             return logged
 
-    def line(self, sequence: int) -> LoggedReading:
+    def write_disclosures(
+        self, digests: Sequence[bytes], time_ms: int, key: SigningKey, committed: ReadingLog
+    ) -> range:
+        """Durably append a leaf for each digest, and return their sequence numbers. Raises like `write`."""
+        with self._lock:
+            self._prepare_append(committed)
+            sequences, last, rows = range(self.count + 1, self.count + 1 + len(digests)), self._last, []
+            for sequence, digest in zip(sequences, digests, strict=True):
+                leaf = DisclosureLeaf(LEAF_VERSION, self._institution, sequence, last, time_ms, digest)
+                logged = LoggedDisclosure(leaf, *signed_chain.signed(leaf, key))
+                rows.append((schema.reading_key(sequence), codec.encode(logged)))
+                last = leaf.hash
+            self._store.write(rows, sync=True)
+            self.count, self._last = sequences.stop - 1, last
+            return sequences
+
+    def _prepare_append(self, committed: ReadingLog) -> None:
+        self._require_sound()
+        if self.count < committed.lines:
+            self.count, self._last = committed.lines, committed.last
+
+    def line(self, sequence: int) -> Logged:
         """Return an entry by its sequence number, starting at 1. Raises Refused `readings.bad_log`."""
         raw = self._store.get(schema.reading_key(sequence))
         if raw is None:
             raise Refused("readings.bad_log", f"entry {sequence} is missing")
         try:
+            if signed_chain.version_of(raw) == LEAF_VERSION:
+                return codec.decode(raw, LoggedDisclosure, LOGGED_BYTES_MAX)
             return codec.decode(raw, LoggedReading, LOGGED_BYTES_MAX)
         except Refused as refusal:
-            newer = signed_chain.newer(raw, sequence, READING_VERSION)
+            newer = signed_chain.newer(raw, sequence, LEAF_VERSION)
             raise Refused("readings.bad_log", newer or f"entry {sequence}: {refusal.code}") from None
 
-    def batch(self, committed: ReadingLog) -> list[LoggedReading]:
+    def batch(self, committed: ReadingLog) -> list[Logged]:
         """Return the entries for the next commitment, oldest first. Raises Refused `readings.bad_log`."""
         self._require_sound()
         last = min(self.count, committed.lines + LINES_PER_BATCH_MAX)
@@ -92,18 +116,16 @@ class OwnReadingLog:
         """Return the entries about a patient, starting at number `after` + 1."""
         start = schema.reading_of_key(patient, after + 1)
         found = self._store.iterate(schema.OWN_READING_OF + patient, start=start, limit=limit)
-        return [self.line(int.from_bytes(raw, "big")) for _, raw in found]
+        lines = (self.line(int.from_bytes(raw, "big")) for _, raw in found)
+        return [one for one in lines if isinstance(one, LoggedReading)]
 
-    def proved(self, logged: LoggedReading, number: int, batch: ReadingBatch) -> ProvedReading:
-        """Return an entry with its inclusion proof in commitment `number`.
-
-        Raises Refused `readings.bad_log` on a mismatch.
-        """
+    def proof(self, sequence: int, batch: ReadingBatch) -> InclusionProof:
+        """Return an entry's inclusion proof in a commitment. Raises Refused `readings.bad_log` on a mismatch."""
         hashes = [self.line(one).entry.hash for one in range(batch.first, batch.first + batch.count)]
         if merkle_root(hashes) != batch.root:
             named = f"an entry from {batch.first} to {batch.first + batch.count - 1}"
             raise Refused("readings.bad_log", f"{named} does not match the ledger's commitment")
-        return ProvedReading(logged, number, inclusion_proof(hashes, logged.entry.sequence - batch.first))
+        return inclusion_proof(hashes, sequence - batch.first)
 
     def check(self, is_batch_end: Callable[[int], bool]) -> None:
         """Verify every stored entry, record the first invalid one, and count the missing ones.
@@ -141,17 +163,17 @@ class OwnReadingLog:
             self._last = logged.entry.hash
         self.count = held
 
-    def _follows(self, first: int, last: int, previous: bytes) -> Iterator[LoggedReading]:
+    def _follows(self, first: int, last: int, previous: bytes) -> Iterator[Logged]:
         for sequence in range(first, last + 1):
             logged = self.line(sequence)
             self._require(logged, sequence, previous)
             previous = logged.entry.hash
             yield logged
 
-    def _require(self, logged: LoggedReading, sequence: int, previous: bytes) -> None:
+    def _require(self, logged: Logged, sequence: int, previous: bytes) -> None:
         flaw = signed_chain.entry_problem(logged, self._institution, sequence, previous)
-        if not flaw and logged.entry.version != READING_VERSION:
-            flaw = signed_chain.newer(codec.encode(logged), sequence, READING_VERSION)
+        if not flaw and logged.entry.version not in (READING_VERSION, LEAF_VERSION):
+            flaw = signed_chain.newer(codec.encode(logged), sequence, LEAF_VERSION)
             flaw = flaw or f"entry {sequence} is of another version"
         if flaw:
             raise Refused("readings.bad_log", flaw)

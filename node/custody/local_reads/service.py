@@ -18,7 +18,6 @@ from consilium.client.crypto.records import data_key_as_author
 from consilium.client.rpc.local_access_log import (
     READING_VERSION,
     LocalAccessRequest,
-    LoggedReading,
     OwnReading,
     ProvedReading,
     look_digest,
@@ -30,8 +29,9 @@ from consilium.contracts.kernel.purposes import require_purpose
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
 from consilium.ledger import codec
-from consilium.ledger.crypto import verify
+from consilium.ledger.crypto import Digest, verify
 from consilium.ledger.errors import Refused
+from consilium.ledger.merkle import InclusionProof
 from consilium.ledger.state import StateReader
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.runtime.clock import NodeClock
@@ -114,18 +114,26 @@ class LocalReadService:
 
         The patient must sign `client.rpc.local_access_log.look_digest`.
         """
-        state, now_ms = self._state(), self._clock()
-        self._require_clock(asked_ms)
-        problem = identity.key_standing(state, patient, key, now_ms)
-        if problem is not None:
-            raise Refused(problem, patient.hex())
         digest = look_digest(
             chain_id=self._chain_id, institution=self.institution, patient=patient, asked_ms=asked_ms
         )
-        if not verify(key, digest, signature):
-            raise Refused("readings.bad_signature", patient.hex())
+        self.require_signed(patient, key, asked_ms, digest, signature)
         found = self.log.about(patient, after, LINES_PER_ANSWER_MAX)
-        return [self._proved(one, state) for one in found]
+        return [ProvedReading(one, *self.proof_of(one.entry.sequence)) for one in found]
+
+    def require_signed(
+        self, signer: bytes, key: bytes, asked_ms: int, digest: Digest, signature: bytes
+    ) -> None:
+        """Check that a request is recent, and signed with a valid key of `signer`.
+
+        Raises Refused `readings.bad_times`, `readings.bad_signature`, `identity.*`.
+        """
+        self._require_clock(asked_ms)
+        problem = identity.key_standing(self._state(), signer, key, self._clock())
+        if problem is not None:
+            raise Refused(problem, signer.hex())
+        if not verify(key, digest, signature):
+            raise Refused("readings.bad_signature", signer.hex())
 
     def is_batch_end(self, sequence: int) -> bool:
         """Return whether a commitment ends at this entry. A lost log can resume only at such a boundary."""
@@ -135,12 +143,13 @@ class LocalReadService:
         batch = self._batch(self._batch_of(sequence, state), state)
         return sequence == batch.first + batch.count - 1
 
-    def _proved(self, logged: LoggedReading, state: StateReader) -> ProvedReading:
-        sequence = logged.entry.sequence
+    def proof_of(self, sequence: int) -> tuple[int | None, InclusionProof | None]:
+        """Return the number of an entry's commitment and its proof in it. Both are None until it is committed."""
+        state = self._state()
         if sequence > readings.log_of(state, self.institution).lines:
-            return ProvedReading(logged, None, None)
+            return None, None
         number = self._batch_of(sequence, state)
-        return self.log.proved(logged, number, self._batch(number, state))
+        return number, self.log.proof(sequence, self._batch(number, state))
 
     def _batch_of(self, sequence: int, state: StateReader) -> int:
         """Return the number of the last batch that starts at or before this entry."""

@@ -56,7 +56,7 @@ def test_a_line_of_a_newer_program_is_called_newer() -> None:
     hospital = filled()
     key = schema.reading_key(4)
     value = msgspec.msgpack.decode(hospital.store.get(key) or b"")
-    value[0][0] = 2
+    value[0][0] = 3
     for entry in (value[0], [*value[0], "more"]):
         hospital.store.write([(key, codec.encode([entry, *value[1:]]))], sync=True)
         hospital.log.check(nowhere)

@@ -1,0 +1,59 @@
+"""The privacy hooks of the claims store. Every row that identifies a patient has a patient column."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from consilium.appkit import PrivacyHooks
+from consilium.applications.claims.client import disclosure_of
+from consilium.applications.claims.database.tables import ClaimsTables
+from consilium.client import Disclosure
+from consilium.database import DatabaseTransaction
+
+
+def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
+    """Yield the patient's coverages, claims and imported histories, without the secrets of the member cards."""
+    tables = ClaimsTables(transaction)
+    for cover in tables.covers_of(patient):
+        yield "coverages", {"payer": cover.view.payer, "coverage": _with_text(cover.text.cover)}
+        for history in tables.moved(cover.view.look):
+            yield (
+                "histories",
+                {"payer": history.payer, "made_ms": history.made_ms, "bundle": _text(history.bundle)},
+            )
+        for claim in tables.on_cover(cover.view.look):
+            yield (
+                "claims",
+                {
+                    "id": claim.id,
+                    "provider": claim.provider,
+                    "payer": claim.payer,
+                    "claim": _with_text(claim.text.bill),
+                    "response": claim.reply and _with_text(claim.reply.reply),
+                    "paid": tables.paid(claim.id),
+                },
+            )
+
+
+def account(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Disclosure]:
+    """Yield the claims that this institution has sent, as their provider."""
+    tables = ClaimsTables(transaction)
+    owner = tables.setting("owner")
+    for cover in tables.covers_of(patient):
+        claims = tables.on_cover(cover.view.look)
+        yield from (disclosure_of(one.id, one.payer) for one in claims if one.provider == owner)
+
+
+def _with_text(value: Struct) -> dict[str, object]:
+    """Return a value's fields, with its source document as text."""
+    return {name: _text(one) if name == "document" else one for name, one in asdict(value).items()}
+
+
+def _text(document: bytes) -> str:
+    return document.decode("utf-8", "backslashreplace")
+
+
+PRIVACY = PrivacyHooks(erase=None, export=export, account=account)

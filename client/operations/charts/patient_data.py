@@ -1,0 +1,216 @@
+"""Log what applications disclose about patients, and let patients fetch those entries and the applications' data.
+
+The chain must not show which insurer, pharmacy or buyer has a patient's data, so a patient asks every member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Generic, TypeVar
+
+import msgspec
+
+from consilium.client.crypto import boxes
+from consilium.client.custody import institutions
+from consilium.client.operations.charts.own_records import committed_at
+from consilium.client.operations.network.history import in_parts
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.disclosure_log import (
+    PATIENTS_PER_CALL_MAX,
+    DataItem,
+    Disclosure,
+    LoggedValue,
+    PageValue,
+    Part,
+    ProvedDisclosure,
+    data_request_digest,
+    log_request_digest,
+)
+from consilium.client.session import Session
+from consilium.contracts.people import identity
+from consilium.contracts.records.tombstones import ERASED_PATIENTS
+from consilium.ledger import codec
+from consilium.ledger.crypto import verify
+from consilium.ledger.errors import Refused
+
+NO_LOG: Final = "readings.not_yours"
+"""The error of a node that has no institution's wallet, and therefore no log and no database."""
+PAGES_MAX: Final = 256
+"""The number of pages after which a patient stops asking one institution, which bounds the memory that it can cost."""
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Disclosed:
+    """A disclosure that `institution` reports.
+
+    `logged_ms` is None if it is not in the institution's signed log. `committed_ms` is None until the ledger has
+    committed to the entry.
+    """
+
+    institution: bytes
+    disclosure: Disclosure
+    logged_ms: int | None
+    committed_ms: int | None
+    proof: ProvedDisclosure
+
+
+@dataclass(frozen=True, slots=True)
+class Collected(Generic[_T]):
+    """The items from each institution that answered, and the error of each that did not."""
+
+    items: dict[bytes, list[_T]]
+    errors: dict[bytes, Refused]
+
+
+async def log_disclosure(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> None:
+    """Log a disclosure of patients' data at the node of the session's institution, before the data leaves.
+
+    This is idempotent. It does nothing if the institution runs no validator, because patients could not reach its log.
+
+    Args:
+        disclosure: The recipient, the purpose, and the object that contains the data.
+        patients: The patients whose data is disclosed.
+
+    Raises:
+        Refused: `rpc.*` or `database.*` if the log is unavailable, `readings.*`, `consent.unknown_purpose`.
+    """
+    node = (await institutions.discover(session.rpc)).get(session.identity)
+    if node is None:
+        return
+    signing, distinct = session.wallet.signing, sorted(set(patients))
+    for start in range(0, len(distinct), PATIENTS_PER_CALL_MAX):
+        some, asked_ms = distinct[start : start + PATIENTS_PER_CALL_MAX], session.clock_ms
+        params = {
+            "disclosure": codec.encode(disclosure),
+            "patients": [one.hex() for one in some],
+            "key": signing.public.hex(),
+            "asked_ms": asked_ms,
+            "signature": signing.sign(log_request_digest(session.chain_id, disclosure, some, asked_ms)).hex(),
+        }
+        try:
+            await node.ask("disclosures.log", params, LoggedValue)
+        except Refused as refusal:
+            if refusal.code != NO_LOG:
+                raise
+
+
+async def require_not_erased(session: Session, patient: bytes) -> None:
+    """Check that the ledger has not erased a patient, before an application stores new data about them.
+
+    Args:
+        patient: The patient's id. An id that the ledger does not know passes.
+
+    Raises:
+        Refused: `erasure.erased`.
+    """
+    if await session.state(ERASED_PATIENTS, patient) is not None:
+        raise Refused("erasure.erased", f"patient {patient.hex()}")
+
+
+async def disclosures_of(session: Session) -> Collected[Disclosed]:
+    """Ask every member what its applications have disclosed about the session's patient, and verify the entries.
+
+    Returns:
+        The disclosures of each institution. One that omits or alters an entry has the error `accounting.broken`.
+    """
+    collected = await _collect(session, "disclosures", ProvedDisclosure)
+    verified: dict[bytes, list[Disclosed]] = {}
+    for institution, found in collected.items.items():
+        try:
+            _require_no_gap(found)
+            verified[institution] = [await _verified(session, institution, one) for one in found]
+        except Refused as refusal:
+            collected.errors[institution] = refusal
+    return Collected(verified, collected.errors)
+
+
+async def data_of(session: Session) -> Collected[DataItem]:
+    """Ask every member what its applications store about the session's patient.
+
+    Returns:
+        The items of each institution, such as claims and device readings. They are that institution's unproven word.
+    """
+    return await _collect(session, "data", DataItem)
+
+
+async def _collect(session: Session, part: Part, kind: type[_T]) -> Collected[_T]:
+    nodes = await institutions.discover(session.rpc)
+    collected = Collected[_T]({}, {})
+
+    async def ask(institution: bytes) -> list[_T] | Refused:
+        try:
+            return await _fetch(session, nodes[institution], institution, part, kind)
+        except Refused as refusal:
+            return [] if refusal.code == NO_LOG else refusal
+
+    for institution, answer in zip(nodes, await in_parts(nodes, ask), strict=True):
+        if isinstance(answer, Refused):
+            collected.errors[institution] = answer
+        else:
+            collected.items[institution] = answer
+    return collected
+
+
+async def _fetch(
+    session: Session, node: RpcClient, institution: bytes, part: Part, kind: type[_T]
+) -> list[_T]:
+    ephemeral, signing = boxes.new_box_key(), session.wallet.signing
+    found: list[_T] = []
+    for _ in range(PAGES_MAX):
+        asked_ms = session.clock_ms
+        digest = data_request_digest(
+            chain_id=session.chain_id,
+            institution=institution,
+            patient=session.identity,
+            part=part,
+            asked_ms=asked_ms,
+            ephemeral=ephemeral.public,
+        )
+        params = {
+            "patient": session.identity.hex(),
+            "part": part,
+            "after": len(found),
+            "key": signing.public.hex(),
+            "asked_ms": asked_ms,
+            "ephemeral": ephemeral.public.hex(),
+            "signature": signing.sign(digest).hex(),
+        }
+        page = await node.ask("patients.data", params, PageValue)
+        try:
+            items = msgspec.msgpack.decode(boxes.open_sealed(ephemeral, page.sealed), type=list[msgspec.Raw])
+            found += [msgspec.msgpack.decode(one, type=kind) for one in items]
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise Refused(
+                "codec.malformed", f"the answer of institution {institution.hex()}: {error}"
+            ) from None
+        if not page.more:
+            return found
+    raise Refused("codec.oversized", f"institution {institution.hex()} sent more than {PAGES_MAX} pages")
+
+
+def _require_no_gap(found: Sequence[ProvedDisclosure]) -> None:
+    for number, entry in enumerate((one.entry for one in found if one.entry is not None), 1):
+        if entry.number != number:
+            raise Refused("accounting.broken", f"disclosure {number} is missing")
+
+
+async def _verified(session: Session, institution: bytes, proved: ProvedDisclosure) -> Disclosed:
+    entry, logged = proved.entry, proved.logged
+    if entry is None or logged is None:
+        return Disclosed(institution, proved.disclosure, None, None, proved)
+    leaf = logged.entry
+    expected = (session.identity, proved.disclosure, entry.digest, institution)
+    if (entry.patient, entry.disclosure, leaf.entry, leaf.institution) != expected:
+        raise Refused("accounting.broken", f"disclosure {entry.number} does not match its entry in the log")
+    known = await session.state(identity.KEYS, logged.institution_key)
+    if (
+        known is None
+        or known.identity != institution
+        or not verify(logged.institution_key, leaf.hash, logged.signature)
+    ):
+        raise Refused("accounting.broken", f"disclosure {entry.number} is not signed by {institution.hex()}")
+    committed_ms = await committed_at(session, leaf, proved.batch, proved.proof, f"disclosure {entry.number}")
+    return Disclosed(institution, entry.disclosure, leaf.read_ms, committed_ms, proved)

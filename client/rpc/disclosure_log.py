@@ -1,0 +1,128 @@
+"""The formats of an institution's log of the disclosures that applications make, shared by node and client.
+
+The entries are in the institution's database, under each patient's key. Their salted digests are leaves of the local
+read log (`local_access_log`), so the ledger commits to them without learning the patient or the recipient.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from consilium.contracts.kernel.purposes import Purpose
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, Tag
+from consilium.ledger.merkle import InclusionProof
+
+LEAF_VERSION: Final = 2
+"""The version that distinguishes a disclosure's leaf from a local read in the same log."""
+PATIENTS_PER_CALL_MAX: Final = 256
+"""The number of ids that fit into a relayed call."""
+
+Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z][a-z0-9_]{0,31}\Z")]
+Part = Literal["data", "disclosures"]
+
+_ENTRY: Final = Tag("consilium/disclosure/1")
+_LEAF: Final = Tag("consilium/disclosure-leaf/1")
+_LOG_REQUEST: Final = Tag("consilium/disclosure-log-request/1")
+_DATA_REQUEST: Final = Tag("consilium/patient-data-request/1")
+
+
+class Disclosure(codec.Wire, frozen=True):
+    """The fact that `recipient` received a patient's data.
+
+    `reference` is the id of the claim, order or inquiry. `application` names the application that disclosed it.
+    """
+
+    application: Name
+    reference: Annotated[bytes, msgspec.Meta(min_length=1, max_length=32)]
+    recipient: codec.Bytes16
+    purpose: Purpose
+
+
+class DisclosureEntry(codec.Wire, frozen=True):
+    """A logged disclosure. `number` counts the patient's entries from 1, so that a gap is visible."""
+
+    patient: codec.Bytes16
+    number: codec.Uint
+    disclosure: Disclosure
+    salt: codec.Bytes32
+
+    @property
+    def digest(self) -> Digest:
+        """The digest that the entry's leaf contains."""
+        return _ENTRY.digest(codec.encode(self))
+
+
+class DisclosureLeaf(codec.Wire, frozen=True):
+    """A disclosure's place in the local read log. It outlives an erasure, and then identifies nobody."""
+
+    version: codec.Uint
+    institution: codec.Bytes16
+    sequence: codec.Uint
+    previous: codec.Bytes32
+    read_ms: codec.Uint
+    entry: codec.Bytes32
+
+    @property
+    def hash(self) -> Digest:
+        """The hash that the institution signs, the next entry links to, and the Merkle commitment uses as a leaf."""
+        return _LEAF.digest(codec.encode(self))
+
+
+class LoggedDisclosure(codec.Wire, frozen=True):
+    """A leaf with the institution's signature over its hash."""
+
+    entry: DisclosureLeaf
+    institution_key: codec.Bytes32
+    signature: codec.Bytes64
+
+
+class ProvedDisclosure(codec.Wire, frozen=True):
+    """A disclosure with as much evidence as the institution has.
+
+    `entry` is None if only an application's store shows the disclosure. `logged` is None if the node has lost the
+    leaf. `batch` and `proof` are None until the ledger has committed to it.
+    """
+
+    disclosure: Disclosure
+    entry: DisclosureEntry | None = None
+    logged: LoggedDisclosure | None = None
+    batch: codec.Uint | None = None
+    proof: InclusionProof | None = None
+
+
+class DataItem(msgspec.Struct, frozen=True):
+    """Something that an application stores about a patient. `value` contains only JSON's types."""
+
+    application: str
+    section: str
+    value: object
+
+
+def log_request_digest(
+    chain_id: bytes, disclosure: Disclosure, patients: list[bytes], asked_ms: int
+) -> Digest:
+    """Return the digest that an institution signs to log a disclosure at its node."""
+    return _LOG_REQUEST.digest(codec.encode((chain_id, disclosure, patients, asked_ms)))
+
+
+def data_request_digest(
+    *, chain_id: bytes, institution: bytes, patient: bytes, part: Part, asked_ms: int, ephemeral: bytes
+) -> Digest:
+    """Return the digest that a patient signs to fetch their data or disclosures, encrypted for `ephemeral`."""
+    return _DATA_REQUEST.digest(codec.encode((chain_id, institution, patient, part, asked_ms, ephemeral)))
+
+
+class PageValue(msgspec.Struct, frozen=True):
+    """The result of `patients.data`: an encrypted MessagePack list of items, and whether more follow."""
+
+    sealed: bytes
+    more: bool
+
+
+class LoggedValue(msgspec.Struct, frozen=True):
+    """The result of `disclosures.log`: the number of new entries."""
+
+    logged: int

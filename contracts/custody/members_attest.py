@@ -1,0 +1,35 @@
+"""The erasure contract of protocol version 5, in which every member attests the erasure of a whole patient.
+
+Insurers, pharmacies and trial sites store data about patients whose records they do not hold. The chain must not show
+which of them do, so each institution that runs a validator checks its stores and attests.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from consilium.contracts.erasure.erasure_types import ERASURES, HOLDERS_MAX, ErasureVerdict, RequestErasure
+from consilium.contracts.writing import corrections
+from consilium.contracts.writing.amended import amended
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OperationContext
+
+
+def _request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
+    verdict = corrections.request_erasure(body, context)
+    known = ERASURES.get(context.state, body.erasure)
+    is_whole = body.records is None and body.compartment is None
+    if not is_whole or known is None or known.carried_out_ms is None or context.validators is None:
+        return verdict
+    holders = sorted({*known.holders, *(one.institution for one in context.validators.validators)})
+    if len(holders) > HOLDERS_MAX:
+        raise Refused(
+            "erasure.too_many_holders", f"the erasure has {len(holders)} holders; the limit is {HOLDERS_MAX}"
+        )
+    ERASURES.put(context.state, msgspec.structs.replace(known, holders=holders), body.erasure)
+    return msgspec.structs.replace(verdict, holders=holders)
+
+
+ERASURE: Final = amended(corrections.ERASURE, {"erasure.request": _request})

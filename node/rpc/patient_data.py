@@ -1,0 +1,67 @@
+"""The RPC methods of the disclosure log, and of a patient's request for what the applications store."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.client.rpc.disclosure_log import PATIENTS_PER_CALL_MAX, Disclosure, LoggedValue, Part
+from consilium.client.rpc.values import Hex16, Hex32, Hex64
+from consilium.ledger import codec
+from consilium.node.rpc.dispatch import Context, Method
+from consilium.node.rpc.local_reads import Time
+from consilium.node.services.patient_data.service import Signed
+
+DISCLOSURE_BYTES_MAX: Final = 256
+ITEMS_MAX: Final = 2**31
+
+
+class LogParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `disclosures.log`."""
+
+    disclosure: Annotated[bytes, msgspec.Meta(max_length=DISCLOSURE_BYTES_MAX)]
+    patients: Annotated[list[Hex16], msgspec.Meta(min_length=1, max_length=PATIENTS_PER_CALL_MAX)]
+    key: Hex32
+    asked_ms: Time
+    signature: Hex64
+
+
+class DataParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `patients.data`."""
+
+    patient: Hex16
+    part: Part
+    key: Hex32
+    asked_ms: Time
+    ephemeral: Hex32
+    signature: Hex64
+    after: Annotated[int, msgspec.Meta(ge=0, le=ITEMS_MAX)] = 0
+
+
+def _signed(params: LogParams | DataParams) -> Signed:
+    return Signed(bytes(params.key), params.asked_ms, bytes(params.signature))
+
+
+async def log(context: Context, params: LogParams) -> Any:
+    disclosure = codec.decode(params.disclosure, Disclosure, DISCLOSURE_BYTES_MAX)
+    patients = [bytes(one) for one in params.patients]
+    return LoggedValue(await context.api.log_disclosure(disclosure, patients, _signed(params)))
+
+
+async def data(context: Context, params: DataParams) -> Any:
+    return await context.api.patient_data(
+        bytes(params.patient), params.part, params.after, bytes(params.ephemeral), _signed(params)
+    )
+
+
+ROWS: Final = (
+    Method("disclosures.log", "Log that an application disclosed patients' data.", LogParams, log),
+    Method(
+        "patients.data",
+        "List what the institution's applications store or have disclosed about a patient, for that patient.",
+        DataParams,
+        data,
+    ),
+)
+"""Rows of `methods.METHODS`."""

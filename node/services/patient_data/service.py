@@ -1,0 +1,179 @@
+"""Log the disclosures of an institution's applications, and answer patients through the applications' privacy hooks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from consilium.appkit import plugins
+from consilium.client.crypto import boxes
+from consilium.client.rpc.disclosure_log import (
+    DataItem,
+    Disclosure,
+    DisclosureEntry,
+    LoggedDisclosure,
+    PageValue,
+    Part,
+    ProvedDisclosure,
+    data_request_digest,
+    log_request_digest,
+)
+from consilium.contracts.access import readings
+from consilium.contracts.kernel.purposes import require_purpose
+from consilium.contracts.records.tombstones import patient_erased
+from consilium.database.lazy import LazyDatabase
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.node.custody.local_reads.service import LocalReadService
+from consilium.runtime.clock import NodeClock
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
+
+PAGE_BYTES: Final = 1024 * 1024
+"""A page ends with the item that reaches this size."""
+DISCLOSURES_PER_PAGE_MAX: Final = 64
+"""Each proof reads a whole batch of the log."""
+
+
+@dataclass(frozen=True, slots=True)
+class Signed:
+    """The key, time and signature of a request."""
+
+    key: bytes
+    asked_ms: int
+    signature: bytes
+
+
+class PatientDataService:
+    """The service behind `disclosures.log` and `patients.data`. Its methods block, so call them in a thread."""
+
+    def __init__(
+        self,
+        *,
+        reads: LocalReadService,
+        database: LazyDatabase,
+        chain_id: bytes,
+        state: Callable[[], StateReader],
+        clock: NodeClock,
+    ) -> None:
+        self._reads = reads
+        self._database = database
+        self._chain_id = chain_id
+        self._state = state
+        self._clock = clock
+
+    def log(self, disclosure: Disclosure, patients: list[bytes], signed: Signed) -> int:
+        """Durably log a disclosure that the institution has signed, and return the number of new entries.
+
+        Raises Refused `readings.*`, `identity.*`, `database.*`, `consent.unknown_purpose`, `erasure.erased`.
+        """
+        from consilium.node.services.patient_data import tables
+
+        digest = log_request_digest(self._chain_id, disclosure, patients, signed.asked_ms)
+        self._reads.require_signed(
+            self._reads.institution, signed.key, signed.asked_ms, digest, signed.signature
+        )
+        require_purpose(disclosure.purpose)
+        database = self._database()
+        database.prepare(tables.SCHEMA)
+        with database.write() as transaction:
+            # This check holds the write lock, so that no entry can follow the deletion of the patient's rows.
+            if erased := [one for one in patients if patient_erased(self._state(), one)]:
+                raise Refused("erasure.erased", erased[0].hex())
+            return tables.append(transaction, disclosure, patients, self._write_leaves)
+
+    def page(self, patient: bytes, part: Part, after: int, ephemeral: bytes, signed: Signed) -> PageValue:
+        """Return the items that follow the first `after`, for the patient who signed the request.
+
+        Raises Refused `readings.*`, `identity.*`, `database.*`, `sealing.*`.
+        """
+        digest = data_request_digest(
+            chain_id=self._chain_id,
+            institution=self._reads.institution,
+            patient=patient,
+            part=part,
+            asked_ms=signed.asked_ms,
+            ephemeral=ephemeral,
+        )
+        self._reads.require_signed(patient, signed.key, signed.asked_ms, digest, signed.signature)
+        database = self._database()
+        for schema in plugins.schemas():
+            database.prepare(schema)
+        with database.read() as transaction:
+            if part == "data":
+                items, more = _page_of(islice(_data(transaction, patient), after, None), None)
+            else:
+                items, more = _page_of(
+                    self._disclosures(transaction, patient, after), DISCLOSURES_PER_PAGE_MAX
+                )
+        return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), more)
+
+    def _write_leaves(self, entries: Sequence[DisclosureEntry]) -> Sequence[int]:
+        committed = readings.log_of(self._state(), self._reads.institution)
+        digests = [one.digest for one in entries]
+        return self._reads.log.write_disclosures(
+            digests, self._clock(), self._reads.wallet.signing, committed
+        )
+
+    def _disclosures(
+        self, transaction: DatabaseTransaction, patient: bytes, after: int
+    ) -> Iterator[ProvedDisclosure]:
+        """Yield the log's entries, and then the disclosures that only an application's store shows."""
+        from consilium.node.services.patient_data import tables
+
+        entries = list(tables.entries_of(transaction, patient))
+        yield from (self._proved(*one) for one in entries[after:])
+        logged = {entry.disclosure for entry, _ in entries}
+        accounts = (hooks.account for hooks in plugins.privacy_hooks().values() if hooks.account)
+        shown = dict.fromkeys(one for account in accounts for one in account(transaction, patient))
+        unlogged = [one for one in shown if one not in logged]
+        yield from map(ProvedDisclosure, unlogged[max(0, after - len(entries)) :])
+
+    def _proved(self, entry: DisclosureEntry, sequence: int) -> ProvedDisclosure:
+        """Add an entry's leaf and proof, unless a restore of the node's stores has lost them."""
+        unproven = ProvedDisclosure(entry.disclosure, entry)
+        try:
+            logged = self._reads.log.line(sequence)
+            if not isinstance(logged, LoggedDisclosure) or logged.entry.entry != entry.digest:
+                return unproven
+            return ProvedDisclosure(entry.disclosure, entry, logged, *self._reads.proof_of(sequence))
+        except Refused as refusal:
+            if refusal.code != "readings.bad_log":
+                raise
+            return unproven
+
+
+def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
+    for application, hooks in plugins.privacy_hooks().items():
+        for section, value in hooks.export(transaction, patient):
+            yield DataItem(application, section, _plain(value))
+
+
+def _page_of(items: Iterable[object], count_max: int | None) -> tuple[list[msgspec.Raw], bool]:
+    """Encode items until a page is full, and return them and whether more follow."""
+    page: list[msgspec.Raw] = []
+    size = 0
+    for item in items:
+        if size >= PAGE_BYTES or len(page) == count_max:
+            return page, True
+        page.append(msgspec.Raw(msgspec.msgpack.encode(item)))
+        size += len(page[-1])
+    return page, False
+
+
+def _plain(value: object) -> object:
+    """Convert a value to JSON's types. Stored structs are arrays, so this restores the names of their fields."""
+    if isinstance(value, msgspec.Struct):
+        value = msgspec.structs.asdict(value)
+    elif isinstance(value, tuple) and hasattr(value, "_asdict"):
+        value = value._asdict()
+    if isinstance(value, Mapping):
+        return {str(_plain(name)): _plain(one) for name, one in value.items()}
+    if isinstance(value, list | tuple):
+        return [_plain(one) for one in value]
+    return value.hex() if isinstance(value, bytes) else msgspec.to_builtins(value)
