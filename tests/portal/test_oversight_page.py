@@ -3,6 +3,7 @@ network."""
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -75,7 +76,8 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
         await page.goto("about:blank")
         visitor.complaints.clear()  # of a node that is away
         genesis = cluster.genesis_path.read_bytes()
-        card = (cluster.nodes[REVIEWER].path / "card.json").read_bytes()
+        # Any three of the four nodes sign a block, so at least one of these two has signed it.
+        cards = {f"card-{one}.json": (cluster.nodes[one].path / "card.json").read_bytes() for one in (2, 3)}
 
     await page.context.set_offline(True)
     (tmp_path / "portal.html").write_bytes(single_file())
@@ -90,9 +92,9 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
     }
     await drop(visitor, tmp_path, files)
     await page.get_by_text("It cannot be checked yet").first.wait_for()
-    await drop(visitor, tmp_path, {"genesis.json": genesis, "card.json": card})
+    await drop(visitor, tmp_path, {"genesis.json": genesis, **cards})
     await page.get_by_text("in order to read the records of Patient").wait_for()
-    await page.get_by_text("signed by").and_(page.get_by_text("node-2")).first.wait_for()
+    await page.get_by_text("signed by").and_(page.get_by_text(re.compile("node-[23]"))).first.wait_for()
     await page.get_by_text("Everyone who asked for records of Patient").wait_for()
     await page.get_by_text("ordered it on").wait_for()
     await page.get_by_text("This file was changed, damaged or cut off").wait_for()
