@@ -68,7 +68,8 @@ class Collected(Generic[_T]):
 async def log_disclosure(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> None:
     """Log a disclosure of patients' data at the node of the session's institution, before the data leaves.
 
-    This is idempotent. It does nothing if the institution runs no validator, because patients could not reach its log.
+    This is idempotent. It does nothing if the institution has no log that patients could reach, because it runs no
+    validator, or one of an earlier release.
 
     Args:
         disclosure: The recipient, the purpose, and the object that contains the data.
@@ -93,7 +94,7 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
         try:
             await node.ask("disclosures.log", params, LoggedValue)
         except Refused as refusal:
-            if refusal.code != NO_LOG:
+            if refusal.code not in (NO_LOG, "rpc.unknown_method"):
                 raise
 
 

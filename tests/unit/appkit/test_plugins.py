@@ -24,6 +24,7 @@ from tests.plugin_packages import edit, install_scaffold, site  # noqa: F401
 
 MANIFEST = "consilium_notary/manifest.py"
 CONTRACT = "consilium_notary/contract.py"
+STORE = "consilium_notary/store.py"
 
 
 @pytest.fixture
@@ -150,6 +151,7 @@ def test_the_digest_covers_the_modules_that_a_contract_imports(notary, line):
         (CONTRACT, 'Spec("notary.register"', 'Spec("other.register"', "notary claims 'other.register'"),
         (CONTRACT, '"notary", "registrations"', '"recovery", "proposals"', "two contracts claim"),
         ("consilium_notary-1.dist-info/entry_points.txt", ":APPLICATION", "", "expected the form"),
+        (MANIFEST, "personal=False", "personal=True", "needs `privacy` hooks"),
         (MANIFEST, 'Store("notary"', 'Store("slips"', "both declare the store slips"),
     ],
 )
@@ -171,6 +173,29 @@ def test_a_name_that_is_in_use_stops_start_up(site, name, message):  # noqa: F81
     install_scaffold(site, name)
     with pytest.raises(Refused, match=f"application.broken: .*{message}"):
         start_up()
+
+
+def test_a_store_with_a_patient_column_cannot_be_declared_impersonal(notary):
+    edit(
+        notary / STORE,
+        '    sa.Column("note"',
+        '    sa.Column("patient", sa.LargeBinary),\n    sa.Column("note"',
+    )
+    with pytest.raises(Refused, match=r"application\.broken: .*has a patient column"):
+        plugins.schemas()
+
+
+def test_an_erasure_runs_the_erase_hook(notary, database):
+    edit(notary / MANIFEST, "personal=False", "personal=True")
+    edit(notary / MANIFEST, '    commands="cli",', '    commands="cli",\n    privacy="privacy",')
+    (notary / "consilium_notary/privacy.py").write_text(
+        "from consilium.appkit import PrivacyHooks\n"
+        "from consilium_notary.store import put_note\n"
+        "PRIVACY = PrivacyHooks(erase=lambda t, patient: put_note(t, patient, 'erased'), export=None, account=None)\n"
+    )
+    database.erase(bytes(16), plugins.schemas())
+    with database.read() as transaction:
+        assert plugins.installed()["notary"].module("store").get_note(transaction, bytes(16)) == "erased"
 
 
 def test_the_released_name_for_hooks_still_works():

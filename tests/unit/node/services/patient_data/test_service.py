@@ -1,0 +1,130 @@
+"""The disclosure log, and the answers that a patient gets through the applications' hooks."""
+
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from consilium.appkit import plugins
+from consilium.applications.prescription.tests import test_slip_store as prescription
+from consilium.applications.questions.database.tables import AnswerTables
+from consilium.applications.trials.database.tables import LogTables
+from consilium.applications.trials.database.values import Asked
+from consilium.client.crypto import boxes
+from consilium.client.rpc.disclosure_log import (
+    DataItem,
+    Disclosure,
+    ProvedDisclosure,
+    data_request_digest,
+    log_request_digest,
+)
+from consilium.ledger.errors import Refused
+from consilium.node.custody.local_reads.service import LocalReadService
+from consilium.node.services.patient_data import service
+from consilium.node.services.patient_data.service import PatientDataService, Signed
+from consilium.storage.kv import MemoryKV
+from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, ContractHarness
+from tests.unit.node.custody.local_reads.test_committer import Hospital, with_rules
+
+CHAIN = bytes(32)
+
+
+def sale(number):
+    return Disclosure("datasets", bytes([number]), NORTH.id, "HRESCH")
+
+
+class Node(Hospital):
+    def __init__(self, database):
+        self.database = database
+        super().__init__(with_rules(ContractHarness().populate()))
+        for schema in plugins.schemas():
+            database.prepare(schema)
+
+    def start(self):
+        super().start()
+
+        def clock():
+            return self.clock_ms
+
+        clock.apart_ms = lambda said_ms: abs(said_ms - self.clock_ms)
+        shared = {"chain_id": CHAIN, "state": lambda: self.world.state, "clock": clock}
+        wallet = SimpleNamespace(identity=SOUTH.id, signing=SOUTH.key)
+        reads = LocalReadService(log=self.log, wallet=wallet, vault=None, **shared)
+        self.service = PatientDataService(reads=reads, database=lambda: self.database, **shared)
+
+    def disclose(self, disclosure, patients, signer=SOUTH):
+        signature = signer.key.sign(log_request_digest(CHAIN, disclosure, patients, self.clock_ms))
+        return self.service.log(disclosure, patients, Signed(signer.key.public, self.clock_ms, signature))
+
+    def ask(self, part, patient=PETRA, signer=None):
+        key, signer, found, more = boxes.new_box_key(), signer or patient, [], True
+        named = {"patient": patient.id, "part": part, "asked_ms": self.clock_ms, "ephemeral": key.public}
+        signature = signer.key.sign(data_request_digest(chain_id=CHAIN, institution=SOUTH.id, **named))
+        while more:
+            signed = Signed(signer.key.public, self.clock_ms, signature)
+            page = self.service.page(patient.id, part, len(found), key.public, signed)
+            kind = list[DataItem] if part == "data" else list[ProvedDisclosure]
+            found += msgspec.msgpack.decode(boxes.open_sealed(key, page.sealed), type=kind)
+            more = page.more
+        return found
+
+
+@pytest.fixture
+def node(database):
+    return Node(database)
+
+
+def test_disclosures_are_numbered_for_each_patient_and_share_the_log_of_reads(node, monkeypatch):
+    monkeypatch.setattr(service, "DISCLOSURES_PER_PAGE_MAX", 2)
+    assert node.disclose(sale(1), [PAUL.id]) == 1
+    node.read()
+    assert [node.disclose(sale(number), [PETRA.id, PAUL.id]) for number in (1, 2, 2, 3)] == [1, 2, 0, 2]
+    node.start()
+    node.log.check(lambda sequence: False)
+    assert (node.log.damage, node.log.count) == ("", 7)
+    found = node.ask("disclosures")
+    assert [(one.entry.number, one.disclosure) for one in found] == [(one, sale(one)) for one in (1, 2, 3)]
+    assert all(one.logged.entry.entry == one.entry.digest for one in found)
+    assert not any(PAUL.id in value or NORTH.id in value for _, value in node.store.iterate(b""))
+
+
+def test_an_entry_whose_leaf_is_lost_is_still_listed(node):
+    node.disclose(sale(1), [PETRA.id])
+    node.store = MemoryKV()
+    node.start()
+    node.disclose(sale(2), [PETRA.id])
+    assert [(one.disclosure, one.logged is None) for one in node.ask("disclosures")] == [
+        (sale(1), True),
+        (sale(2), False),
+    ]
+
+
+def test_only_the_institution_logs_and_only_the_patient_asks(node):
+    with pytest.raises(Refused, match=r"identity\."):
+        node.disclose(sale(1), [PETRA.id], signer=NORTH)
+    for signer in (PAUL, SOUTH):
+        with pytest.raises(Refused, match=r"identity\."):
+            node.ask("data", signer=signer)
+    assert node.ask("disclosures") == []
+
+
+def test_the_hooks_report_only_the_patients_data_and_no_code(node, monkeypatch):
+    monkeypatch.setattr(service, "PAGE_BYTES", 1)
+    slip = prescription.slips.new()
+    with node.database.write() as transaction:
+        seen = msgspec.structs.replace(prescription.CLAIMED, pharmacy=NORTH.id.hex())
+        prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code, seen=seen), PETRA.id)
+        AnswerTables(transaction).keep_values(b"\x01", {PETRA.id: {"weight": 70}, PAUL.id: {"weight": 80}})
+        LogTables(transaction, b"log").add_invitation(Asked(b"\x02", b"\x03", b"sealed", [PETRA.id]))
+    medication, values, invitation = node.ask("data")
+    assert medication.value["medicine"] == "Methadone"
+    assert slip.code not in str(medication)
+    assert values == DataItem("questions", "values", {"table": "01", "values": {"weight": 70}})
+    assert invitation == DataItem("trials", "invitations", {"invitation": "02", "call": "03"})
+    assert [one.value["values"] for one in node.ask("data", PAUL)] == [{"weight": 80}]
+    (shown,) = node.ask("disclosures")
+    assert (shown.disclosure.application, shown.disclosure.recipient, shown.entry) == (
+        "prescription",
+        NORTH.id,
+        None,
+    )
