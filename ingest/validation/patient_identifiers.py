@@ -206,9 +206,9 @@ def says_who(
     ]
     # Release ef180154 gave one system to all HL7 v2 authorities whose names differ only outside ASCII.
     released += [
-        LegacyKey(_key("identifier", normalise_system(former), normalise_number(one["value"])))
+        LegacyKey(_key("identifier", normalise_system(spelling), normalise_number(one["value"])))
         for one in counted
-        if (former := former_authority(one["system"])) != one["system"]
+        if (spelling := former_authority(one["system"])) != one["system"]
     ]
     # The resource id was the legacy key only for patients without identifiers, so it is weak evidence otherwise.
     address = LegacyKey(released_key({"id": patient.get("id")}, full_url), nobody=bool(counted or others))
