@@ -252,7 +252,8 @@ async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) 
         await cluster.stop_node(AWAY)
         verdict, _ = await erasing.request(owner, "consent-withdrawn")
         named = [cluster.institution(one).identity for one in HOLDERS]
-        assert (verdict.outcome, verdict.kept, verdict.holders) == ("carried-out", [], sorted(named))
+        members = sorted([*named, cluster.institution(READER).identity])
+        assert (verdict.outcome, verdict.kept, verdict.holders) == ("carried-out", [], members)
         one, _ = await erasing.request(
             cluster.session(0, half.patient), "objected", record_ids=half.imported.records[:1]
         )
@@ -313,7 +314,7 @@ async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) 
 
         # --- what was proved stays proved
         final = await prove(owner, verdict.erasure, cluster)
-        assert (final.complete, sorted(final.attested)) == (True, sorted(named))
+        assert (final.complete, sorted(final.attested)) == (True, members)
         for receipt in receipts:
             assert verify_receipt(receipt, cluster.genesis).kind == "verdict"
         height = await cluster.height(READER)
