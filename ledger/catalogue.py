@@ -1288,7 +1288,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the folder, its permissions and the free space, and try again.",
         ),
         "wallet.weak_passphrase": _entry(
-            "The passphrase is too short or too long.",
+            "The passphrase is too short, too long or too common.",
             "Use at least eight characters; a sentence of several words is best.",
         ),
         "wallet.wrong_passphrase": _entry(

@@ -237,16 +237,25 @@ def passphrase(
 ) -> str:
     """Read a passphrase from the file, else from the environment, else from a terminal prompt.
 
+    Pass `confirm` for a new passphrase. A prompt then asks for it twice, and a common one is refused.
+
     Raises:
-        Refused: `cli.no_passphrase` if a prompt is needed and standard input is not a terminal.
+        Refused: `cli.no_passphrase` if a prompt is needed and standard input is not a terminal, or
+            `wallet.weak_passphrase`.
     """
     found = optional_passphrase(file, variable)
-    if found is not None:
-        return found
-    if not sys.stdin.isatty():
-        raise Refused("cli.no_passphrase", f"for {what}")
-    _before_asking.get()()
-    return str(typer.prompt(f"Passphrase for {what}", hide_input=True, confirmation_prompt=confirm, err=True))
+    if found is None:
+        if not sys.stdin.isatty():
+            raise Refused("cli.no_passphrase", f"for {what}")
+        _before_asking.get()()
+        found = str(
+            typer.prompt(f"Passphrase for {what}", hide_input=True, confirmation_prompt=confirm, err=True)
+        )
+    if confirm:
+        from consilium.client.wallet.common_passphrases import require_uncommon
+
+        require_uncommon(found, what)
+    return found
 
 
 def optional_passphrase(file: Path | None, variable: str = PASSPHRASE_VARIABLE) -> str | None:

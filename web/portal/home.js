@@ -10,6 +10,7 @@ import { Refused, require } from "../client/refused.js";
 import { loadSodium, sodium } from "../client/sodium.js";
 import { Wallet } from "../client/wallet.js";
 import { toHex } from "../msgpack.js";
+import { uncommon } from "./common-passphrases.ts";
 import * as passkeys from "./passkeys.js";
 import * as store from "./store.js";
 import { task } from "./parts/work.js";
@@ -164,7 +165,7 @@ export class Home {
 
   /** @param {string} passphrase */
   async changePassphrase(passphrase) {
-    const lock = await passphraseLock(this.#secret, passphrase);
+    const lock = await passphraseLock(this.#secret, uncommon(passphrase));
     await this.#change(({ locks }) => ({ locks: [lock, ...locks.filter((one) => one.kind !== "passphrase")] }));
   }
 

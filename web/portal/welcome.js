@@ -6,6 +6,7 @@ import { loadSodium, sodium } from "../client/sodium.js";
 import { Wallet } from "../client/wallet.js";
 import { readGenesis } from "../receipt.js";
 import { toHex } from "../msgpack.js";
+import { uncommon } from "./common-passphrases.ts";
 import { Home, PASSPHRASE_CHARS_MIN, fromFile, wallets } from "./home.js";
 import "./oversight/ways-in.js";
 import { endpoint, goToLogin } from "./shift/login.js";
@@ -199,7 +200,7 @@ class Welcome extends Part {
       <p class="lead">${t("welcome.make.lead")}</p>
       <form @submit=${this.#submit(async (given) => {
         const wallet = await Wallet.create(given.get("name").trim(), "patient");
-        this.made = { home: await this.#kept(wallet, given.get("passphrase")), words: await wallet.words() };
+        this.made = { home: await this.#kept(wallet, uncommon(given.get("passphrase"))), words: await wallet.words() };
         this.#to("words");
       })}>
         <label>${t("welcome.name")}<input name="name" autocomplete="given-name" maxlength="64" required autofocus></label>
@@ -238,7 +239,7 @@ class Welcome extends Part {
       <p class="lead">${t("welcome.restore.lead")}</p>
       <form @submit=${this.#submit(async (given) => {
         const wallet = await Wallet.fromWords(given.get("words"), given.get("name").trim(), "patient");
-        await this.#enter(await this.#kept(wallet, given.get("passphrase")));
+        await this.#enter(await this.#kept(wallet, uncommon(given.get("passphrase"))));
       })}>
         <label>${t("welcome.restore.words")}<textarea name="words" rows="4" autocapitalize="none" autocomplete="off" spellcheck="false" required autofocus></textarea></label>
         <label>${t("welcome.name")}<input name="name" autocomplete="given-name" maxlength="64" required></label>

@@ -16,6 +16,7 @@ from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.cli.main import app
 from consilium.cli.node.commands import status_rows, summary
 from consilium.client.rpc import failover
+from consilium.client.wallet import Wallet, save
 from consilium.config.loader import load_config
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
@@ -68,6 +69,15 @@ def test_a_wallet_is_made_and_shown() -> None:
     assert Path("ada.wallet").stat().st_mode & 0o777 == 0o600
     people = CliRunner().invoke(app, ["keys", "show", "ada.wallet"])
     assert made["did"] in people.stdout
+
+
+def test_a_common_passphrase_cannot_be_chosen_and_still_opens_a_wallet(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv(PASSPHRASE_VARIABLE, "password")
+    assert refused("keys", "create", "--out", "ada.wallet") == "wallet.weak_passphrase"
+    save(Wallet.create("Ada", "patient"), Path("ada.wallet"), "password")
+    assert run("keys", "show", "ada.wallet")["label"] == "Ada"
 
 
 def test_a_wallet_is_never_overwritten() -> None:

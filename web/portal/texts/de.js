@@ -492,7 +492,7 @@ export default {
   "refused.guest.unknown": "Diesen Link kennt hier niemand. Öffnen Sie ihn noch einmal aus der Nachricht: Ein falscher Buchstabe genügt. Oder bitten Sie um einen neuen.",
   "refused.wallet.wrong_passphrase": "Das ist nicht das Passwort. Es hat sich nichts geändert: Versuchen Sie es noch einmal.",
   "refused.wallet.bad_words": "Das sind nicht die 24 Wörter eines Schlüsselbunds: Eines fehlt, ist falsch geschrieben oder steht woanders. Vergleichen Sie sie mit Ihrem Blatt.",
-  "refused.wallet.weak_passphrase": "Wählen Sie ein längeres Passwort: mindestens acht Zeichen.",
+  "refused.wallet.weak_passphrase": "Wählen Sie ein anderes Passwort: mindestens acht Zeichen und kein gängiges wie „Passwort“.",
   "refused.wallet.damaged": "Das ist keine Schlüsselbund-Datei, oder sie ist beschädigt. Wählen Sie eine andere Kopie.",
   "refused.rpc.unreachable": "Es kommt keine Antwort. Prüfen Sie Ihre Verbindung und die Adresse, und versuchen Sie es noch einmal.",
   "refused.genesis.wrong_network": "Ihr Schlüsselbund gehört zu einem anderen Netzwerk als diese Seite. Es hat sich nichts geändert: Öffnen Sie ihn dort, wo Sie ihn angelegt haben.",

@@ -492,7 +492,7 @@ export default {
   "refused.guest.unknown": "This link is not recognised. It may be mistyped, so open it again from the message, or ask the sender for another one.",
   "refused.wallet.wrong_passphrase": "This is not the passphrase. Nothing was changed: try again.",
   "refused.wallet.bad_words": "These are not the 24 words of a wallet: one is missing, misspelt or in another place. Compare them with your sheet.",
-  "refused.wallet.weak_passphrase": "Choose a longer passphrase: eight characters at least.",
+  "refused.wallet.weak_passphrase": "Choose another passphrase: at least eight characters, and not a common one such as “password”.",
   "refused.wallet.damaged": "This is not a wallet file, or it is damaged. Choose another copy.",
   "refused.rpc.unreachable": "There is no answer. Check your connection and the address, then try again.",
   "refused.genesis.wrong_network": "Your wallet belongs to another network than this page. Nothing was changed: open it where you made it.",

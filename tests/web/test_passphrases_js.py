@@ -1,0 +1,34 @@
+"""The commands and the portal refuse the same common passphrases."""
+
+import json
+
+from consilium.client.wallet.common_passphrases import RUNS, WORDS, is_common
+
+COMMON = [
+    "password",
+    "Password123!",
+    "P@ssw0rd",
+    "pass word",
+    "12345678",
+    "987654321",
+    "qwertyuiop",
+    "aaaaaaaa",
+]
+COMMON += ["abcabcabc", "iloveyou", "Passwort2026", "testtest", "1q2w3e4r"]
+UNCOMMON = [
+    "a sentence of several words",
+    "my password is a long one",
+    "Grüße aus Köln",
+    "83920174",
+    "密码很长很难猜到了",
+]
+
+
+def test_both_implementations_agree(run_node):
+    expected = [one in COMMON for one in COMMON + UNCOMMON]
+    assert [is_common(one) for one in COMMON + UNCOMMON] == expected
+    assert json.loads(run_node("passphrases.mjs", given=json.dumps(COMMON + UNCOMMON))) == [
+        WORDS,
+        RUNS,
+        expected,
+    ]
