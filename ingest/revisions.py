@@ -20,11 +20,11 @@ from consilium.client.crypto.envelope import LABELS_MAX, HeaderFields
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.charts import moving
 from consilium.client.operations.charts.accounting_export import instant
+from consilium.client.operations.network.continuations import counterpart, next_chain
 from consilium.client.operations.network.history import RecordLine, in_parts
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
-from consilium.client.wallet.derived_ids import own_id
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
 from consilium.contracts.records import records
 from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
@@ -52,11 +52,6 @@ class _Predecessor(NamedTuple):
     is_general: bool
     number: int
 
-    @property
-    def is_full(self) -> bool:
-        """Whether the record can have no further version."""
-        return self.number >= VERSIONS_MAX
-
 
 class RevisionResolver:
     """Resolves the revisions that the institution of `session` makes to its own records."""
@@ -81,30 +76,39 @@ class RevisionResolver:
             current = await in_parts(pairs, lambda pair: self._predecessor(patient, pair[1]))
         before = {new: one for (new, _), one in zip(pairs, current, strict=True) if one is not None}
         erased = found.corrected.keys() - before.keys()
+        for new in (one for one in found.noted if one.record in erased):
+            if await self._session.state(records.RECORDS, found.corrected[new.record]) is None:
+                erased.remove(new.record)  # The ledger rejected the previous version, so this is the first.
         found.observed += [one._replace(record=b"") for one in found.withdrawn if one.record in erased]
         found.erased += found.drop(erased)
-        found.corrected = {new: one.identifier for new, one in before.items() if not one.is_full}
+        found.corrected = {new: one.identifier for new, one in before.items()}
         for position, (payload, new) in enumerate(zip(found.payloads, found.noted, strict=True)):
             if new.record in before:
                 found.payloads[position] = await self._protected(payload, new, before[new.record], class_map)
         for copy in found.copies:
             await self._copy(patient, copy, _categories(before[copy.new.record], class_map), found)
-        for new in [one for one in found.noted if one.record in before and base_in(one.reference) is None]:
-            if before[new.record].number == VERSIONS_MAX - 1:
-                self._continue_in_new_record(patient, new, before[new.record], found, class_map)
         for final in found.withdrawn:
             old = before[final.record]
-            last = self._final_version(patient, final, _categories(old, class_map))
-            if last is not None and not old.is_full:
+            is_deleted = base_in(final.reference) is not None
+            last = self._final_version(patient, final, _categories(old, class_map), is_deleted=is_deleted)
+            if last is not None:
                 found.payloads.append(last)
                 found.noted.append(final)
                 continue
-            found.corrected.pop(final.record, None)
+            del found.corrected[final.record]
             if erase is None:
                 found.unwithdrawn += 1
             else:
                 await erase(patient, [old.identifier])
                 found.observed.append(final._replace(record=old.identifier, withdrawal=Withdrawal.ERASED))
+        for new in [one for one in found.noted if one.record in found.corrected]:
+            old = before[new.record]
+            if old.number == VERSIONS_MAX - 1:
+                self._add_placeholder(patient, new, _categories(old, class_map), found)
+            elif old.number == VERSIONS_MAX:
+                # `records correct` or an earlier release has used the last place, so only the id links the chains.
+                del found.corrected[new.record]
+                found.rename(new.record, counterpart(old.identifier))
 
     async def _copy(
         self, patient: bytes, copy: RecordCopy, classes: tuple[int, ...], found: DeduplicationResult
@@ -125,20 +129,15 @@ class RevisionResolver:
         found.payloads.append(Payload(raw, own.header, classes, new.record))
         found.noted.append(Fingerprinter(self._session.wallet.root, patient).rewritten(new, own.header, raw))
 
-    def _continue_in_new_record(
-        self,
-        patient: bytes,
-        new: RecordFingerprint,
-        old: _Predecessor,
-        found: DeduplicationResult,
-        class_map: ClassMap | None,
+    def _add_placeholder(
+        self, patient: bytes, new: RecordFingerprint, classes: tuple[int, ...], found: DeduplicationResult
     ) -> None:
-        """Use a record's last possible version to withdraw it, because nothing could replace that version."""
-        identifier = own_id(self._session.wallet, "last version of a record", new.record)
+        """End a chain of versions with a placeholder, so that the new version starts the next chain."""
+        identifier = counterpart(new.record)
         final = RecordFingerprint(
             identifier, identifier, b"", b"", 0, b"", new.kind, withdrawal=Withdrawal.WITHDRAWN
         )
-        if (last := self._final_version(patient, final, _categories(old, class_map))) is not None:
+        if (last := self._final_version(patient, final, classes, is_deleted=True)) is not None:
             found.corrected[identifier] = found.corrected.pop(new.record)
             found.payloads.append(last)
             found.noted.append(final)
@@ -183,11 +182,11 @@ class RevisionResolver:
         return replace(payload, classes=classes, header=header)
 
     def _final_version(
-        self, patient: bytes, final: RecordFingerprint, classes: tuple[int, ...]
+        self, patient: bytes, final: RecordFingerprint, classes: tuple[int, ...], *, is_deleted: bool
     ) -> Payload | None:
         """Return the version that withdraws a record, or None if its type has no entered-in-error status."""
         labels = self._labels(set(classes))
-        raw = withdrawn(final.kind, patient, labels, is_deleted=base_in(final.reference) is not None)
+        raw = withdrawn(final.kind, patient, labels, is_deleted=is_deleted)
         if raw is None:
             return None
         if final.updated_ms:
@@ -224,8 +223,11 @@ def _categories(old: _Predecessor, class_map: ClassMap | None) -> tuple[int, ...
 
 def _current(patient: bytes, identifier: bytes, state: StateReader) -> _Predecessor | bytes | None:
     """Return a record's newest version, or only its id if it is erased, or None if it is not the patient's."""
-    while (version := VERSIONS.get(state, identifier)) is not None and version.later is not None:
-        identifier = version.later
+    seen = {identifier}
+    while (version := VERSIONS.get(state, identifier)) is not None:
+        if (following := version.later or next_chain(state, identifier, seen)) is None:
+            break
+        seen.add(identifier := following)
     record = records.RECORDS.get(state, identifier)
     if record is None or records.patient_of(state, record) != patient:
         return None

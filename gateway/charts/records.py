@@ -143,6 +143,7 @@ class ChartReader:
                 if one.record not in early
             ]
         shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
+        shown = [one for one in shown if not one.is_placeholder]
         visible = {one.record for one in shown if not (one.author == institution and scope.denies(one))}
         known = [one for one in (before.read if before is not None else ()) if one[0].record in visible]
         denied = frozenset() if before is None else before.denied & visible

@@ -128,6 +128,16 @@ class DeduplicationResult:
         self.corrected = {new: old for new, old in self.corrected.items() if new not in identifiers}
         return count - len(self.payloads)
 
+    def rename(self, assigned: bytes, record: bytes) -> None:
+        """Give a payload another ledger id."""
+        self.payloads = [
+            replace(one, record=record) if one.record == assigned else one for one in self.payloads
+        ]
+        self.noted = [one._replace(record=record) if one.record == assigned else one for one in self.noted]
+        self.history[record] = self.history.pop(assigned, [])
+        self.same = {new: record if known == assigned else known for new, known in self.same.items()}
+        self.same[assigned] = record
+
     @property
     def notes(self) -> tuple[str, ...]:
         """Warnings for the operator."""

@@ -22,6 +22,10 @@ export async function chartOf(session, patient = session.identity) {
   const told = { lines: new Map(), places: new Map(), complete: new Set(), written: new Map(), later: new Map(), erased: [] };
   for await (const event of eventsOfAll(session.rpc, { kinds: KINDS, subject: patient })) note(told, event);
   const lines = [...told.lines.values()].filter((one) => told.complete.has(placeOf(one.author, one.bundle)));
+  const readable = lines.filter((one) => !told.erased.some((erasure) => covers(erasure, one)));
+  for (const [last, first] of chainLinks(told.later, new Map(readable.map((one) => [one.record, one.author])))) {
+    told.later.set(last, first);
+  }
   return lines.map((one) => {
     const written = told.written.get(placeOf(one.author, one.bundle)) ?? null;
     const isErased = told.erased.some((erasure) => covers(erasure, one));
@@ -53,6 +57,29 @@ export function standing(lines, compartments = null) {
   const isWithin = ({ compartment, also }) => !compartments || [compartment, ...also].every((one) => one in compartments);
   const left = [...shown.values()].filter((one) => !isCorrected(one) && isWithin(one));
   return [0, 1].flatMap((part) => left.filter((one) => one.part === part)).map((one) => one.record);
+}
+
+const VERSIONS_MAX = 32;
+const MASK = 0x6e6578742d76657273696f6e2d696473n; // "next-version-ids"
+const counterpart = (record) => (BigInt(`0x${record}`) ^ MASK).toString(16).padStart(32, "0");
+
+/** Links each full chain of versions to the record that continues it, as `client/operations/network/continuations.py` does. */
+function chainLinks(later, authors) {
+  const corrections = new Set(later.values());
+  const lasts = new Map();
+  for (const first of [...later.keys()].filter((one) => !corrections.has(one))) {
+    const chain = [first];
+    while (later.has(chain.at(-1))) chain.push(later.get(chain.at(-1)));
+    if (chain.length === VERSIONS_MAX) lasts.set(first, chain.at(-1));
+  }
+  const continuing = new Set([...lasts.values()].map(counterpart));
+  const links = new Map();
+  for (const first of [...lasts.keys()].filter((one) => !continuing.has(one))) {
+    for (let last = lasts.get(first); last && !corrections.has(counterpart(last)); last = lasts.get(counterpart(last))) {
+      if (authors.has(last) && authors.get(counterpart(last)) === authors.get(last)) links.set(last, counterpart(last));
+    }
+  }
+  return links;
 }
 
 const placeOf = (author, bundle) => `${author}/${bundle}`;

@@ -6,7 +6,7 @@ Events come from the node unverified. Use a receipt if proof is needed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
@@ -15,6 +15,7 @@ import msgspec
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.events import EventCursor, events_of as events_of
+from consilium.client.operations.network.continuations import chain_links
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.contracts.access import (
     accounting,
@@ -56,7 +57,8 @@ class RecordLine:
     its compartment or with the patient. `kept` means that the author's legal hold retained it when the patient was
     erased; it then cannot be read. `written` is the basis for writing it, or None if the network did not yet
     require one or the bundle is incomplete. `later` is the record that corrects it, if any. `also` lists the
-    compartments of its further categories.
+    compartments of its further categories. `is_placeholder` means that it is no version of its own, and only joins
+    the version before it to `later`.
     """
 
     record: bytes
@@ -73,6 +75,7 @@ class RecordLine:
     written: writing.Written | None = None
     later: bytes | None = None
     also: tuple[bytes, ...] = ()
+    is_placeholder: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,7 +305,26 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
         )
         for line in lines
     ]
+    if len(later) >= corrections.VERSIONS_MAX - 1:
+        found = _with_chains_joined(found, later, of_patient)
     return sorted(found, key=lambda line: writing.confirmation_rank(line.written))
+
+
+def _with_chains_joined(
+    lines: Sequence[RecordLine], later: Mapping[bytes, bytes], of_patient: Mapping[bytes, Sequence[bytes]]
+) -> list[RecordLine]:
+    """Link each full chain of versions to the record that continues it."""
+    by_id = {one.record: one for one in lines}
+    owners = {
+        record: (patient, by_id[record].author)
+        for patient, theirs in of_patient.items()
+        for record in theirs
+        if by_id[record].visible
+    }
+    for last, first in chain_links(later, owners).items():
+        is_placeholder = by_id[last].bundle == by_id[first].bundle
+        by_id[last] = replace(by_id[last], later=first, is_placeholder=is_placeholder)
+    return list(by_id.values())
 
 
 def _note_reason(event: Event, reasons: dict[tuple[bytes, bytes], writing.Written]) -> None:

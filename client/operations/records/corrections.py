@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.network.continuations import next_chain
 from consilium.client.operations.network.history import RecordLine, in_parts
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.operations.records.readers import ReadBy, readers_of
@@ -148,6 +149,8 @@ def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -
 def _newest(state: StateReader, record: bytes) -> bytes:
     """Return a record's newest visible version with the same or a better confirmation rank."""
     versions = corrections.versions_of(state, record)
+    while (following := next_chain(state, versions[-1], versions)) is not None:
+        versions += corrections.versions_of(state, following)
     if versions[-1] == record:
         return record
     own = _apart(state, record)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
 from typing import Final
 
-from consilium.client.operations.network.history import accesses_of, events_of
+import msgspec
+
+from consilium.client.operations.network.continuations import chain_from, counterpart
+from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.records.erasure_certificate import (
     CERTIFICATE_VERSION,
     FIRST_VERSION,
@@ -25,6 +29,7 @@ from consilium.contracts.records import (
     tombstones,
 )
 from consilium.contracts.registry import operation
+from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
@@ -46,6 +51,9 @@ async def request(
     identifier: bytes | None = None,
 ) -> tuple[erasure_types.ErasureVerdict, Committed]:
     """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
+
+    The erasure of a record covers all its versions. If they fill several chains on the ledger, each further chain
+    gets an erasure of its own, which `contest` and `carry_out` include.
 
     Args:
         session: The requester's session.
@@ -78,7 +86,38 @@ async def request(
         epoch=epoch,
         basis=basis,
     )
+    for further, first in (await _further_chains(session, body.erasure, body.patient, body.records)).items():
+        if await session.state(erasure_types.ERASURES, further) is None:
+            part = msgspec.structs.replace(body, erasure=further, records=[first])
+            await session.submit([operation("erasure.request", part)])
     return _verdict(await session.submit([operation("erasure.request", body)], certified=True))
+
+
+async def _further_chains(
+    session: Session, erasure: bytes, patient: bytes, named: Sequence[bytes] | None
+) -> dict[bytes, bytes]:
+    """Return an erasure id and a record for each chain of the records' versions that contains none of `named`."""
+    if not named or not any(await session.states(VERSIONS, [*named, *map(counterpart, named)])):
+        return {}
+    later = {one.record: one.later for one in await records_of(session.rpc, patient) if one.later}
+    found: dict[bytes, bytes] = {}
+    for oldest in sorted(later.keys() - set(later.values())):
+        versions = chain_from(oldest, later)
+        chains = [versions[start : start + VERSIONS_MAX] for start in range(0, len(versions), VERSIONS_MAX)]
+        others = [chain[0] for chain in chains if set(named).isdisjoint(chain)]
+        if len(others) < len(chains):
+            found |= {hashlib.sha256(erasure + one).digest()[: len(erasure)]: one for one in others}
+    return found
+
+
+async def _further_pending(session: Session, erasure: bytes) -> list[bytes]:
+    """Return the pending erasures that `request` has added to this one."""
+    known = await session.state(erasure_types.ERASURES, erasure)
+    further = (
+        [] if known is None else list(await _further_chains(session, erasure, known.patient, known.records))
+    )
+    found = await session.states(erasure_types.ERASURES, further) if further else []
+    return [one for one, part in zip(further, found, strict=True) if part and part.outcome == "pending"]
 
 
 async def contest(session: Session, erasure: bytes) -> Committed:
@@ -93,6 +132,8 @@ async def contest(session: Session, erasure: bytes) -> Committed:
     Raises:
         Refused: `erasure.unknown`, `erasure.not_pending`, `erasure.not_yours`, and as `Session.submit`.
     """
+    for further in await _further_pending(session, erasure):
+        await session.submit([operation("erasure.contest", erasure_types.ContestErasure(further))])
     return await session.submit([operation("erasure.contest", erasure_types.ContestErasure(erasure))])
 
 
@@ -108,6 +149,8 @@ async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.Era
     Raises:
         Refused: `erasure.not_yours`, `erasure.contestable`, `erasure.too_large`, and as `Session.submit`.
     """
+    for further in await _further_pending(session, erasure):
+        await session.submit([operation("erasure.carry_out", erasure_types.CarryOutErasure(further))])
     body = erasure_types.CarryOutErasure(erasure)
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
 
