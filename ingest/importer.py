@@ -3,16 +3,18 @@
     done = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
 
 This API is for programs that know the patient and hold their wallet, so it does not match patients. It recognises
-duplicates and versions as `consilium records import` does, but it reads the institution's records in the chart instead
-of a journal. Both enrol patients through `ingest.enrolment`.
+duplicates and versions as `consilium records import` does, but without `node` it reads the institution's records in the
+chart instead of a journal. Both enrol patients through `ingest.enrolment`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, fields, replace
+from pathlib import Path
 
 from consilium.client.custody import institutions
 from consilium.client.events import wait_until_visible
@@ -27,7 +29,7 @@ from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
 from consilium.ingest.matching.deduplication import DeduplicationResult, RecordDeduplicator
-from consilium.ingest.matching.fingerprints import Fingerprinter
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
 from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.payloads import Prepared, prepare
@@ -74,6 +76,7 @@ async def import_bundle(
     classification: bytes | None = None,
     earlier: Mapping[str, tuple[int, ...]] | None = None,
     again: bool = False,
+    node: Path | None = None,
 ) -> Recorded:
     """Import one patient's FHIR data as the session's institution.
 
@@ -90,13 +93,15 @@ async def import_bundle(
         classification: The contents of the institution's `classification_file`.
         earlier: `sensitive` from the patient's earlier imports.
         again: Record every entry as new, without reading the chart for duplicates and earlier versions.
+        node: The folder of the institution's node. Pass it if other sources write to the same chart. The import then
+            takes turns with them, and skips resources that they have already deleted.
 
     Returns:
         The recorded entries and their categories.
 
     Raises:
         Refused: `bundle.*` or `classification.bad_table` before anything is recorded, `records.unknown_compartment`
-            for a new patient without `save`, `records.other_custodian`, or a ledger error.
+            for a new patient without `save`, `records.other_custodian`, `database.*`, or a ledger error.
     """
     table = network_table() if classification is None else extended_table(classification)
     left_out = Problems()
@@ -115,24 +120,24 @@ async def import_bundle(
     class_map = await records.class_map_from(session, patient)
     payloads = [replace(one, record=new_id()) for one in prepared.payloads]
     found = DeduplicationResult(payloads=list(payloads))
-    if not again and (lines := await own_lines(session, patient.identity)):
-        await wait_until_visible(session.rpc)
-        index = RecordIndex(one for _, one in await fingerprint_records(session, patient.identity, lines, {}))
-        deduplicator = RecordDeduplicator(Fingerprinter(session.wallet.root, patient.identity), index)
-        found = await asyncio.to_thread(deduplicator.sort, payloads, parsed.entries)
-        await RevisionResolver(session, table).resolve(patient.identity, found, class_map, None)
-    links = found.corrected if found.corrected and await corrections.can_correct(session) else {}
-    if found.payloads:
-        imported = await records.import_records(
-            session,
-            patient.identity,
-            found.payloads,
-            class_map=class_map,
-            vaults=[one for one in custodians if one.has_token and one is not session.rpc],
-            closing=lambda: corrections.correction_operations(session, links),
-        )
-    else:
-        imported = await records.empty_import(session, patient.identity)
+    async with _known_records(session, patient.identity, node, again=again) as known:
+        if known and not again:
+            marks = Fingerprinter(session.wallet.root, patient.identity)
+            deduplicator = RecordDeduplicator(marks, await asyncio.to_thread(RecordIndex, known))
+            found = await asyncio.to_thread(deduplicator.sort, payloads, parsed.entries)
+            await RevisionResolver(session, table).resolve(patient.identity, found, class_map, None)
+        links = found.corrected if found.corrected and await corrections.can_correct(session) else {}
+        if found.payloads:
+            imported = await records.import_records(
+                session,
+                patient.identity,
+                found.payloads,
+                class_map=class_map,
+                vaults=[one for one in custodians if one.has_token and one is not session.rpc],
+                closing=lambda: corrections.correction_operations(session, links),
+            )
+        else:
+            imported = await records.empty_import(session, patient.identity)
     classes = {one.record: one.classes for one in (*payloads, *found.payloads)}
     whole = await _with_skipped(session, imported, [one.record or b"" for one in payloads], found.same)
     return Recorded(
@@ -144,6 +149,23 @@ async def import_bundle(
         skipped=found.known + found.older + found.erased,
         corrected=len(links),
     )
+
+
+@asynccontextmanager
+async def _known_records(
+    session: Session, patient: bytes, node: Path | None, *, again: bool
+) -> AsyncIterator[list[RecordFingerprint]]:
+    """Yield the fingerprints of the institution's records in a chart. With `node`, hold the chart meanwhile."""
+    if node is not None:
+        from consilium.ingest.shared_chart import leased_chart  # Only this case needs the database layer.
+
+        async with leased_chart(session, node, patient) as known:
+            yield known
+    elif not again and (lines := await own_lines(session, patient)):
+        await wait_until_visible(session.rpc)
+        yield [one for _, one in await fingerprint_records(session, patient, lines, {})]
+    else:
+        yield []
 
 
 async def _with_skipped(

@@ -282,6 +282,7 @@ class Intake:
         recorder: The session of a practitioner who signs the records on the institution's behalf.
         welcomed: A cache of patients whose accounts are already set up, for long-running importers.
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
+        lease: Keeps other writers out of a patient's chart while a file changes it (`ingest.queue.import_leases`).
     """
 
     def __init__(
@@ -300,12 +301,14 @@ class Intake:
         recorder: Session | None = None,
         welcomed: dict[bytes, ClassMap] | None = None,
         reconciled: dict[bytes, Cursor] | None = None,
+        lease: Callable[[bytes], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
     ) -> None:
         self._rpc = rpc
         self._genesis = genesis
         self._session = Session(rpc, genesis, institution)
         self._reconciled = {} if reconciled is None else reconciled
         self._welcomed = welcomed
+        self._lease = lease
         self._accounts = accounts
         self._journal = journal
         self._others = dict(others or {})
@@ -402,10 +405,28 @@ class Intake:
         bundle and leaves the partial one unreferenced. `require_new` reports whether the failed import completed.
 
         Raises:
-            Refused: `records.other_custodian`, a ledger error, or as `PatientMatcher.owner`.
+            Refused: `records.other_custodian`, `database.locked`, a ledger error, or as `PatientMatcher.owner`.
         """
         owner = await asyncio.to_thread(self._whose.owner, file)
         patient, wallet = await self._account(owner)
+        if run is not None:  # The queue has its own lease.
+            return await self._take(file, owner, patient, wallet, progress, again=again, run=run)
+        async with self._lease(patient):
+            # The previous holder of the lease may have enrolled the patient, which changes their wallet.
+            patient, wallet = await self._account(owner)
+            return await self._take(file, owner, patient, wallet, progress, again=again, run=None)
+
+    async def _take(
+        self,
+        file: ValidatedFile,
+        owner: MatchedPatient,
+        patient: bytes,
+        wallet: Wallet | None,
+        progress: Callable[[int, int], None],
+        *,
+        again: bool,
+        run: QueuedRun | None,
+    ) -> FileImportResult:
         if patient not in self._reconciled:
             await forget_discarded(self._session, self._journal, patient)
         corrected = await self._writer.correct(patient)
@@ -525,13 +546,14 @@ class Intake:
 
     async def _withdraw(self, patient: bytes, deletions: Sequence[Deletion]) -> None:
         """Withdraw resources from a chart whose wallet may not be at hand."""
-        index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
-        found = self._deduplicator(patient, index).sort((), (), deletions)
-        await self._revisions.resolve(patient, found, None, None)
-        if found.payloads:
-            await self._writer.anchor(patient, secrets.token_bytes(32), found, None)
-        else:
-            await asyncio.to_thread(self._writer.observe, patient, found)
+        async with self._lease(patient):
+            index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
+            found = self._deduplicator(patient, index).sort((), (), deletions)
+            await self._revisions.resolve(patient, found, None, None)
+            if found.payloads:
+                await self._writer.anchor(patient, secrets.token_bytes(32), found, None)
+            else:
+                await asyncio.to_thread(self._writer.observe, patient, found)
 
     async def _prepare_account(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> ClassMap:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category

@@ -47,6 +47,7 @@ from consilium.ingest.intake import (
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
+from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.readers.input_files import Part
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
@@ -124,6 +125,7 @@ async def import_files(
             vaults=[one.rpc for one in others if one.takes_envelopes],
             systems=() if node.config is None else node.config.intake.record_number_systems,
             word=word,
+            lease=partial(import_lease, journal.database),
             table=table_of(node.config),
             recorder=None if recorder is None else await _recording(rpc, genesis, recorder, institution),
         )

@@ -333,6 +333,7 @@ class Inbox:
         patient = self.database.patient_ref(person)
         with self.database.write() as transaction:
             self.leases.require(transaction, patient)
+            self.leases.require_no_import(transaction, patient)
             values = {"of": patient, "numbers": list(numbers), "group_id": group}
             transaction.execute(PARTS.update().where(_ARE_THESE), values)
 

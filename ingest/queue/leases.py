@@ -17,7 +17,7 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
-from consilium.ingest.queue.tables import LEASES
+from consilium.ingest.queue.tables import IMPORT_LEASES, LEASES
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
@@ -26,8 +26,12 @@ RENEW_EVERY_S: Final = 2.0
 HOLDER_BYTES: Final = 16
 
 _NOW, _HOLDER = sa.bindparam("now_ms", type_=sa.BigInteger), sa.bindparam("me", type_=sa.LargeBinary)
-_IS_AVAILABLE: Final = (LEASES.c.due_ms <= _NOW) & (
-    (LEASES.c.holder == _HOLDER) | (LEASES.c.until_ms <= _NOW)
+_IMPORTING: Final = sa.select(IMPORT_LEASES.c.patient).where(IMPORT_LEASES.c.until_ms > _NOW)
+_IMPORT: Final = _IMPORTING.where(IMPORT_LEASES.c.patient == sa.bindparam("of"))
+_IS_AVAILABLE: Final = (
+    (LEASES.c.due_ms <= _NOW)
+    & ((LEASES.c.holder == _HOLDER) | (LEASES.c.until_ms <= _NOW))
+    & LEASES.c.patient.not_in(_IMPORTING)
 )
 _AVAILABLE: Final = (
     sa.select(LEASES.c.patient)
@@ -100,6 +104,11 @@ class Leases:
         lease = transaction.execute(_LEASE, {"of": patient}).first()
         if lease is None or (lease.holder, lease.number) != (self.holder, self._claimed.get(patient)):
             raise Refused("receiving.taken_over")
+
+    def require_no_import(self, transaction: DatabaseTransaction, patient: PatientRef) -> None:
+        """Raise Refused `receiving.taken_over` if a file import has leased the patient's chart."""
+        if transaction.execute(_IMPORT, {"of": patient, "now_ms": wall_ms()}).first() is not None:
+            raise Refused("receiving.taken_over", "a file import is changing the patient's chart")
 
     def finish(self, transaction: DatabaseTransaction, patient: PatientRef, following: int | None) -> None:
         """End the work under a claimed lease. `following` is the number of the patient's next part, if there is one."""

@@ -49,6 +49,13 @@ LEASES: Final = SCHEMA.table(
     sa.Index("ix_queue_leases_due", "due_ms", "number"),
 )
 """The patients with pending parts, and the process that may record them until `until_ms`."""
+IMPORT_LEASES: Final = SCHEMA.table(
+    "import_leases",
+    patient_column(primary_key=True),
+    sa.Column("holder", sa.LargeBinary, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False),
+)
+"""The patients whose charts a file import is changing. The queue starts no group for them until `until_ms`."""
 RUNS: Final = SCHEMA.table(
     "runs",
     sa.Column("digest", sa.LargeBinary, primary_key=True),
@@ -108,6 +115,7 @@ for _table in (BLOCKED, ERASED_ACCOUNTS):
 def _recount(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
     """End all leases, and correct the totals for the parts of erased patients, which a restore omits."""
     transaction.execute(LEASES.update().values(holder=None, until_ms=0))
+    transaction.execute(IMPORT_LEASES.delete())
     size = sa.select(sa.func.coalesce(sa.func.sum(PARTS.c.size), 0)).scalar_subquery()
     transaction.execute(TOTALS.update().values(pending_bytes=size))
     count = (

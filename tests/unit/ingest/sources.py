@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import itertools
 import json
+from functools import partial
 
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.records import general_compartment
@@ -22,6 +23,7 @@ from consilium.ingest.matching.fingerprints import Stage, stage_of
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue.api import Change, IngestionBatch
+from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.queue.tables import PARTS
 from consilium.ingest.readers.input_files import Reader
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -133,7 +135,14 @@ class Sources:
         path.write_bytes(content.encode() if isinstance(content, str) else content)
         folder = wallet_folder.folder_of(self.database.config)
         accounts = ManagedAccounts.open(ManagedWallets(self.database), folder, passphrase)
-        intake = Intake(self.session.rpc, self.session.genesis, self.session.wallet, accounts, self.journal)
+        intake = Intake(
+            self.session.rpc,
+            self.session.genesis,
+            self.session.wallet,
+            accounts,
+            self.journal,
+            lease=partial(import_lease, self.database),
+        )
         reader = Reader()
         try:
             found = reader.read([path])

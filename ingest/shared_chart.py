@@ -1,0 +1,33 @@
+"""Let an SDK import share a chart with the institution's other sources, through the database of its node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from consilium.client.session import Session
+from consilium.config.layout import node_config
+from consilium.database import open_database
+from consilium.ingest.matching.fingerprints import RecordFingerprint
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.reconciliation import reconcile
+from consilium.ingest.queue.import_leases import import_lease
+
+
+@asynccontextmanager
+async def leased_chart(
+    session: Session, node: Path, patient: bytes
+) -> AsyncIterator[list[RecordFingerprint]]:
+    """Hold a patient's import lease, and yield what the journal and the ledger know about their chart.
+
+    Raises:
+        Refused: `config.*`, `database.*` or `rpc.*`.
+    """
+    database = await asyncio.to_thread(lambda: open_database(node_config(node), session.wallet))
+    with database:
+        journal = await asyncio.to_thread(IntakeJournal, database)
+        async with import_lease(database, patient):
+            found, _ = await reconcile(session, journal, patient)
+            yield [*await asyncio.to_thread(journal.recorded, patient), *(one for _, one in found)]
