@@ -77,7 +77,10 @@ class StoredWallet(NamedTuple):
     def open(self, passphrase: Passphrase) -> tuple[Wallet, str | None]:
         """Return the wallet, and the operator's passphrase if it needs one. Raises Refused `wallet.*`."""
         if not self.is_sealed:
-            return Wallet.decoded(self.contents), None
+            try:
+                return Wallet.decoded(self.contents), None
+            except Refused as refusal:
+                raise Refused("wallet.damaged", f"{self.name}: {refusal.code}") from None
         try:
             if self.folder_passphrase:
                 try:

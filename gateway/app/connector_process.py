@@ -113,6 +113,7 @@ async def _follow(
 
         async def once() -> int:
             try:
+                await at_node.road.settle_held()
                 changed = await rounds.run_once()
             finally:
                 if at_node.audit is not None:

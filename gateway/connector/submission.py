@@ -156,15 +156,23 @@ class SubmissionStats:
     left_out: dict[str, str] = field(default_factory=dict)
     merged: dict[str, str] = field(default_factory=dict)
 
-    def note(self, name: str, version: Version | None) -> None:
-        """Count a change that the queue has stored."""
+    _deletions: Counter[bytes] = field(default_factory=Counter)
+    """The number of deletions in each pending batch."""
+
+    def note(self, name: str, version: Version | None, batch: bytes) -> None:
+        """Count a change that the queue has stored. A deletion counts only once it is recorded."""
         self.left_out.pop(name, None)
         if version is None:
-            self.taken_out += 1
+            self._deletions[batch] += 1
             return
         self.taken += 1
         if version.replaced_by:
             _put(self.merged, name, version.replaced_by)
+
+    def settle(self, batch: bytes, *, is_recorded: bool) -> None:
+        """Count a finished batch's deletions, unless it was rejected and their resources are still in the chart."""
+        deletions = self._deletions.pop(batch, 0)
+        self.taken_out += deletions if is_recorded else 0
 
     def leave_out(self, name: str, refusal: Refused) -> None:
         """Record why a resource was rejected."""
@@ -285,7 +293,9 @@ class ChangeSubmitter:
                     waiting.add(key, names)
                     continue
                 decided.append(key)
-                if taken is None or taken.standing is QueuedBatchStatus.REFUSED:
+                is_recorded = taken is not None and taken.standing is QueuedBatchStatus.ANCHORED
+                self.told.settle(key, is_recorded=is_recorded)
+                if not is_recorded:
                     code = _FORGOTTEN if taken is None else taken.code
                     known = await asyncio.to_thread(self._known.find, names)
                     lost = [
@@ -450,7 +460,7 @@ class ChangeSubmitter:
                 await asyncio.to_thread(self.skipped.hold_merge, merged, survivor)
             await asyncio.to_thread(self._known.note, [one.settled(one.fate) for one in news], batch.key)
             for one in news:
-                self.told.note(one.name, one.version)
+                self.told.note(one.name, one.version, batch.key)
             await self._record(len(news), batch=batch)
 
     async def _deliver(self, patient: str, news: Sequence[_PendingChange]) -> AcceptedBatch:

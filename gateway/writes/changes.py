@@ -108,6 +108,9 @@ class ResourceWriter:
             (step, change) for step in steps for change in _changes(requester, step, has_subject=has_subject)
         ]
         key = hashlib.sha256(b"".join(change.record or new_id() for _, change in changes)).digest()
+        await self._writes.retry_held(
+            one.before.accepted for one in steps if one.before and one.before.accepted
+        )
         if changes:
             accepted = await self._take(requester, key, changes)
             await self._place(steps, changes, accepted)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -191,7 +191,7 @@ class PendingWrites:
 
     async def _queued(self, kind: str, identifier: str) -> CurrentVersion | None:
         accepted = await self._database.query(self.store.versions_of, kind, identifier)
-        if accepted and await self._status(accepted[0].batch) is QueuedBatchStatus.PENDING:
+        if accepted and await self.status(accepted[0]) is QueuedBatchStatus.PENDING:
             return CurrentVersion(accepted[0].patient, self.entry_of(accepted[0]), accepted[0])
         return None
 
@@ -234,7 +234,7 @@ class PendingWrites:
             if is_recorded or one.record in duplicates:
                 continue
             if one.batch not in statuses:
-                statuses[one.batch] = await self._status(one.batch)
+                statuses[one.batch] = await self.status(one)
             is_anchored = statuses[one.batch] is QueuedBatchStatus.ANCHORED
             if is_anchored and not one.deleted and (entry := await self._recorded_as(chart, one.record)):
                 duplicates.add(one.record)
@@ -251,9 +251,22 @@ class PendingWrites:
         kept = await self.queue.find(record)
         return None if kept is None else _by_record(chart).get(kept.record)
 
-    async def _status(self, batch: bytes) -> QueuedBatchStatus:
-        found = await self.queue.standing(batch)
-        return QueuedBatchStatus.ANCHORED if found is None else found.standing
+    async def status(self, version: AcceptedVersion) -> QueuedBatchStatus:
+        """Return the status of a version's batch. A version that is held for an automatic retry is still pending."""
+        found = await self.queue.standing(version.batch)
+        if found is None or found.standing is not QueuedBatchStatus.REFUSED:
+            return QueuedBatchStatus.ANCHORED if found is None else found.standing
+        if version.record in await self.queue.held_records(version.patient):
+            return QueuedBatchStatus.PENDING
+        retried = None if version.deleted else await self.queue.find(version.record)
+        return found.standing if retried is None else retried.taken.standing
+
+    async def retry_held(self, versions: Iterable[AcceptedVersion]) -> None:
+        """Queue those of the versions again that are held, so that they are recorded before whatever follows them."""
+        for patient, batch in {(one.patient, one.batch) for one in versions}:
+            found = await self.queue.standing(batch)
+            if found is not None and found.standing is QueuedBatchStatus.REFUSED:
+                await self.queue.retry_held(patient)
 
     # --- storing ------------------------------------------------------------------------------------------------------
 
@@ -284,9 +297,14 @@ class PendingWrites:
         """Delete the expired versions that are on the ledger or were rejected, and keep the others for longer."""
         now_ms = self.clock_ms()
         while expired := await self._database.query(self.store.expired, now_ms):
-            statuses = {batch: await self._status(batch) for batch in {one.batch for one in expired}}
-            pending = [one for one in expired if statuses[one.batch] is QueuedBatchStatus.PENDING]
-            done = [one for one in expired if statuses[one.batch] is not QueuedBatchStatus.PENDING]
+            samples = {(one.patient, one.batch): one for one in expired}
+            statuses = {part: await self.status(one) for part, one in samples.items()}
+            pending = [
+                one for one in expired if statuses[one.patient, one.batch] is QueuedBatchStatus.PENDING
+            ]
+            done = [
+                one for one in expired if statuses[one.patient, one.batch] is not QueuedBatchStatus.PENDING
+            ]
             await self._database.run(self.store.sweep, done, pending, now_ms)
 
 

@@ -130,3 +130,11 @@ class IngestionQueue(Protocol):
     async def find(self, record: bytes) -> AcceptedRecord | None:
         """Return the accepted record with this id, or None."""
         ...
+
+    async def held_records(self, patient: bytes) -> set[bytes]:
+        """Return the patient's accepted records that wait in the review queue for an automatic retry."""
+        ...
+
+    async def retry_held(self, patient: bytes | None = None) -> list[bytes]:
+        """Queue those records again, for one patient or for all, and return the keys of their batches."""
+        ...

@@ -15,7 +15,7 @@ import msgspec
 from consilium.ingest.queue.api import Change, IngestionBatch
 from consilium.ingest.queue.contents import Item, Share, encode
 from consilium.ingest.review.bundles import decode_changes, encode_changes
-from consilium.ingest.review.items import CHANGES, NOT_RECORDED, Decision, Finding, State
+from consilium.ingest.review.items import CHANGES, NOT_RECORDED, Decision, Description, Finding, State
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
@@ -62,10 +62,22 @@ class HeldParts:
             decision = Decision("retry", ACTOR, "it was submitted again", wall_ms(), "recorded")
             self._review.decide(item.number, decision, state=State.RESOLVED)
 
-    def to_retry(self) -> Iterator[IngestionBatch]:
-        """Yield a batch for each open item that is retried automatically and that nobody has changed, oldest first."""
+    def to_retry(self, identity: bytes | None = None) -> Iterator[IngestionBatch]:
+        """Yield a batch for each item that is retried automatically, of one patient or of all, oldest first."""
+        for number, held in self._retried(identity):
+            changes = held_changes(self._review.original(number), held.context, held.accounts[0])
+            yield IngestionBatch(bytes.fromhex(held.context[_KEY]), held.source, changes, is_retry=True)
+
+    def records(self, identity: bytes) -> set[bytes]:
+        """Return the records that a patient's automatically retried items write or delete."""
+        return {
+            one.record for _, held in self._retried(identity) for one in _decode_items(held.context[_CHANGES])
+        }
+
+    def _retried(self, identity: bytes | None) -> Iterator[tuple[int, Description]]:
+        """Yield the open items whose cause an operator can repair, unless somebody has changed them."""
         after = 0
-        while page := self._review.page(kind=NOT_RECORDED, after=after):
+        while page := self._review.page(kind=NOT_RECORDED, after=after, account=identity):
             after = page[-1].number
             for item in page:
                 held = item.description
@@ -74,10 +86,7 @@ class HeldParts:
                     and held.code.startswith(RETRIED)
                     and not (held.revision or held.assigned)
                 ):
-                    changes = held_changes(self._review.original(item.number), held.context, held.accounts[0])
-                    yield IngestionBatch(
-                        bytes.fromhex(held.context[_KEY]), held.source, changes, is_retry=True
-                    )
+                    yield item.number, held
 
 
 def held_changes(original: bytes, context: Mapping[str, str], account: bytes | None) -> tuple[Change, ...]:

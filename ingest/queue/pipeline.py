@@ -42,6 +42,7 @@ LOOK_EVERY_S: Final = 0.5
 """The polling interval for batches that another process has queued."""
 TRY_AGAIN_MS: Final = 2_000
 SWEEP_EVERY_S: Final = 600.0
+HELD_WAIT_S: Final = 60.0
 BATCH_BYTES: Final = 16
 RECORDERS_MAX: Final = 1_000
 _LATER: Final = frozenset(
@@ -275,17 +276,33 @@ class IngestionPipeline:
         if monotonic_s() - self._swept_s > SWEEP_EVERY_S:
             self._swept_s = monotonic_s()
             await asyncio.to_thread(self._inbox.sweep)
-            await self._retry_held()
+            await self.retry_held()
             await self._withdrawing.carry_out()
 
-    async def _retry_held(self) -> None:
-        """Queue the held parts again whose cause an operator may have repaired."""
-        batches = self._held.to_retry()
+    async def held_records(self, patient: bytes) -> set[bytes]:
+        """Return the patient's accepted records that wait in the review queue for an automatic retry."""
+        return await asyncio.to_thread(self._held.records, patient)
+
+    async def retry_held(self, patient: bytes | None = None) -> list[bytes]:
+        """Queue the held parts again whose cause an operator may have repaired, for one patient or for all.
+
+        Return the keys of their batches.
+        """
+        batches, keys = self._held.to_retry(patient), []
         while (batch := await asyncio.to_thread(next, batches, None)) is not None:
             try:
-                await self._take(batch)
+                keys.append((await self._take(batch)).key)
             except Refused as refusal:  # The item stays open.
                 self._log_delay("receiving.put_off", refusal)
+        return keys
+
+    async def settle_held(self) -> None:
+        """Retry the held parts, and wait up to HELD_WAIT_S for their outcome. A short-lived process must call this."""
+        keys = await self.retry_held()
+        with contextlib.suppress(TimeoutError):  # Their items stay open.
+            async with asyncio.timeout(HELD_WAIT_S):
+                for key in keys:
+                    await self.settled(key)
 
     async def _begin(self, group: asyncio.TaskGroup) -> None:
         """Start tasks for patients with pending records, up to AT_ONCE_MAX."""

@@ -124,13 +124,17 @@ class ReviewQueue:
         kind: str | None = None,
         after: int = 0,
         limit: int = PAGE_ITEMS_MAX,
+        account: bytes | None = None,
     ) -> list[Item]:
-        """Return up to `limit` items with numbers above `after`, oldest first. None selects every state or kind."""
+        """Return up to `limit` items with numbers above `after`, oldest first. A filter of None selects all items."""
         query = ITEMS.select().where(ITEMS.c.number > after).order_by(ITEMS.c.number)
         if state is not None:
             query = query.where(ITEMS.c.state == state.value)
         if kind is not None:
             query = query.where(ITEMS.c.kind == kind)
+        if account is not None:
+            linked = sa.select(LINKS.c.number).where(LINKS.c.mark == account_mark(self.database, account))
+            query = query.where(ITEMS.c.number.in_(linked))
         with self.database.read() as transaction:
             rows = transaction.execute(query.limit(min(limit, PAGE_ITEMS_MAX))).all()
             return [_item(transaction, row) for row in rows]

@@ -147,6 +147,12 @@ def test_files_of_both_releases_are_imported_and_then_need_no_argon2(database, f
     assert [ManagedAccounts(store, folder).patient(key).root for key in (ADA, BOB)] == [ada.root, bob.root]
 
 
+def test_a_damaged_wallet_is_reported_as_one():
+    stored = StoredWallet.of(Wallet.create("patient", "patient"), "a" * 64)
+    with pytest.raises(Refused, match=rf"wallet\.damaged.*{stored.name}"):
+        stored._replace(contents=stored.contents[:-5]).open(str)
+
+
 def test_a_private_passphrase_keeps_protecting_a_wallet(database, folder, tmp_path):
     folder.mkdir()
     ada = FolderAccounts(folder, PRIVATE, LOCAL_COST).patient(ADA)

@@ -25,6 +25,7 @@ from consilium.gateway.connector.sync_loop import SyncLoop
 from consilium.gateway.connector.tables import RESOURCES
 from consilium.gateway.connector.wiring import open_connector
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue import pipeline, wiring as receiving
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.queue.recorder import QueueRecorder
@@ -150,6 +151,35 @@ async def test_two_patients_are_merged(tmp_path: Path) -> None:
         assert sorted(map(len, lines)) == [2, 4]
         (item,) = ReviewQueue(database_in(tmp_path, care)).page()
         assert (item.kind, sorted(item.description.accounts)) == ("merge", sorted(charts))
+
+
+async def test_a_move_from_a_chart_with_a_damaged_wallet_completes_after_the_repair(tmp_path: Path) -> None:
+    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
+        hospital.put(ADA)
+        hospital.put(pulse("one", 61))
+        await rounds.run_once()
+        await care.tick()
+        database, road = database_in(tmp_path, care), rounds._parts.handing._road
+        wallets = ManagedWallets(database)
+        (intact,) = wallets.all()
+        wallets.put(intact._replace(contents=intact.contents[:-5]))
+        hospital.put(
+            {
+                "resourceType": "Patient",
+                "id": "2",
+                "identifier": [{**ADA["identifier"][0], "value": "A-1002"}],
+            }
+        )
+        hospital.put(pulse("one", 61, "2"))
+        await rounds.run_once()
+        assert rounds.open_items() > 0
+        assert statuses(database)[0]["taken_out"] == 0
+
+        wallets.put(intact)
+        await road.settle_held()
+        await care.tick()
+        (result,) = [one for one in await records_of(care.north.rpc, intact.identity) if one.later]
+        assert (await read_own_record(care.north, result.later)).resource["status"] == "entered-in-error"
 
 
 async def test_an_erasure_destroys_the_stored_ids_and_the_patient_stays_out(tmp_path: Path) -> None:

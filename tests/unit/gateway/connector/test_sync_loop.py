@@ -208,6 +208,7 @@ async def test_a_deletion_that_the_ledger_refuses_is_named_and_tried_again(
         road.refused_later.add("Condition/one")
         await rounds.once()
         await rounds.settle()
+        assert rounds._parts.handing.told.taken_out == 0
         assert "records.other_custodian" in rounds._parts.handing.told.left_out["Condition/one"]
         road.refused_later.clear()
         rounds._parts.known.say("again", 0.0)
