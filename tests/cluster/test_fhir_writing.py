@@ -18,6 +18,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import Endpoint, endpoint_of
+from tests.unit.gateway.writes.desk import person, pulse
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -53,8 +54,8 @@ async def test_what_a_hospital_writes_over_fhir_is_on_the_ledger() -> None:
             chart = await send(endpoint, "POST", "", generate_bundle(5, 30), 200)
             places = [one["response"]["location"].partition("/_history")[0] for one in chart["entry"]]
             patient = next(one for one in places if one.startswith("Patient/"))
-            pulse = next(one for one in places if one.startswith("Observation/"))
-            assert await anchored(endpoint, pulse) > 0
+            result = next(one for one in places if one.startswith("Observation/"))
+            assert await anchored(endpoint, result) > 0
             found = await endpoint.get(f"{patient}/$everything")
             assert len(found["entry"]) == len(places) + 1
             note = {
@@ -115,3 +116,33 @@ async def test_a_patched_record_keeps_the_category_of_its_imported_reason(
     record_id = next(one["valueString"] for one in status if one["name"] == "record")
     record = await session.state(records.RECORDS, bytes.fromhex(record_id))
     assert not (await session.state(records.COMPARTMENTS, record.compartment)).general
+
+
+async def test_a_write_without_a_quorum_is_readable_and_keeps_its_id() -> None:
+    async with LocalCluster(nodes=4) as cluster:
+        kim = Wallet.create("Kim", "practitioner")
+        await sdk.records.enrol(cluster.session(0), "practitioner", kim)
+        async with endpoint_of(cluster, 0, kim.identity) as endpoint:
+            await send(endpoint, "PUT", "Patient/p1", person("p1", "81221"), 201)
+            await anchored(endpoint, "Patient/p1")
+            await cluster.wait_level()
+            for index in (2, 3):
+                await cluster.pause(index)
+            made = await send(endpoint, "POST", "Observation", pulse("Patient/p1", 61), 201)
+            place = f"Observation/{made['id']}"
+            assert await endpoint.get(f"{place}/_history/1") == made
+            assert (await endpoint.get(f"{place}/$anchor"))["parameter"][0]["valueCode"] == "pending"
+            endpoint.process.send(signal.SIGKILL)
+        for index in (2, 3):  # Logging in needs a quorum.
+            await cluster.resume(index)
+        async with endpoint_of(cluster, 0, kim.identity) as endpoint:
+            assert (await endpoint.get(f"{place}/_history/1"))["valueInteger"] == 61
+            await anchored(endpoint, place)
+            found = await endpoint.get("Observation?patient=p1")
+            assert [one["resource"]["id"] for one in found["entry"] if one["search"]["mode"] == "match"] == [
+                made["id"]
+            ]
+            record = (await endpoint.get(f"{place}/$anchor"))["parameter"][1]["valueString"]
+        await cluster.wait_level()
+        assert record == made["id"]
+        assert await cluster.session(0).state(records.RECORDS, bytes.fromhex(record)) is not None

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import random
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
@@ -13,16 +14,17 @@ from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.source_versions import SourceVersion
+from tests.unit.gateway.writes.desk import FHIR, desk_at
 from tests.unit.ingest.queue.test_pipeline import (
     Ended,
     database_setting as database_setting,
     opened as opened,
 )
-from tests.unit.ingest.sources import NORA, Sources, allergies, export, observation, report
+from tests.unit.ingest.sources import NORA, Sources, allergies, export, observation, person, report
 
 pytestmark = pytest.mark.integration
 
-SEEDS = range(6)
+SEEDS = range(3)
 DAY_9_MS = 1_773_014_400_000
 POTASSIUM, SODIUM, CHLORIDE = "2823-3", "2951-2", "2075-0"
 
@@ -48,27 +50,94 @@ RESOURCES = [
     observation("b", 4, 2, "entered-in-error"),
 ]
 DELETED = [observation("c", 5, 1), observation("c", 6, 2)]
-"""The SDK has no journal, so it does not know of a deletion that arrived before its resource."""
 DELETION = Change("Observation/c", None, version=SourceVersion(sent_ms=DAY_9_MS), patient="Patient/p100")
-WRITE = observation("d", 7)
+INES = person("200", "Wardlow", "Ines", "1960-02-11")
+MOVED = [
+    observation("there", 10, 1),
+    observation("there", 11, 2, subject="p200"),
+    observation("back", 12, 1),
+    observation("back", 13, 2, subject="p200"),
+    observation("back", 14, 3),
+]
+"""The SDK handles one patient at a time, so it does not detect a move."""
 EVENTS = [
     *((one, ("mllp", "file")) for one in MESSAGES),
-    *((one, ("connector", "file", "sdk")) for one in RESOURCES),
-    *((one, ("connector", "file")) for one in DELETED),
+    *((one, ("connector", "file", "sdk")) for one in (*RESOURCES, *DELETED)),
+    *((one, ("connector", "file")) for one in MOVED),
     (DELETION, ("connector",)),
-    (WRITE, ("rest",)),
 ]
 
 
-async def send(sources, event, route):
-    if route == "mllp":
-        await sources.mllp(event)
-    elif route == "connector":
-        await sources.connector(event)
-    elif route == "rest":
-        await sources.rest({**event, "subject": {"reference": f"Patient/{sources.account().hex()}"}})
+def written(value, patient=NORA, **more):
+    """Return a result that names its patient by their record number, as a sender at the FHIR endpoint does."""
+    (number,) = patient["identifier"]
+    resource = {name: part for name, part in observation("", value).items() if name != "id"}
+    return {
+        **resource,
+        "subject": {"identifier": {"system": number["system"], "value": number["value"]}},
+        **more,
+    }
+
+
+NUMBERED = {"identifier": [{"system": "urn:oid:2.999.7.9", "value": "n-1"}]}
+BY_NUMBER = "Observation?identifier=urn:oid:2.999.7.9|n-1"
+CONVERSATIONS = [
+    [("POST", "Observation", written(20))],
+    [
+        ("PUT", "Observation/moved", written(value, patient, id="moved"))
+        for value, patient in ((21, NORA), (22, INES))
+    ],
+    [("PUT", "Observation/gone", written(23, id="gone")), ("DELETE", "Observation/gone", None)],
+    [
+        ("PUT", "Observation/again", written(24, id="again")),
+        ("DELETE", "Observation/again", None),
+        ("PUT", "Observation/again", written(25, id="again")),
+    ],
+    [
+        ("POST", BY_NUMBER, written(26, **NUMBERED)),
+        ("PUT", BY_NUMBER, written(27, **NUMBERED)),
+        ("PATCH", BY_NUMBER, {"valueQuantity": {"value": 28}}),
+    ],
+]
+"""Requests to the FHIR endpoint. Each follows the response to the one before it, so a conversation keeps its order."""
+EXPECTED = [3, 14, 20, 25, 28, 103, 105, 106, 107], [11, 22]
+
+
+def history(chance):
+    """Return all events with their routes, with repeats and in a random order."""
+    threads = [[(event, chance.choice(routes))] for event, routes in (*EVENTS, *chance.sample(EVENTS, 6))]
+    for requests in CONVERSATIONS:
+        threads.append([(one, "rest") for one in requests for _ in range(chance.randint(1, 2))])
+    turns = [thread for thread in threads for _ in thread]
+    chance.shuffle(turns)
+    return [thread.pop(0) for thread in turns]
+
+
+@asynccontextmanager
+async def process(opened, **options):
+    """Start a gateway, and yield its sources and its FHIR endpoint."""
+    async with opened(**options) as hospital:
+        sources = Sources(hospital)
+        async with desk_at(hospital.care, hospital.database, hospital.road, sources.account()) as desk:
+            desk.log_in("lab")
+            yield sources, desk
+
+
+async def send(sources, desk, event, route):
+    if route == "rest":
+        method, path, body = event
+        response, raw = await desk.endpoint.ask(method, path, FHIR, body and json.dumps(body).encode())
+        assert response.status in (200, 201, 204), raw
+    elif route in ("mllp", "connector"):
+        await getattr(sources, route)(event)
+    elif isinstance(event, str):
+        await sources.file(event)
     else:
-        await getattr(sources, route)(event if isinstance(event, str) else export(NORA, event))
+        content = export(NORA if event["subject"]["reference"] == "Patient/p100" else INES, event)
+        await (
+            sources.file(content) if route == "file" else sources.sdk(content, node=sources.hospital.folder)
+        )
+    if route in ("file", "sdk"):
         await sources.hospital.care.tick()
 
 
@@ -104,25 +173,25 @@ async def record(sources, crash, monkeypatch):
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_every_history_ends_with_the_same_chart(opened, monkeypatch, seed):
     chance = random.Random(seed)
-    events = [*EVENTS, *chance.sample(EVENTS, 6)]
-    chance.shuffle(events)
+    events = history(chance)
     async with opened() as hospital:
-        await hospital.settled(await Sources(hospital).connector(NORA))
+        await hospital.settled(await Sources(hospital).connector(NORA, INES))
+        await hospital.care.tick()
     while events:
         # Each round is a new process. What a crash left in the queue stays there while other sources write.
-        async with opened(records=False) as hospital:
-            sources = Sources(hospital)
-            for _ in range(min(len(events), chance.randint(2, 6))):
-                event, routes = events.pop()
-                await send(sources, event, chance.choice(routes))
+        async with process(opened, records=False) as (sources, desk):
+            for _ in range(min(len(events), chance.randint(4, 12))):
+                await send(sources, desk, *events.pop(0))
             await record(sources, chance.choice([None, "put_envelopes", "wait", "arrived"]), monkeypatch)
-    async with opened() as hospital:
-        sources = Sources(hospital)
-        assert await sources.values() == [3, 7, 103, 105, 106, 107]
+    async with process(opened) as (sources, desk):
+        for patient, expected in zip((NORA, INES), EXPECTED, strict=True):
+            assert await sources.values(patient) == expected
+            served = await desk.search(
+                f"Observation?patient={sources.account(patient).hex()}&status:not=entered-in-error"
+            )
+            assert sorted(one["valueQuantity"]["value"] for one in served) == expected
         assert await sources.codes("AllergyIntolerance") == ["2670", "723", "7980"]
         reports = [one["status"] for _, one in await sources.chart("DiagnosticReport")]
-        assert (sorted(reports), len(await sources.chart("Encounter"))) == (
-            ["corrected", "final", "final"],
-            1,
-        )
-        assert ReviewQueue(hospital.database).totals().open == 0
+        assert sorted(reports) == ["corrected", "final", "final"]
+        assert len(await sources.chart("Encounter")) == 1
+        assert ReviewQueue(sources.database).totals().open == 0

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import shutil
 
 import pytest
 
-from consilium.client.operations.records import records as recording
+from consilium.client.operations.records import corrections, erasure, records as recording
 from consilium.client.operations.records.erasure import erasures_of
+from consilium.client.session import Session
 from consilium.contracts.kernel.classes import ADOLESCENT, HIV
 from consilium.contracts.writing.corrections import VERSIONS_MAX
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.ingest.chart_writer import ChartWriter
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.tables import CATEGORIES, FINGERPRINTS
+from consilium.ingest.queue import import_leases
 from consilium.ingest.queue.api import Change, QueuedBatchStatus
 from consilium.ingest.review.bundles import decode_changes
 from consilium.ingest.review.items import State
 from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.revisions import RevisionResolver
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
@@ -46,10 +51,15 @@ def by_account(sources, name, value, **more):
     return observation(name, value, subject=sources.account().hex(), **more)
 
 
-async def categories(sources, line):
+def owner(sources):
     wallets = ManagedWallets(sources.database)
     wallet = wallets.open(wallets.of_account(sources.account()), str)
-    class_map = await recording.class_map_from(sources.session, wallet)
+    session = sources.session
+    return Session(session.rpc, session.genesis, wallet, clock_ms=lambda: session.clock_ms)
+
+
+async def categories(sources, line):
+    class_map = await recording.class_map_from(sources.session, owner(sources).wallet)
     return {class_map.class_of(one) for one in (line.compartment, *line.also)}
 
 
@@ -88,9 +98,88 @@ async def test_a_late_version_neither_replaces_nor_revives(sources):
 
 async def test_a_resource_outlives_the_version_limit(sources):
     await sources.connector(NORA)
-    for value in range(VERSIONS_MAX + 2):
+    for value in range(VERSIONS_MAX - 1):
         await sources.connector(observation("a", value))
-    assert await sources.values() == [VERSIONS_MAX + 1]
+    await sources.drain()
+    await sources.sdk(export(NORA, observation("a", 100)))
+    await sources.drain()
+    await sources.file(export(NORA, observation("a", 101)))
+    await sources.connector(observation("a", 102))
+    assert await sources.values() == [102]
+    _, *versions = [one.record for one in await sources.lines() if not one.is_placeholder]
+    assert len(versions) == VERSIONS_MAX + 2
+    assert await corrections.newest(sources.session, versions[:1]) == versions[-1:]
+
+    verdict, _ = await erasure.request(
+        sources.session, "recorded-in-error", patient=sources.account(), record_ids=versions[-1:]
+    )
+    await sources.drain()
+    await erasure.contest(owner(sources), verdict.erasure)
+    await sources.drain()
+    await erasure.request(owner(sources), "objected", record_ids=versions[-1:])
+    assert len(await sources.lines()) == 1
+    outcomes = sorted(one.outcome for _, one in await erasures_of(sources.session, sources.account()))
+    assert outcomes == ["carried-out"] * 2 + ["contested"] * 2
+
+
+async def test_a_full_chain_of_an_earlier_release_is_continued(sources, monkeypatch):
+    await sources.connector(NORA)
+    with monkeypatch.context() as patch:
+        patch.setattr(RevisionResolver, "_add_placeholder", lambda *_: None)
+        for value in range(VERSIONS_MAX):
+            await sources.connector(observation("a", value))
+        await sources.drain()
+    taken = await sources.connector(observation("a", 100))
+    ((line, resource),) = await sources.chart("Observation")
+    assert resource["valueQuantity"]["value"] == 100
+    assert (await sources.hospital.road.find(taken.records[0])).record == line.record
+    await sources.connector(Change("Observation/a", None))
+    assert await sources.values() == []
+
+
+async def test_an_update_of_a_rejected_version_is_recorded(sources):
+    await sources.connector(NORA)
+    await sources.rest(by_account(sources, "a", 2), condition=Condition(is_update=True, record=b"r" * 16))
+    assert await sources.values() == [2]
+
+
+@pytest.mark.parametrize("first", ["file", "queue"])
+async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
+    """The first writer stops between comparing and recording, until the second one has found the chart taken."""
+    await sources.connector(NORA)
+    await sources.drain()
+    message, compared, proceed = report(8, "F", {POTASSIUM: 1}), asyncio.Event(), asyncio.Event()
+    anchor, acquire, loop = ChartWriter.anchor, import_leases._ImportLease.acquire, asyncio.get_running_loop()
+
+    async def stop_once(*arguments):
+        if compared.is_set():
+            proceed.set()
+        compared.set()
+        await proceed.wait()
+        return await anchor(*arguments)
+
+    def report_wait(lease):
+        if not (is_free := acquire(lease)):
+            loop.call_soon_threadsafe(proceed.set)
+        return is_free
+
+    monkeypatch.setattr(ChartWriter, "anchor", stop_once)
+    monkeypatch.setattr(import_leases._ImportLease, "acquire", report_wait)
+    if first == "queue":
+        await sources.mllp(message)
+        await compared.wait()
+        await sources.file(message)
+    else:
+        importing = asyncio.create_task(sources.file(message))
+        await compared.wait()
+        await sources.mllp(message)
+        leases, patient = sources.hospital.road._leases, sources.database.patient_ref(sources.account())
+        assert leases.available((), 8) == []
+        with sources.database.read() as transaction, pytest.raises(Refused, match="taken_over"):
+            leases.require_no_import(transaction, patient)
+        proceed.set()
+        await importing
+    assert await sources.values() == [1]
 
 
 async def test_a_resource_moves_to_its_new_subject(sources):
@@ -176,7 +265,7 @@ async def test_what_a_wallet_kept_from_being_recorded_is_held_and_retried(opened
         assert [json.loads(one.resource) for one in decode_changes(review.original(item.number))] == [pulse]
         (hospital.folder / "patients" / "passphrase").write_text("an operator's own passphrase")
     async with opened(records=False) as hospital:
-        await hospital.road._retry_held()
+        await hospital.road.retry_held()
     async with opened() as hospital:
         ((line, _),) = await Sources(hospital).chart("Observation")
         assert line.record == first.records[0]

@@ -16,7 +16,7 @@ from consilium.client.crypto.records import open_as_author
 from consilium.client.operations.charts import access
 from consilium.config.loader import load_config
 from consilium.contracts.records.records import RECORDS
-from consilium.database import open_database
+from consilium.database import Database, open_database
 from consilium.gateway.charts import records
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core.requester import FhirRequester
@@ -137,19 +137,26 @@ async def open_desk(folder: Path, charts_of: Any = None) -> AsyncIterator[Desk]:
     config = load_config(path, {})
     config.data_dir.mkdir()
     async with empty_network() as care:
-        with (
-            open_database(config, care.north.wallet) as database,
-            mock.patch.object(records, "_own", read_as_author),
-        ):
+        with open_database(config, care.north.wallet) as database:
             road = await wiring.open_pipeline(config, database, care.north, ())
             await care.admit_petra()
-            patient, now_ms = care.petra.identity, care.node.clock.now_ms
-            charts = charts_of(patient) if charts_of else OpenCharts([care.rpc], clock_ms=now_ms)
-            writes = PendingWrites(
-                WriteStore(database), road, charts, care.north.chain_id, care.north.identity, now_ms
-            )
-            ids = SenderIds(writes)
-            writer = ResourceWriter(ids, TargetFinder(ids, IntakeJournal(database), ()), is_shared=True)
-            async with served(charts, lambda askers, _: routes.routes(askers, ids, writer), ids) as endpoint:
-                endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
-                yield Desk(endpoint, road, patient.hex(), care, writes)
+            async with desk_at(care, database, road, care.petra.identity, charts_of) as desk:
+                yield desk
+
+
+@asynccontextmanager
+async def desk_at(
+    care: MemoryNetwork, database: Database, road: IngestionPipeline, patient: bytes, charts_of: Any = None
+) -> AsyncIterator[Desk]:
+    """Serve the endpoint for a queue that is already open."""
+    now_ms = care.node.clock.now_ms
+    charts = charts_of(patient) if charts_of else OpenCharts([care.rpc], clock_ms=now_ms)
+    writes = PendingWrites(
+        WriteStore(database), road, charts, care.north.chain_id, care.north.identity, now_ms
+    )
+    ids = SenderIds(writes)
+    writer = ResourceWriter(ids, TargetFinder(ids, IntakeJournal(database), ()), is_shared=True)
+    with mock.patch.object(records, "_own", read_as_author):
+        async with served(charts, lambda askers, _: routes.routes(askers, ids, writer), ids) as endpoint:
+            endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
+            yield Desk(endpoint, road, patient.hex(), care, writes)
