@@ -48,7 +48,7 @@ async def import_lease(database: Database, identity: bytes) -> AsyncIterator[Non
         finally:
             renewing.cancel()
     finally:
-        with contextlib.suppress(Refused):  # The lease then expires by itself.
+        with contextlib.suppress(Refused):  # The lease then expires.
             await asyncio.to_thread(lease.release)
 
 
