@@ -19,10 +19,11 @@ from consilium.database import Database
 from consilium.ingest.queue.leases import HOLDER_BYTES, LEASE_MS, RENEW_EVERY_S
 from consilium.ingest.queue.tables import IMPORT_LEASES, LEASES, PARTS, SCHEMA
 from consilium.ledger.errors import Refused
-from consilium.runtime.clock import monotonic_s, wall_ms
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.retry import Retry
 
 WAIT_MAX_S: Final = 120.0
-POLL_EVERY_S: Final = 0.1
+POLLING: Final = Retry(first_s=0.1, max_s=0.5, within_s=WAIT_MAX_S)
 
 
 @contextlib.asynccontextmanager
@@ -33,15 +34,10 @@ async def import_lease(database: Database, identity: bytes) -> AsyncIterator[Non
         Refused: `database.locked` if another writer keeps the chart for WAIT_MAX_S, or another `database.*`.
     """
     lease = await asyncio.to_thread(_ImportLease, database, identity)
-    deadline_s = monotonic_s() + WAIT_MAX_S
     try:
-        while not await asyncio.to_thread(lease.acquire):
-            if monotonic_s() > deadline_s:
-                told = (
-                    f"another import or the ingestion queue has been writing this chart for {WAIT_MAX_S:g} s"
-                )
-                raise Refused("database.locked", told)
-            await asyncio.sleep(POLL_EVERY_S)
+        if not await POLLING.poll(lambda: asyncio.to_thread(lease.acquire), bool):
+            told = f"another import or the ingestion queue has been writing this chart for {WAIT_MAX_S:g} s"
+            raise Refused("database.locked", told)
         renewing = asyncio.create_task(_keep_renewed(lease), name="import.lease")
         try:
             yield
