@@ -138,7 +138,7 @@ async def enact(session: Session, erasure: ErasureArgument) -> Answer:
 async def attest(session: Session, erasure: ErasureArgument) -> Answer:
     """As an institution that has left the network, attest that you have destroyed your copies of the erased data.
 
-    Sign with the institution's wallet, and use any member's node. A member's own node attests by itself.
+    Sign with the institution's wallet, and use any member's node. A member's own node attests automatically.
     """
     return _became("is attested", erasure, await erasing.attest(session, erasure))
 

@@ -3,17 +3,23 @@
 import asyncio
 import json
 import shutil
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from tests.cluster.founded_network import command, founded
+from consilium import sdk
+from consilium.client.operations.records.records import Payload
+from consilium.client.rpc import RpcClient
+from consilium.client.wallet import Wallet
+from tests.cluster.founded_network import command, founded, session_at
 from tests.cluster.test_deployed_network import NAMES, import_chart, permit
 from tests.cluster.test_quorum_recovery import Operators, attempt, gauge
 from tests.cluster.test_runbook import blocks
+from tests.cluster.workload import HEADER
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
-LEAVE, REMOVE = "Leave the network", "Remove a member"
+LEAVE, REMOVE, FINISH = "Leave the network", "Remove a member", "Finish a repair"
 STAYING = NAMES[1:]
 
 
@@ -21,6 +27,18 @@ STAYING = NAMES[1:]
 def network(tmp_path_factory):
     with founded(tmp_path_factory, NAMES, NAMES[-1:]) as founded_network:
         yield founded_network
+
+
+async def anchor_without_envelope(folder):
+    """Return a record whose author lost the envelope before any custodian had copied it."""
+    wallet = Wallet.create("patient", "patient")
+    async with session_at(folder) as session, session_at(folder, wallet) as own:
+        await sdk.records.enrol(session, "patient", wallet)
+        await sdk.wait_until_visible(own.rpc)
+        await sdk.records.open_compartments(own, wallet, session.identity, lambda _: None)
+        with patch.object(RpcClient, "put_envelopes", AsyncMock()):
+            imported = await sdk.records.import_records(session, wallet.identity, [Payload(b"lost", HEADER)])
+    return imported.records[0]
 
 
 async def test_a_founder_whose_licence_has_lapsed_hands_everything_over_and_leaves(network, tmp_path):
@@ -69,9 +87,10 @@ async def test_a_founder_whose_licence_has_lapsed_hands_everything_over_and_leav
 
     ada = await import_chart(west, 1, tmp_path)
     await permit(west, ada, "south")
+    lost = await anchor_without_envelope(west)
     key = (await operators.until("west", bool))["node_id"]
     early = await run("north", REMOVE, 0, KEY=key)
-    assert (early["dependencies"]["patients"], early["dependencies"]["unreadable_epochs"]) == (1, 0)
+    assert (early["dependencies"]["patients"], early["dependencies"]["unreadable_epochs"]) == (2, 0)
     await command("governance", "withdraw", early["proposal"], "--node", north)
 
     started = await run("west", LEAVE, 0)
@@ -83,6 +102,10 @@ async def test_a_founder_whose_licence_has_lapsed_hands_everything_over_and_leav
     _, finished = await asyncio.gather(run("north", LEAVE, 1), run("west", LEAVE, 2))
     assert (finished["complete"], finished["dependencies"]["envelopes"]) == (True, 0)
     assert (await run("west", LEAVE, 2))["removal"] == finished["removal"]
+    # With three members left, each is a custodian of the lost record.
+    repairs = await asyncio.gather(*(run(name, FINISH, 0) for name in STAYING))
+    assert [one["lost_envelopes"] for one in repairs] == [1, 1, 1]
+    assert lost.hex() in await attempt("backup", "missing", north)
     votes = await approve(finished["removal"])
     assert (votes[0]["dependencies"]["epochs"], votes[-1]["outcome"]) == (0, "accepted")
 

@@ -169,7 +169,7 @@ async def departed(session: Session, holders: Sequence[bytes]) -> list[bytes]:
 
 
 async def attest(session: Session, erasure: bytes) -> Committed:
-    """Attest that an institution that has left the network has destroyed its copies. A member's node attests by itself.
+    """Attest that a departed institution has destroyed its copies. A member's node attests automatically.
 
     Args:
         session: The departed institution's session on any member's node.
