@@ -582,7 +582,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "waiting changes. If you must restore before that, use --stale-journal.",
         ),
         "backup.overdue": _entry(
-            "Backups are configured, but none from the last 26 hours has been verified.",
+            "Backups are configured, but none from the last 26 hours has been verified, or the newest one lacks the "
+            "current keys.",
             "Run `consilium backup create DIR --verify`, and check the timer or CronJob that should run it daily.",
         ),
         "backup.unreachable": _entry(

@@ -14,7 +14,7 @@ import typer
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import identity_id, passphrase
 from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.output import Answer, Report, example, plural
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, institution, signed
@@ -26,6 +26,7 @@ from consilium.client.session import Session
 from consilium.client.user_files import read_json, require_free, whole_file, write_json
 from consilium.client.wallet import Wallet
 from consilium.config.layout import wallet_path
+from consilium.config.loader import Config
 from consilium.contracts.network import ballot
 from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused
@@ -119,7 +120,13 @@ async def renew_patients(
         first = list(outcome.failures.items())[:FAILURES_SHOWN_MAX]
         raise Refused("keys.unfinished", "; ".join([*lines, *(f"{who.hex()}: {why}" for who, why in first)]))
     lines.append("the renewal is complete" if outcome.proposal is None else _vote_needed(outcome.proposal))
-    return Answer(_value(outcome), "\n".join(lines))
+    files = await asyncio.to_thread(_wallet_files, config_of(chosen)) if exposed == session.identity else []
+    if files:
+        lines.append(
+            f"but a copy of the folder can still use {plural(len(files), 'wallet file')}, such as {files[0]} (see "
+            "--json): move each patient to a new wallet with `consilium representation takeover`"
+        )
+    return Answer({**_value(outcome), "wallet_files": files}, "\n".join(lines))
 
 
 @signed(by=institution)
@@ -228,6 +235,11 @@ def _managed_wallets(session: Session, chosen: Node) -> ManagedWallets:
     from consilium.database.managed_wallets import ManagedWallets
 
     return ManagedWallets(open_database(config_of(chosen), session.wallet))
+
+
+def _wallet_files(config: Config) -> list[str]:
+    """Return the other wallet files in a node's folder. A renewal covers only the wallets in the database."""
+    return sorted(str(path) for path in config.folder.rglob("*.wallet") if path != wallet_path(config))
 
 
 def _operator(file: Path | None) -> Passphrase:

@@ -29,11 +29,11 @@ from consilium.contracts.people import identity, key_history, representation
 from consilium.contracts.records import exposure, records, tombstones
 from consilium.database.managed_wallets import ManagedWallets, Passphrase, StoredWallet
 from consilium.database.wallet_folder import KEY_DIGITS
-from consilium.ledger.crypto import SEED_BYTES, SigningKey
+from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.membership.keys.new_epochs import EpochDealer
-from consilium.node.membership.keys.renewal_store import NewKeys, PendingRenewal, RenewalStore
+from consilium.node.membership.keys.renewal_store import NewKeys, PendingRenewal, RenewalStore, signers
 
 PATIENTS_AT_ONCE: Final = 16
 """The number of concurrent renewals. Each makes one relayed call to each custodian at a time."""
@@ -234,8 +234,7 @@ class _Run:
         if compartments is None or not (compartments or is_managed):
             return None
         new = [await self.dealer.generate(one, general=general) for one, general in compartments.items()]
-        seeds = secrets.token_bytes(SEED_BYTES), secrets.token_bytes(SEED_BYTES)
-        new_keys = NewKeys(*seeds, [one.secret for one in new], received) if is_managed else None
+        new_keys = NewKeys.generate([one.secret for one in new], received) if is_managed else None
         epochs, shares = [one.public for one in new], [one.shares for one in new]
         renewal = PendingRenewal(patient, self.exposed, epochs, shares, new_keys)
         if not await asyncio.to_thread(self.store.add, renewal):
@@ -292,7 +291,9 @@ class _Run:
             if received is None
             else Wallet.decoded(received)
         )
-        await keys.replace_patient(self.session, old, renewal.keys.added_to(old), renewal.epochs)
+        known = await self.session.state(identity.IDENTITIES, renewal.patient)
+        signer = next((one for one in signers(old) if known and one.signing.public in known.keys), old)
+        await keys.replace_patient(self.session, signer, renewal.keys.added_to(old), renewal.epochs)
 
     def _open(self, patient: bytes) -> Wallet:
         if (stored := self.wallets.of_account(patient)) is None:

@@ -6,6 +6,7 @@ patient who holds their own wallet, it contains no secret, only shares that are 
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Iterator
 from typing import Final
 
@@ -17,6 +18,9 @@ from consilium.client.wallet.generations import Generations
 from consilium.contracts.network.renewal import NextEpoch
 from consilium.database.connection import Database
 from consilium.database.schema import StoreSchema, patient_column
+from consilium.ledger.crypto import SEED_BYTES, Tag
+
+_SIGNING: Final = Tag("consilium/renewed-signing/1")
 
 SCHEMA: Final = StoreSchema("renewals")
 PENDING: Final = SCHEMA.table(
@@ -35,6 +39,12 @@ class NewKeys(msgspec.Struct, frozen=True):
     compartments: list[KeptCompartment]
     received: bytes | None = None
 
+    @classmethod
+    def generate(cls, compartments: list[KeptCompartment], received: bytes | None = None) -> NewKeys:
+        """Generate keys. The signing key derives from the generation's seed, so that `signers` can find it later."""
+        seed = secrets.token_bytes(SEED_BYTES)
+        return cls(_SIGNING.digest(seed), seed, compartments, received)
+
     def __repr__(self) -> str:
         return "NewKeys(…)"
 
@@ -45,6 +55,16 @@ class NewKeys(msgspec.Struct, frozen=True):
             return wallet
         renewed = wallet.with_signing(Signing(self.signing_seed, None, None)).keeping(*self.compartments)
         return renewed.with_generations(Generations((*seeds, self.generation_seed)))
+
+
+def signers(wallet: Wallet) -> Iterator[Wallet]:
+    """Yield a managed wallet, and then its copies that sign with the keys from before each renewal.
+
+    If a recovery of the network has discarded a renewal, the ledger accepts only one of those earlier keys.
+    """
+    yield wallet
+    for seed in (*map(_SIGNING.digest, reversed(wallet.generations.seeds[:-1])), None):
+        yield wallet.with_signing(Signing(seed, None, None))
 
 
 class PendingRenewal(msgspec.Struct, frozen=True):
