@@ -237,6 +237,9 @@ def restore(
             "Suspend clients and enrolment, because the journal had stopped before the loss.",
         ),
     ] = False,
+    no_journal: Annotated[
+        bool, option("--no-journal", "Do not replay the journal, to get back a wallet that it deletes.")
+    ] = False,
 ) -> Answer:
     """Restore an institution into an empty folder and an empty database.
 
@@ -261,6 +264,7 @@ def restore(
             lambda done: progress(done, 0),
             skips_damaged=skip_damaged,
             distrusts_journal=stale_journal,
+            skips_journal=no_journal,
         )
         if only is None or config is None:
             result = work.everything(folder, changes, keeps_database=keep_database)

@@ -49,6 +49,7 @@ class Restore:
         backup_id: The backup, or None for the newest.
         skips_damaged: Whether to leave out damaged packs instead of failing.
         distrusts_journal: Whether to treat the journal as incomplete, because the operator knows that it is.
+        skips_journal: Whether to leave the database as it was at the time of the backup.
     """
 
     def __init__(
@@ -59,12 +60,14 @@ class Restore:
         *,
         skips_damaged: bool = False,
         distrusts_journal: bool = False,
+        skips_journal: bool = False,
     ) -> None:
         self._database_id = key_store.database_id_of(repository)
         backups = repository.backups()
         if not backups:
             raise Refused("backup.missing", f"{repository.target} has no backup yet")
         self._repository, self._distrusts_journal = repository, distrusts_journal
+        self._skips_journal = skips_journal
         self._manifest = repository.manifest(backups[-1] if backup_id is None else backup_id)
         self._reader = PackReader(repository, self._manifest, progress, skips_damaged=skips_damaged)
         self._notes: list[str] = []
@@ -196,9 +199,12 @@ class Restore:
             restored = journal.written_rows(snapshot)
         reader = journal.JournalReader(repository, self._manifest.journal, keys_until)
         stored_versions = {table.name: store.version for store in definitions for table in store.tables}
-        changes = journal.replay(reader, database, created, stored_versions, schemas)
+        changes = (
+            0 if self._skips_journal else journal.replay(reader, database, created, stored_versions, schemas)
+        )
         gaps = [*reader.damage.values(), *sorted({*reader.gaps})]
         gaps += ["the operator has marked it as incomplete"] if self._distrusts_journal else []
+        gaps += ["it was not replayed"] if self._skips_journal else []
         if any(section == Section.DATABASE for section, _ in self._reader.skipped):
             gaps.append("rows of the backup are damaged")
         self._journal = {"complete": not gaps, "until_ms": reader.time_ms, "changes": changes, "gaps": gaps}

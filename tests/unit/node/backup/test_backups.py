@@ -285,6 +285,15 @@ def test_an_incomplete_journal_suspends_clients(institution, fault):
     assert suspended(institution) == ["clients"]
 
 
+def test_a_restore_without_the_journal_has_the_rows_that_it_deletes(institution):
+    institution.insert("clients", name="ehr", edition=1)
+    institution.back_up()
+    institution.execute(institution.table("clients").delete())
+    institution.ship()
+    report = institution.lose_and_restore(skips_journal=True)
+    assert (report["journal"]["complete"], len(institution.rows("clients"))) == (False, 1)
+
+
 async def test_a_change_can_wait_until_it_is_shipped(institution):
     wait = journal.journal.wait_until_shipped
     institution.insert("clients", name="before backups", edition=1)
