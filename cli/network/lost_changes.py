@@ -85,7 +85,7 @@ def lost_changes(
 
 
 def _is_restriction(contracts: Registry, name: str, body: Any) -> bool:
-    """Return whether the loss of an operation can give somebody a right again."""
+    """Return whether the loss of an operation can restore a right that it removed."""
     if name == "consent.grant":
         return any(one["effect"] == consent.DENY for one in body["provisions"])
     return name in ORDINARY_RESTRICTIONS or contracts.rank(Operation(name, b"")) == Rank.TAKES_RIGHTS
