@@ -121,7 +121,7 @@ _LATEST: Final = {
 }
 _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.CONTRACT, guests.CONTRACT)
 _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = (
-    licences.CONTRACT,  # a practitioner's access ends with their last licence
+    licences.CREDENTIALS,  # a practitioner's access ends with their last licence
     members_attest.ERASURE,  # every member attests the erasure of a whole patient
 )
 """The contracts that replace version 4's contracts of the same name."""

@@ -167,8 +167,8 @@ async def grant(
     draft = Draft(session.identity, session.identity, (provision,), conditions, transferable=transferable)
     told = sentences(draft, class_map, limits.references)
     if deny:
-        known = await session.state(IDENTITIES, grantee)
-        is_person = known is not None and known.kind == PRACTITIONER
+        party = await session.state(IDENTITIES, grantee)
+        is_person = party is not None and party.kind == PRACTITIONER
         told.append(PERSONAL_DENIAL if is_person else OTHER_DENIAL)
     named = [ALL] if classes is None else [NAMES[code] for code in classes]
     if check:

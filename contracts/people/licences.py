@@ -6,8 +6,9 @@ never had a licence, such as a receptionist, has no entry and is not restricted.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -75,8 +76,11 @@ def _revoke(body: credentials.RevokeCredential, context: OperationContext) -> No
     _index(body.credential, context)
 
 
-_HANDLERS: Final = {"credential.issue": _issue, "credential.revoke": _revoke}
-CONTRACT: Final = replace(
+_HANDLERS: Final[Mapping[str, Callable[[Any, OperationContext], None]]] = {
+    "credential.issue": _issue,
+    "credential.revoke": _revoke,
+}
+CREDENTIALS: Final = replace(
     credentials.CONTRACT,
     operations=tuple(replace(one, handler=_HANDLERS[one.name]) for one in credentials.CONTRACT.operations),
     slots=(*credentials.CONTRACT.slots, LICENCES),

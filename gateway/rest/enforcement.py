@@ -75,5 +75,7 @@ async def gate_middleware(
         return response
     if reads:
         raise Refused("gateway.denied")
-    kept = {name: response.headers[name] for name in (hdrs.ETAG, hdrs.LOCATION) if name in response.headers}
+    kept: dict[str, str] = {
+        name: response.headers[name] for name in (hdrs.ETAG, hdrs.LOCATION) if name in response.headers
+    }
     return web.Response(status=response.status, headers={**kept, **PRIVATE})

@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 from consilium.client.session import new_id
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import may_read
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.shared.locks import LOCK_TIMEOUT_S
@@ -289,7 +290,7 @@ def _result(requester: FhirRequester, step: Step, current: CurrentVersion | None
         step.request.method != "PATCH" or step.before is None or step.before.is_visible_to(requester)
     )
     return WriteResult(
-        step.status, current.entry, is_visible and requester.scopes.may("r", step.kind), step.warning
+        step.status, current.entry, is_visible and may_read(requester, step.kind), step.warning
     )
 
 

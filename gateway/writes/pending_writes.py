@@ -16,6 +16,7 @@ from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, place
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import covered_patients, covers_patient, require_patient
 from consilium.gateway.writes.store import (
     OWN_ID,
     AcceptedVersion,
@@ -75,7 +76,7 @@ class PendingWrites:
         try:
             chart = await self.charts.open(requester, patient)
         except Refused as refusal:
-            if refusal.code not in _NOT_OPENED or requester.patient not in (None, patient):
+            if refusal.code not in _NOT_OPENED or not covers_patient(requester, patient):
                 raise
             is_incomplete = refusal.code == "gateway.unreachable"
             empty = OpenChart(
@@ -91,7 +92,7 @@ class PendingWrites:
         """Open several charts with the requester's accepted writes. Denied patients are omitted."""
         opened = {one.patient: one for one in await self.charts.open_many(requester, patients)}
         found = []
-        for patient in dict.fromkeys(one for one in patients if requester.patient in (None, one)):
+        for patient in covered_patients(requester, patients):
             empty = OpenChart(patient, [placeholder_patient(patient)], self.clock_ms())
             if (chart := await self.with_writes(requester, opened.get(patient, empty))) is not empty:
                 found.append(chart)
@@ -147,7 +148,7 @@ class PendingWrites:
         if (
             found is None
             or not found.is_visible_to(requester)
-            or requester.patient not in (None, found.patient)
+            or not covers_patient(requester, found.patient)
         ):
             return None
         request_facts.report(patients=[found.patient])
@@ -167,14 +168,13 @@ class PendingWrites:
             found = accepted[0].patient if accepted else None
         if found is None and (kept := await self.queue.find(bytes.fromhex(identifier))) is not None:
             found = kept.patient
-        return found if requester.patient in (None, found) else None
+        return found if covers_patient(requester, found) else None
 
     async def newest(
         self, requester: FhirRequester, patient: bytes, kind: str, identifier: str
     ) -> CurrentVersion | None:
         """Return a resource's newest version by any writer, or None. Raises the same errors as `Charts.open`."""
-        if requester.patient not in (None, patient):
-            raise Refused("gateway.denied")
+        require_patient(requester, patient)
         if (queued := await self._queued(kind, identifier)) is not None:
             return queued
         accepted = await self._database.query(self.store.versions_of, kind, identifier)

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from consilium.client.session import new_id
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import covers_patient, may_read
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode, encode
 from consilium.gateway.writes import incoming
@@ -175,7 +176,7 @@ class WritePlanner:
         if len(owners) == 1:
             (owner,) = owners
             step.patient, step.subject = (None, owner) if isinstance(owner, Step) else (owner, None)
-        if step.patient is not None and self._requester.patient not in (None, step.patient):
+        if step.patient is not None and not covers_patient(self._requester, step.patient):
             raise Refused("gateway.denied")
 
     async def _plan_create(self, step: Step) -> None:
@@ -300,7 +301,7 @@ class WritePlanner:
         if before is None:
             return
         if reads_content(request.patch) and not (
-            requester.scopes.may("r", step.kind) and before.is_visible_to(requester)
+            may_read(requester, step.kind) and before.is_visible_to(requester)
         ):
             raise Refused("gateway.out_of_scope", f"{step.kind}.r, which `test`, `copy` and `move` need")
         target = dict(

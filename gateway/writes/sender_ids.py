@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from consilium.formats.fhir.values import parts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import covers_patient
 from consilium.gateway.rest.senders import TranslatedSearch
 from consilium.gateway.search.parameters import parameters
 from consilium.gateway.search.predicates import remove_escapes, split
@@ -48,7 +49,7 @@ class SenderIds:
         name = Name(kind, OWN_ID, identifier)
         found = await self._database.query(self._store.named, [name], requester.sender)
         return next(
-            (one.id for one in found.get(name, ()) if requester.patient in (None, one.patient)), identifier
+            (one.id for one in found.get(name, ()) if covers_patient(requester, one.patient)), identifier
         )
 
     async def translate_search(
@@ -72,7 +73,7 @@ class SenderIds:
             items = []
             for item in split(value, ","):
                 found = [one for each in names[name, item] for one in known.get(each, ())]
-                found = [one for one in found if requester.patient in (None, one.patient)]
+                found = [one for one in found if covers_patient(requester, one.patient)]
                 patients |= dict.fromkeys(one.patient for one in found)
                 own = [one for one in found if one.name.form == OWN_ID]
                 prefix = name.rpartition(".")[2] != "_id"

@@ -21,7 +21,11 @@ from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.gate.token_limits import require_scope
+from consilium.gateway.gate.token_limits import (
+    covered_patients,
+    covers_patient,
+    require_scope,
+)
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
 from consilium.gateway.search.predicates import remove_escapes, split
@@ -98,7 +102,7 @@ class TargetFinder:
         try:
             found = await self._writes.newest(requester, patient, "Patient", patient.hex())
         except Refused as refusal:
-            if refusal.code != "gateway.denied" or requester.patient not in (None, patient):
+            if refusal.code != "gateway.denied" or not covers_patient(requester, patient):
                 raise
             found = None
         return found or CurrentVersion(patient, placeholder_patient(patient))
@@ -154,9 +158,7 @@ class TargetFinder:
         ]
         if kind == "Patient" and tokens:
             accounts = set().union(*[await self.accounts_by_identifier(requester, one) for one in tokens])
-            found = [
-                await self.person(requester, one) for one in accounts if requester.patient in (None, one)
-            ]
+            found = [await self.person(requester, one) for one in accounts if covers_patient(requester, one)]
             if found:
                 return found if len(given) == 1 else [one for one in found if _matches(one, query)]
         only = patients_of(query)
@@ -176,7 +178,7 @@ class TargetFinder:
         named: Sequence[tuple[bytes, str]],
     ) -> list[CurrentVersion]:
         """Search the charts, and check each result and each `named` resource against its newest version."""
-        allowed = [one for one in dict.fromkeys(patients) if requester.patient in (None, one)]
+        allowed = covered_patients(requester, patients)
         # Accepted writes with an identifier are among the named resources, so such a search needs no combined chart.
         has_identifier = any(name == "identifier" for name, _ in query.given) and len(query.criteria) == 1
         charts = self._writes.charts if has_identifier else self._writes
@@ -189,7 +191,7 @@ class TargetFinder:
             for entry in await asyncio.to_thread(_search, chart, query)
         }
         found: dict[str, CurrentVersion] = {}
-        wanted = [one for one in dict.fromkeys((*named, *results)) if requester.patient in (None, one[0])]
+        wanted = [one for one in dict.fromkeys((*named, *results)) if covers_patient(requester, one[0])]
         for patient, identifier in wanted[:CANDIDATES_MAX]:
             newest = await self._writes.newest(requester, patient, query.type, identifier)
             if newest is None or newest.entry.deleted:

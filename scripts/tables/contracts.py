@@ -63,8 +63,14 @@ def application_names() -> str:
 def _section(contract: Contract) -> str:
     """Return a contract's section. Its module's docstring must begin with `Title: description`."""
     modules = [sys.modules[spec.handler.__module__] for spec in contract.operations]
-    own = [one for one in modules if getattr(getattr(one, "CONTRACT", None), "name", "") == contract.name]
-    module = mode(own or modules)  # Amended handlers are defined in other modules.
+    bodies = [sys.modules[spec.body.__module__] for spec in contract.operations]
+
+    def declaring(found: list[ModuleType]) -> list[ModuleType]:
+        return [one for one in found if getattr(getattr(one, "CONTRACT", None), "name", "") == contract.name]
+
+    module = mode(
+        declaring(modules) or declaring(bodies) or modules
+    )  # Amended handlers are defined in other modules.
     title, _, about = (module.__doc__ or "").partition(": ")
     paragraphs = _paragraphs(about[:1].upper() + about[1:], module)
     return "\n\n".join([f"### {title}", *paragraphs, "\n".join(map(_operation, contract.operations))])
