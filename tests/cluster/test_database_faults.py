@@ -9,11 +9,13 @@ import psycopg
 import pytest
 
 from consilium import sdk
+from consilium.cli.gateway.database import database_of
 from consilium.client.wallet import Wallet
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.simulated_clock import clock_environment
 from consilium.database.backends import _ADVISORY_LOCKS
+from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.mllp.frames import framed
 from consilium.gateway.subscriptions import requests, topics
 from consilium.runtime.net.ports import reserve_port
@@ -66,7 +68,8 @@ async def writes(balancer, ward, webhook_url, refresh_token, name):
     )
     member = {"entity": {"reference": f"Patient/{ward.who}"}}
     group = {"resourceType": "Group", "type": "person", "actual": True, "member": [member]}
-    await balancer.ask("PUT", f"{FHIR}/Group/{name}", 201, json=group)
+    with await asyncio.to_thread(database_of, ward.cluster.nodes[HOSPITAL].path) as database:
+        PatientListStore(database).write("Group", name, {**group, "id": name})  # A user cannot write a list.
     patient = {
         "resourceType": "Patient",
         "identifier": [{"type": {"text": "MRN"}, "system": "urn:ward", "value": name}],
@@ -100,7 +103,6 @@ async def writes(balancer, ward, webhook_url, refresh_token, name):
         "delete": ("DELETE", f"{FHIR}/Observation/{deleted}", {}),
         "transaction": ("POST", FHIR, bundle("transaction")),
         "batch": ("POST", FHIR, bundle("batch")),
-        "list": ("PUT", f"{FHIR}/Group/{name}-new", {"json": group}),
         "export": ("GET", f"{FHIR}/Group/{name}/$export", {"headers": {"Prefer": "respond-async"}}),
         "subscribe": ("POST", f"{FHIR}/Subscription", {"json": subscription}),
         "token": ("POST", f"{SITE}/smart/token", {"data": refresh}),
