@@ -55,6 +55,8 @@ class Recorded(Imported):
         sensitive: The categories of referenceable records. Pass it to the next import as `earlier`.
         skipped: The number of entries that the chart already had, in the same or a newer version.
         corrected: The number of entries that replaced an earlier version.
+        unapplied: The HL7 v2 status changes and corrections whose earlier record was not found, which a person must
+            check. Send such messages through `consilium records import` or MLLP, which remember order numbers.
     """
 
     classes: tuple[tuple[int, ...], ...] = ()
@@ -63,6 +65,7 @@ class Recorded(Imported):
     sensitive: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     skipped: int = 0
     corrected: int = 0
+    unapplied: tuple[str, ...] = ()
 
 
 async def import_bundle(
@@ -121,7 +124,8 @@ async def import_bundle(
     payloads = [replace(one, record=new_id()) for one in prepared.payloads]
     found = DeduplicationResult(payloads=list(payloads))
     async with _known_records(session, patient.identity, node, again=again) as known:
-        if known and not again:
+        # HL7 v2 messages may change each other, so they are ordered even if the chart is empty.
+        if not again and (known or any(one.version for one in parsed.entries)):
             marks = Fingerprinter(session.wallet.root, patient.identity)
             deduplicator = RecordDeduplicator(marks, await asyncio.to_thread(RecordIndex, known))
             found = await asyncio.to_thread(deduplicator.sort, payloads, parsed.entries)
@@ -148,6 +152,7 @@ async def import_bundle(
         sensitive={**(earlier or {}), **sensitive},
         skipped=found.known + found.older + found.erased,
         corrected=len(links),
+        unapplied=tuple(f"{one.label}: no earlier record was changed" for one in found.unresolved),
     )
 
 

@@ -29,6 +29,7 @@ from consilium.ingest.matching.fingerprints import (
     is_address,
     parse,
 )
+from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_deleted_by, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
 from consilium.ingest.matching.report_results import listed_results, with_results
@@ -257,6 +258,8 @@ class RecordDeduplicator:
         self._take_reports(reports, incoming, deletions)
         self._withdraw_omitted(replaced)
         self._replace_retimed("DiagnosticReport")
+        for (sent_ms, sequence), versions in outdated_duplicates(self._index):
+            self._withdraw(_bare(sent_ms=sent_ms, sequence=sequence), versions)
         for versions in obsolete_conversions([one.new for one in incoming], self._index.resources):
             if id(versions) not in self._current:
                 self._withdraw(_bare(), versions)
@@ -352,6 +355,8 @@ class RecordDeduplicator:
                 return self._skip(one, known)
             found.alike += any(old.record not in self._added for old in versions)
             return self._add(one, [])
+        if new.alias and not versions[-1].alias:
+            self._note_alias(new.alias, versions)
         newest = versions[-1]
         is_newer = (is_paired and new.source == newest.source) or supersedes(new, versions)
         is_same = new.content == newest.content or (
@@ -365,6 +370,15 @@ class RecordDeduplicator:
         if not is_newer:
             return self._skip(one, last_record(versions), is_older=True)
         return self._add(one, versions)
+
+    def _note_alias(self, alias: bytes, versions: Versions) -> None:
+        """Remember a resource's other key, even if the version that states it is skipped."""
+        newest = versions[-1]._replace(alias=alias)
+        if newest.record not in self._added:
+            self._observe(newest, versions)
+        elif versions[-1] in self._found.noted:
+            self._found.noted[self._found.noted.index(versions[-1])] = newest
+            versions[-1] = newest
 
     def _take_reports(
         self,
@@ -406,7 +420,12 @@ class RecordDeduplicator:
             matches = self._with_identifier(new.kind, condition.instead)
             if len(matches) > 1:
                 raise _failed(f"{condition.instead} names {len(matches)} records")
-            return matches[0] if matches else []
+            if matches:
+                return matches[0]
+            # A resource may lack the identifier that its condition names. A repeat of it is still a duplicate.
+            same = self._index.find(new.name)
+            is_repeat = bool(same) and same[-1].content == new.content and same[-1].record not in self._added
+            return same if is_repeat else []
         if versions := self._index.find(condition.record, new.key, new.name):
             return versions
         if new.stage >= Stage.CORRECTED and (
@@ -423,6 +442,8 @@ class RecordDeduplicator:
         found, new = self._found, one.new
         if (previous := retimed_corrections.last_stated(versions)) is not None:
             new = new._replace(lacks_original=previous.lacks_original)
+        if versions and not new.alias:
+            new = new._replace(alias=versions[-1].alias)
         while versions and versions[-1].record in self._added:
             # The batch has two versions of this resource, and only the newer one is recorded.
             older = versions.pop()
@@ -603,6 +624,7 @@ class RecordDeduplicator:
             kind=deletion.kind,
             reference=deletion.reference,
             key=key,
+            alias=self._marks.mark("key", version.alias),
             group=self._marks.mark("group", version.group),
             sent_ms=version.sent_ms,
             sequence=version.message_ms,
@@ -647,6 +669,7 @@ class RecordDeduplicator:
             stage=Stage.RETRACTED if is_error else min(newest.stage, Stage.FINAL),
             withdrawal=max(gone.withdrawal, newest.withdrawal, Withdrawal.WITHDRAWN),
             replaced_by=gone.replaced_by,
+            alias=newest.alias or gone.alias,
         )
         if newest.record in self._added:
             self._found.drop({versions.pop().record})

@@ -80,6 +80,7 @@ class RecordFingerprint(NamedTuple):
         replaced_by: The key of the correction with another time that withdrew the resource.
         status: The new status of an order, in a note of a status change. Such a note has no record.
         successor: The `name` of the resource that replaces this conversion by an earlier release.
+        alias: The hash of `SourceVersion.alias`.
     """
 
     record: bytes
@@ -107,6 +108,7 @@ class RecordFingerprint(NamedTuple):
     replaced_by: bytes = b""
     status: str = ""
     successor: bytes = b""
+    alias: bytes = b""
 
     @property
     def sent_at(self) -> tuple[int, int]:
@@ -175,6 +177,7 @@ class Fingerprinter:
             period=(header.period_start_ms, header.period_end_ms),
             birth_date=str(resource.get("birthDate", "")) if kind == "Patient" else "",
             series=self.mark("key", version.series),
+            alias=self.mark("key", version.alias),
         )
         if original := self.mark("original", _original_text(resource)):
             return found._replace(source=original, essence=original)

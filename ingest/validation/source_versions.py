@@ -27,6 +27,7 @@ class SourceVersion(NamedTuple):
         former: The reference under which an earlier release stored the resource, if it differs.
         series: The `key` without the result's own time, which the measurements of one test in one order share.
         statuses: The orders whose status this message changes without repeating them.
+        alias: The `key` that the resource has in a message with only its other order number.
     """
 
     key: str = ""
@@ -37,3 +38,4 @@ class SourceVersion(NamedTuple):
     former: str = ""
     series: str = ""
     statuses: tuple[StatusChange, ...] = ()
+    alias: str = ""

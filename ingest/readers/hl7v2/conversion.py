@@ -215,4 +215,4 @@ class Conversion:
         )
 
     def _order_key(self, order: Order) -> ResourceKey:
-        return ResourceKey(identity.request(self._message.header, order))
+        return ResourceKey(identity.request(self._message.header, order), alias=identity.request_alias(order))

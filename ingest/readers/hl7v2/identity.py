@@ -11,7 +11,7 @@ Sources: HL7 v2.5.1 chapters 3 (PV1-19, IAM-7), 4 (ORC-2, ORC-3), 6 (DG1-20), 7 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
@@ -29,6 +29,7 @@ class ResourceKey:
         version_ms: When the sender issued this version, if the message says so.
         series: The key without its time, which a result or report shares with other measurements of the same test.
         former: The key under which release ef180154 stored the resource, if it differs.
+        alias: The topic under the order's other number, if the message has both the placer's and the filler's.
     """
 
     topic: KeyParts
@@ -37,6 +38,7 @@ class ResourceKey:
     version_ms: int | None = field(default=None, compare=False)
     series: KeyParts = field(default=(), compare=False)
     former: ResourceKey | None = field(default=None, compare=False)
+    alias: KeyParts = field(default=(), compare=False)
 
 
 def visit(segments: Sequence[Segment]) -> KeyParts:
@@ -68,9 +70,10 @@ def report(header: Segment, order: Order) -> ResourceKey:
     collected = next(filter(None, times), "")
     # The last part of the key is the day of collection. Without an order number, nothing connects two reports.
     series = former[:-1] if former[0].startswith("order") else ()
-    if not collected:
-        return ResourceKey(former, series=series)
-    return ResourceKey((*former, minute_of(collected)), series=series, former=ResourceKey(former))
+    topic = (*former, minute_of(collected)) if collected else former
+    placer = _number(2, order.request, order.common) if former[0] == "order 3" else ()
+    alias = ("order 2", *placer, *topic[3:]) if placer else ()
+    return ResourceKey(topic, series=series, former=ResourceKey(former) if collected else None, alias=alias)
 
 
 def result(obx: Segment, owner: ResourceKey) -> ResourceKey:
@@ -79,18 +82,21 @@ def result(obx: Segment, owner: ResourceKey) -> ResourceKey:
     name = series if observed in ("", owner.topic[-1]) else (*series, observed)
     former = ResourceKey((owner.former or owner).topic, series)
     is_renamed = (former.topic, former.name) != (owner.topic, name)
-    return ResourceKey(
-        owner.topic, name, owner.is_list, owner.version_ms, series, former if is_renamed else None
-    )
+    return replace(owner, name=name, series=series, former=former if is_renamed else None)
 
 
 def request(header: Segment, order: Order) -> KeyParts:
     """Return an order's key, preferring the placer's number, because a new order has no filler's number yet."""
     for place in (2, 3):
-        for one in (order.common, order.request):
-            if _value(one, place):
-                return (f"request {place}", _value(one, place), _value(one, place, 2))
+        if number := _number(place, order.common, order.request):
+            return (f"request {place}", *number)
     return ("request of", *message(header))
+
+
+def request_alias(order: Order) -> KeyParts:
+    """Return the key that an order with both numbers has in a message with only the filler's, or else nothing."""
+    placer, filler = (_number(place, order.common, order.request) for place in (2, 3))
+    return ("request 3", *filler) if placer and filler else ()
 
 
 def order_number(order: Order) -> str:
@@ -156,12 +162,16 @@ def _numbered(header: Segment, order: Order) -> KeyParts:
     obr = order.request
     examined = ("", "", "") if obr is None else (_code(obr, 4), obr.peek(26, 0), _value(obr, 7)[:8])
     for place in (3, 2):
-        for one in (obr, order.common):
-            if _value(one, place):
-                return (f"order {place}", _value(one, place), _value(one, place, 2), *examined)
+        if number := _number(place, obr, order.common):
+            return (f"order {place}", *number, *examined)
     if _value(obr, 7):
         return ("taken", _value(obr, 7), *examined)
     return ("results of", *message(header), *examined)
+
+
+def _number(place: int, *segments: Segment | None) -> KeyParts:
+    """Return the first order number in this field of the segments, with its namespace, or else nothing."""
+    return next(((_value(one, place), _value(one, place, 2)) for one in segments if _value(one, place)), ())
 
 
 def _code(segment: Segment, place: int) -> str:

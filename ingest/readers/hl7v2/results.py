@@ -23,6 +23,8 @@ from consilium.ingest.readers.hl7v2.syntax.times import time_ms
 
 COPIED_COMMENT_CHARS_MAX: Final = 2_000
 """A comment on an order is also copied to each of its results, unless it is longer than this."""
+_REPLACING: Final = frozenset("CMX")
+"""The values of OBR-25 with which a report replaces all of its earlier results: corrected or cancelled."""
 
 
 class ResultConverter:
@@ -41,9 +43,9 @@ class ResultConverter:
 
     def report(self, order: Order, obr: Segment) -> Iterator[Draft]:
         """Yield an order's specimens, its observations, and the report that lists them."""
-        is_correction = obr.peek(25).upper() in ("C", "M")
+        is_complete = obr.peek(25).upper() in _REPLACING
         key = replace(
-            identity.report(self._message.header, order), is_list=is_correction, version_ms=time_ms(obr, 22)
+            identity.report(self._message.header, order), is_list=is_complete, version_ms=time_ms(obr, 22)
         )
         parent = self._isolates.begin(order)
         labels = confidentiality.of_segments([order.common]) | (parent.labels if parent else frozenset())
@@ -81,7 +83,7 @@ class ResultConverter:
             value = specimens.specimen(one) if one.name == "SPM" else specimens.specimen_of_order(one)
             if value is not None and len(value) > 1 and one not in self._specimens:
                 name = ("specimen", one.peek(2, 0) if one.name == "SPM" else "")
-                key = ResourceKey(owner.topic, name, owner.is_list, owner.version_ms)
+                key = replace(owner, name=name, series=(), former=None)
                 draft = Draft(value, key, [one], labels)
                 yield draft
                 self._specimens[one] = draft.reference

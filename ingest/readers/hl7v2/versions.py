@@ -24,8 +24,9 @@ def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> Sou
         group,
         key.version_ms or message.issued_ms or 0,
         message.sent_ms or 0,
-        (group,) if key.is_list else (),
+        tuple(_group(message, one) for one in (key.topic, key.alias) if one and key.is_list),
         series=_name(message.sender, kind, *series) if key.series else "",
+        alias=_name(message.sender, kind, key.alias, key.name) if key.alias else "",
     )
 
 

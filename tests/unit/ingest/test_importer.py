@@ -12,6 +12,7 @@ from consilium.contracts.kernel.classes import NAMES
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network
 from consilium.testkit.synthetic.labelled import generate_labelled
+from tests.unit.ingest.sources import hl7, report
 
 
 async def test_a_new_patient_gets_a_chart_with_every_record() -> None:
@@ -81,3 +82,14 @@ async def test_what_is_refused_leaves_no_patient_behind() -> None:
         made = generate_labelled(3)
         assert await code_of(sdk.fhir.import_bundle(north, ada, made.raw)) == "records.unknown_compartment"
         assert await code_of(north.identity_of(ada.identity)) == "identity.unknown"
+
+
+async def test_hl7_messages_are_ordered_and_unapplied_changes_are_reported() -> None:
+    results = report(10, "F", {"2823-3": 6.8}) + report(8, "P", {"2823-3": 4.0})
+    order = hl7("RDE^O11", 8, "ORC|NW|P1", "RXE||855332^Warfarin^RXNORM|5||mg")
+    async with network() as care:
+        ada = Wallet.create("Ada", "patient")
+        first = await sdk.fhir.import_bundle(care.north, ada, (results + order).encode(), save=lambda _: None)
+        assert (first.skipped, first.unapplied) == (2, ())
+        stopped = await sdk.fhir.import_bundle(care.north, ada, hl7("RDE^O11", 9, "ORC|DC|P1").encode())
+        assert stopped.unapplied == ("Order P1: no earlier record was changed",)

@@ -73,3 +73,27 @@ async def test_a_serial_report_returns_if_the_correction_meant_a_later_one(sourc
     assert (await sources.values(), len(await sources.chart("DiagnosticReport"))) == ([1, 3], 2)
     await send(sources, route, report(13, "C", {POTASSIUM: 4}, taken="0800"))
     assert (await sources.values(), notices(sources)) == ([1, 3, 4], ["DiagnosticReport"])
+
+
+async def test_an_order_is_discontinued_under_the_fillers_number(sources, route):
+    await send(sources, route, warfarin(8, "P1|F1"), warfarin(9, "|F1", "DC"))
+    assert [one["status"] for _, one in await sources.chart("MedicationRequest")] == ["stopped"]
+
+
+async def test_a_report_keeps_one_value_if_its_order_numbers_change(sources, route):
+    def numbered(numbers, *arguments):
+        return report(*arguments).replace("OBR|1||F1", f"OBR|1|{numbers}")
+
+    await send(sources, route, numbered("P1|", 8, "P", {POTASSIUM: 1, SODIUM: 2}))
+    await send(sources, route, numbered("P1|F1", 9, "C", {POTASSIUM: 3}))
+    assert (await sources.values(), len(await sources.chart("DiagnosticReport"))) == ([3], 1)
+    await send(sources, route, numbered("P1|", 10, "W", {POTASSIUM: 3}))
+    assert await sources.values() == []
+
+
+async def test_a_cancelled_report_withdraws_its_results(sources, route):
+    await send(
+        sources, route, report(8, "P", {POTASSIUM: 1}), report(10, "X", {}), report(9, "P", {SODIUM: 2})
+    )
+    reports = [one["status"] for _, one in await sources.chart("DiagnosticReport")]
+    assert (await sources.values(), reports) == ([], ["cancelled"])

@@ -189,3 +189,11 @@ async def test_conditions_of_a_transaction_are_obeyed(desk: Desk) -> None:
 async def test_another_condition_is_refused(desk: Desk, asked: dict[str, str]) -> None:
     with pytest.raises(Refused, match=r"bundle\.malformed|request|search"):
         await desk.take(potassium(4), **asked)
+
+
+async def test_a_repeated_conditional_update_is_a_duplicate_if_it_lacks_its_identifier(desk: Desk) -> None:
+    unnamed = {name: part for name, part in potassium(4).items() if name not in ("id", "identifier")}
+    request = {"method": "PUT", "url": "Observation?identifier=urn:lab|1"}
+    await desk.take(unnamed, **request)
+    assert (await desk.take(unnamed, **request)).known == 2
+    assert await desk.standing() == 2

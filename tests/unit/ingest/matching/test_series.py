@@ -85,3 +85,23 @@ def test_a_correction_that_could_mean_several_results_withdraws_none():
 @pytest.mark.parametrize(("status", "expected"), [("C", [3.1]), ("W", [])])
 def test_a_correction_without_a_time_applies_to_the_only_result(status, expected):
     assert chart_after(glucose("2.1", "F", "0600", "0605"), glucose("3.1", status, "", "0700")) == expected
+
+
+@pytest.mark.parametrize(
+    ("events", "expected"),
+    [
+        ([("P1|", "4.0", "P", "0600"), ("P1|F1", "6.8", "F", "0700")], [6.8]),
+        ([("P1|", "4.0", "P", "0800"), ("P1|F1", "6.8", "F", "0700")], [6.8]),
+        ([("P1|F1", "4.0", "F", "0600"), ("P1|", "6.8", "C", "0700")], [6.8]),
+        ([("P1|", "3.0", "P", "0600"), ("P1|F1", "4.0", "F", "0700"), ("|F1", "6.8", "C", "0800")], [6.8]),
+        ([("P1|", "4.0", "F", "0600"), ("P1|F1", "4.0", "W", "0700")], []),
+        ([("P1|F1", "4.0", "F", "0600"), ("P1|F2", "6.8", "F", "0700")], [4.0, 6.8]),
+    ],
+)
+def test_messages_may_carry_either_order_number(events, expected):
+    files = [
+        glucose(value, status, "", sent).replace("||F1|", f"|{numbers}|")
+        for numbers, value, status, sent in events
+    ]
+    for order in itertools.permutations(files):
+        assert chart_after(*order) == chart_after(*order, *order) == chart_after("".join(order)) == expected
