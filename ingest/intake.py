@@ -18,25 +18,23 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from consilium.client import wallet as wallets
-from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent import representation
 from consilium.client.operations.records import records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session
-from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
-from consilium.contracts.records import records
 from consilium.database.journal import wait_until_shipped
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
-from consilium.ingest.chart_writer import BundleOutbox, ChartWriter, Closing
+from consilium.ingest.chart_writer import ChartWriter
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.interrupted_imports import is_complete, settle_chart, settle_import
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
@@ -361,35 +359,15 @@ class Intake:
         for noted in await asyncio.to_thread(self._journal.imports, file.sha256):
             if not noted.done:
                 # That import stopped before learning its outcome, so check the ledger.
-                if not await self._is_complete(noted.bundle) and not await self._resumed(
-                    noted.bundle, noted.closing
-                ):
+                if not await settle_import(self._session, self._journal, noted):
                     continue
-                await asyncio.to_thread(self._journal.finish, noted.bundle)
-            elif await may_have_lost_blocks(self._session) and not await self._is_complete(noted.bundle):
+            elif await may_have_lost_blocks(self._session) and not await is_complete(
+                self._session, noted.bundle
+            ):
                 continue  # A recovery of the network discarded that import.
             raise Refused(
                 "records.imported_before", f"as bundle {noted.bundle.hex()} of patient {noted.patient.hex()}"
             )
-
-    async def _resumed(self, bundle: bytes, raw: bytes | None) -> bool:
-        """Resume the transaction that completes a bundle, if one was signed, and return whether it has committed."""
-        if raw is None:
-            return False
-        outbox = Outbox[Closing](self._session, BundleOutbox(self._journal, bundle))
-        try:
-            return await outbox.resume(Closing(raw)) is not None
-        except Refused as refusal:
-            if not refusal.code.startswith("chain."):
-                raise
-        # The transaction has expired and this node lacks the blocks of that time, so check the state.
-        return await self._is_complete(bundle)
-
-    async def _is_complete(self, bundle: bytes) -> bool:
-        """Return whether the blocks that the node has committed complete a bundle."""
-        await wait_until_visible(self._rpc)
-        known = await self._session.state(records.BUNDLES, self._session.identity, bundle)
-        return known is not None and known.complete
 
     async def take(
         self,
@@ -427,6 +405,7 @@ class Intake:
         again: bool,
         run: QueuedRun | None,
     ) -> FileImportResult:
+        await settle_chart(self._session, self._journal, patient)
         if patient not in self._reconciled:
             await forget_discarded(self._session, self._journal, patient)
         corrected = await self._writer.correct(patient)
@@ -547,6 +526,7 @@ class Intake:
     async def _withdraw(self, patient: bytes, deletions: Sequence[Deletion]) -> None:
         """Withdraw resources from a chart whose wallet may not be at hand."""
         async with self._lease(patient):
+            await settle_chart(self._session, self._journal, patient)
             index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
             found = self._deduplicator(patient, index).sort((), (), deletions)
             await self._revisions.resolve(patient, found, None, None)

@@ -10,6 +10,7 @@ from pathlib import Path
 from consilium.client.session import Session
 from consilium.config.layout import node_config
 from consilium.database import open_database
+from consilium.ingest.interrupted_imports import settle_chart
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import reconcile
@@ -29,5 +30,6 @@ async def leased_chart(
     with database:
         journal = await asyncio.to_thread(IntakeJournal, database)
         async with import_lease(database, patient):
+            await settle_chart(session, journal, patient)
             found, _ = await reconcile(session, journal, patient)
             yield [*await asyncio.to_thread(journal.recorded, patient), *(one for _, one in found)]

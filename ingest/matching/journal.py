@@ -7,7 +7,7 @@ before it is sent, so that it can be resubmitted after a crash to learn its outc
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
 
@@ -49,6 +49,7 @@ _FINISHED_FINGERPRINTS, _FINISHED_CORRECTIONS = (
     for column in (FINGERPRINTS.c.fingerprints, CORRECTIONS.c.ids)
 )
 _IMPORTS_OF_FILE: Final = IMPORTS.select().where(IMPORTS.c.file == sa.bindparam("file"))
+_UNSETTLED: Final = IMPORTS.select().where(IMPORTS.c.patient == _PATIENT, IMPORTS.c.closing.is_not(None))
 _IMPORT: Final = IMPORTS.select().where(IMPORTS.c.bundle == sa.bindparam("of"))
 _UPDATE_IMPORT: Final = IMPORTS.update().where(IMPORTS.c.bundle == sa.bindparam("of"))
 
@@ -300,14 +301,14 @@ class IntakeJournal:
     def imports(self, file: bytes) -> list[StartedImport]:
         """Return the started imports of a file, given its SHA-256."""
         with self.database.read() as transaction:
-            return [
-                StartedImport(
-                    *transaction.unpack(row.ids, tuple[bytes, bytes]),
-                    row.is_done,
-                    row.closing and transaction.decrypt(row.closing),
-                )
-                for row in transaction.execute(_IMPORTS_OF_FILE, {"file": self._file(file)}).all()
-            ]
+            rows = transaction.execute(_IMPORTS_OF_FILE, {"file": self._file(file)}).all()
+            return [_started(transaction, row) for row in rows]
+
+    def unsettled(self, identity: bytes) -> list[StartedImport]:
+        """Return an account's imports whose completing transaction is saved, but has no known outcome."""
+        with self.database.read() as transaction:
+            rows = transaction.execute(_UNSETTLED, {"of": self.database.patient_ref(identity)}).all()
+            return [_started(transaction, row) for row in rows]
 
     def has_finished(self, bundles: Iterable[bytes]) -> bool:
         """Return whether all these bundles belong to finished imports."""
@@ -375,6 +376,11 @@ class IntakeJournal:
 
     def _record(self, record: bytes) -> bytes:
         return self.database.lookup("intake.record", record)
+
+
+def _started(transaction: DatabaseTransaction, row: sa.Row[Any]) -> StartedImport:
+    bundle, patient = transaction.unpack(row.ids, tuple[bytes, bytes])
+    return StartedImport(bundle, patient, row.is_done, row.closing and transaction.decrypt(row.closing))
 
 
 def _next_position(transaction: DatabaseTransaction, table: sa.Table, patient: PatientRef) -> int:

@@ -40,6 +40,7 @@ NODE = "http://127.0.0.1:1"
 """Nobody is asked there: `Target.connect` is replaced."""
 RECEIPT = SimpleNamespace(id=b"t" * 32, height=7, time_ms=9)
 PATIENT = bytes(16)
+JOURNAL: Any = SimpleNamespace(database=None)
 
 
 def run(*arguments: str, status: int) -> Any:
@@ -169,7 +170,7 @@ async def test_files_that_were_imported_before_a_refusal_are_named(
     nothing: Any = None
     for as_json in (True, False):
         with pytest.raises(typer.Exit) as ended, reporting(as_json) as report:
-            await import_run.import_files(report, node, wallet, nothing, nothing, files, [], False)
+            await import_run.import_files(report, node, wallet, JOURNAL, nothing, files, [], False)
         assert ended.value.exit_code == 1
         told = capsys.readouterr()
         if as_json:
@@ -205,7 +206,7 @@ async def test_what_was_imported_before_stops_no_other_file(
     async def take(*names: str) -> list[str]:
         files: Any = [SimpleNamespace(path=Path(name), release=lambda: None) for name in names]
         nothing: Any = None
-        taken = await import_run.import_files(Report(False), node, wallet, nothing, nothing, files, [], False)
+        taken = await import_run.import_files(Report(False), node, wallet, JOURNAL, nothing, files, [], False)
         return [one.path.name for one in taken]
 
     assert await take("old-1.json", "new.json", "old-2.json") == ["new.json"]

@@ -182,6 +182,32 @@ async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
     assert await sources.values() == [1]
 
 
+@pytest.mark.parametrize("second", ["file", "sdk"])
+async def test_an_import_settles_the_transaction_that_a_crashed_queue_has_signed(opened, monkeypatch, second):
+    async with opened() as hospital:
+        await hospital.settled(await Sources(hospital).connector(NORA))
+    async with opened(records=False) as hospital:
+        await Sources(hospital).connector(observation("a", 1, 1))
+    await cut_off(opened, monkeypatch, "submit")
+    async with opened(records=False) as hospital:
+        sources, content = Sources(hospital), export(NORA, observation("a", 2, 2))
+        await (sources.file(content) if second == "file" else sources.sdk(content, node=hospital.folder))
+    async with opened() as hospital:
+        assert await Sources(hospital).values() == [2]
+
+
+async def test_the_queue_settles_the_transaction_that_a_crashed_import_has_signed(sources):
+    await sources.connector(NORA)
+    await sources.drain()
+    sources.hospital.care.rpc.fail["submit"] = [Ended()]
+    with pytest.raises(Ended):
+        await sources.file(export(NORA, observation("a", 1, 1)))
+    await sources.connector(observation("a", 2, 2))
+    await sources.drain()
+    assert sources.journal.unsettled(sources.account()) == []
+    assert await sources.values() == [2]
+
+
 async def test_a_resource_moves_to_its_new_subject(sources):
     ines = person("200", "Wardlow", "Ines", "1960-02-11")
     await sources.connector(NORA, observation("a", 1, 1), observation("b", 2, 1))
