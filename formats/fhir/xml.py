@@ -23,7 +23,12 @@ from consilium.ledger.errors import Refused
 
 NAMESPACE: Final = "http://hl7.org/fhir"
 MEDIA_TYPE: Final = "application/fhir+xml"
+ATTRIBUTES_MAX: Final = 100
 
+_CROWDED_TAG: Final = re.compile(
+    rb"""<([^\s<>!?/]++)(?:\s++[^\s<>=]++\s*+=\s*+(?:"[^"<]*+"|'[^'<]*+')){%d}""" % (ATTRIBUTES_MAX + 1)
+)
+"""Matches a start tag with too many attributes. The parser would store them all before it calls a handler."""
 _XHTML: Final = "http://www.w3.org/1999/xhtml"
 _JSON_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
 _NUMBERS: Final = frozenset({"decimal", "integer", "positiveInt", "unsignedInt"})
@@ -65,7 +70,16 @@ def parser_for(
 
 
 def parse(parser: expat.XMLParserType, text: bytes) -> None:
-    """Run a parser on a UTF-8 document. Raises Refused `bundle.not_xml`, or any exception from the callbacks."""
+    """Run a parser on a UTF-8 document.
+
+    Raises:
+        Refused: `bundle.not_xml`, `bundle.oversized`, or any exception from the callbacks.
+    """
+    if (tag := _CROWDED_TAG.search(text)) is not None:
+        line, name = text.count(b"\n", 0, tag.start()) + 1, tag[1][:40].decode(errors="replace")
+        raise Refused(
+            "bundle.oversized", f"line {line}: element {name} has more than {ATTRIBUTES_MAX} attributes"
+        )
     try:
         parser.Parse(text, True)
     except expat.ExpatError as error:

@@ -13,6 +13,7 @@ from xml.etree.ElementTree import Element
 TEXT: Final = ""
 """The name under which an element's character data is marked as used."""
 COPIED_CHARS_ALWAYS_ALLOWED: Final = 256 * 1024
+ESCAPED_CHARS_ALWAYS_ALLOWED: Final = 32 * 1024
 _TYPE: Final = "{http://www.w3.org/2001/XMLSchema-instance}type"
 _INDEXED_CHILDREN_MIN: Final = 64
 _CHUNK_CHARS: Final = 4_096
@@ -47,6 +48,8 @@ class Source:
         self.reasons: dict[Element, tuple[str, bool]] = {}
         self.copyable_chars = COPIED_CHARS_ALWAYS_ALLOWED + len(text)
         """How much more narrative the entries may reference. Many entries can reference one long text."""
+        self.narrative_chars = ESCAPED_CHARS_ALWAYS_ALLOWED + len(text)
+        """How much more text the sections' narrative may have. XHTML escapes make a text up to five times as long."""
         self._indexes: dict[Element, dict[str, list[Element]]] = {}
 
     def children(self, element: Element, name: str) -> list[Element]:

@@ -16,13 +16,22 @@ _SPANS: Final = ("colspan", "rowspan")
 
 
 def narrative(node: Node) -> Json:
-    """Return a Narrative, or nothing if the section has no text. Links and styles are left out."""
-    if node.element is None or not "".join(node.element.itertext()).strip():
+    """Return a Narrative, or nothing if the section has no text or too much. Links and styles are left out."""
+    if node.element is None or not any(text.strip() for text in node.element.itertext()):
         node.take_all()
         return {}
+    chars = sum(map(_escaped_length, node.element.itertext()))
+    if chars > node.source.narrative_chars:
+        node.explain("as XHTML, the narrative would be longer than the whole document")
+        return {}
+    node.source.narrative_chars -= chars
     node.take_all()
-    inner = "".join(_inside(node.element))
-    return {"status": "additional", "div": f'<div xmlns="http://www.w3.org/1999/xhtml">{inner}</div>'}
+    parts = ('<div xmlns="http://www.w3.org/1999/xhtml">', *_inside(node.element), "</div>")
+    return {"status": "additional", "div": "".join(parts)}
+
+
+def _escaped_length(text: str) -> int:
+    return len(text) + sum(text.count(one) * (len(escape(one)) - 1) for one in "&<>")
 
 
 def _inside(element: Element) -> Iterator[str]:

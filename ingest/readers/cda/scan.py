@@ -28,7 +28,6 @@ ENTRY_NODES: Final = 5
 STATEMENT_BYTES_MIN: Final = 240
 """Real documents have over 500 bytes for each statement or section. Each may become a resource, or part of one."""
 STATEMENTS_ALWAYS_ALLOWED: Final = 200
-ATTRIBUTES_MAX: Final = 100
 NAME_CHARS_MAX: Final = 200
 """The limit on a name with its namespace, of which the parser keeps a copy for every distinct name."""
 DEPTH_MAX: Final = 100
@@ -114,8 +113,6 @@ class _Scanner:
                 "bundle.oversized",
                 f"the document has more than {self._statements_max} statements and sections, the limit for its size",
             )
-        if len(attributes) > ATTRIBUTES_MAX:
-            raise Refused("bundle.oversized", f"{local:.40} has more than {ATTRIBUTES_MAX} attributes")
         if max(map(len, (name, *attributes))) > NAME_CHARS_MAX:
             raise Refused("bundle.oversized", f"a name and its namespace exceed {NAME_CHARS_MAX} characters")
         if len(self._open) == DEPTH_MAX:

@@ -293,8 +293,10 @@ def test_the_narrative_stays_text():
         '<entry><observation><code code="1"/></observation></entry>'.ljust(110),
         f"<entry><act><text>{'ab ' * 150_000}</text></act></entry>",
         f'<a xmlns="{"u" * 20_000}">' + "".join(f"<a{at}/>".ljust(20) for at in range(20_000)) + "</a>",
+        "<a " + " ".join(f'a{at}=""' for at in range(50_000)) + "/>",
+        f"<component><section><text>{'>' * 500_000}\N{GRINNING FACE}</text></section></component>",
     ],
-    ids=["elements", "attributes", "acts", "results", "words", "namespace"],
+    ids=["elements", "attributes", "acts", "results", "words", "namespace", "one tag", "escapes"],
 )
 def test_memory_stays_within_twenty_times_the_document(filler):
     text = document([section("2.9", "51847-2", "Plan", filler * (512 * 1024 // len(filler)))])
@@ -308,6 +310,11 @@ def test_memory_stays_within_twenty_times_the_document(filler):
         assert tracemalloc.get_traced_memory()[1] < 20 * len(text)
     finally:
         tracemalloc.stop()
+
+
+def test_a_narrative_that_outgrows_its_document_is_reported():
+    text = document([section("2.9", "51847-2", "Plan")]).replace("Plan: see the entries", ">" * 20_000)
+    assert [one.value for one in read(text)[1]] == [">" * 20_000]
 
 
 def test_references_to_too_much_narrative_are_reported():
