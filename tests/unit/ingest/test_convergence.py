@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
+from consilium.ingest.queue import pipeline
 from consilium.ingest.queue.api import Change
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.queue.pipeline import background_recording
@@ -25,6 +26,7 @@ from tests.unit.ingest.sources import NORA, Sources, allergies, export, observat
 pytestmark = pytest.mark.integration
 
 SEEDS = range(3)
+CRASHES = [None, "put_envelopes", "submit", "wait", "arrived"]
 DAY_9_MS = 1_773_014_400_000
 POTASSIUM, SODIUM, CHLORIDE = "2823-3", "2951-2", "2075-0"
 
@@ -142,13 +144,15 @@ async def send(sources, desk, event, route):
 
 
 async def record(sources, crash, monkeypatch):
-    """Record the queue, or crash before a transaction leaves, before its outcome is known, or just afterwards."""
+    """Record the queue, or crash before a transaction is signed, sent or answered, or just afterwards."""
 
     def end(*_, **__):
         raise Ended
 
     care = sources.hospital.care
     with monkeypatch.context() as patch:
+        # With concurrent patients, the scheduler would decide where a crash stops all but one of them.
+        patch.setattr(pipeline, "AT_ONCE_MAX", 1)
         if crash == "arrived":
             patch.setattr(Inbox, "arrived", end)
         elif crash:
@@ -182,7 +186,7 @@ async def test_every_history_ends_with_the_same_chart(opened, monkeypatch, seed)
         async with process(opened, records=False) as (sources, desk):
             for _ in range(min(len(events), chance.randint(4, 12))):
                 await send(sources, desk, *events.pop(0))
-            await record(sources, chance.choice([None, "put_envelopes", "wait", "arrived"]), monkeypatch)
+            await record(sources, chance.choice(CRASHES), monkeypatch)
     async with process(opened) as (sources, desk):
         for patient, expected in zip((NORA, INES), EXPECTED, strict=True):
             assert await sources.values(patient) == expected
