@@ -16,11 +16,11 @@ from typing import NamedTuple
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.continuations import counterpart, next_chain
 from consilium.client.crypto.envelope import LABELS_MAX, HeaderFields
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.charts import moving
 from consilium.client.operations.charts.accounting_export import instant
-from consilium.client.operations.network.continuations import counterpart, next_chain
 from consilium.client.operations.network.history import RecordLine, in_parts
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session

@@ -252,7 +252,7 @@ def passphrase(
             typer.prompt(f"Passphrase for {what}", hide_input=True, confirmation_prompt=confirm, err=True)
         )
     if confirm:
-        from consilium.client.wallet.common_passphrases import require_uncommon
+        from consilium.client.wallet.weak_passphrases import require_uncommon
 
         require_uncommon(found, what)
     return found

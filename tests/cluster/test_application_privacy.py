@@ -87,6 +87,7 @@ async def test_a_patient_sees_and_erases_what_applications_hold(tmp_path):
             await patient_data.log_disclosure(
                 cluster.session(CLINIC, cluster.session(OTHER).wallet), sale, [*others, ada.identity]
             )
+        await committed(cluster, 1)
         await cluster.pass_time(minutes=20)
         await committed(cluster, 0)
         await cluster.wait_height((await cluster.commit(CLINIC)).height + 1)

@@ -2,7 +2,7 @@
 
 import json
 
-from consilium.client.wallet.common_passphrases import RUNS, WORDS, is_common
+from consilium.client.wallet.weak_passphrases import RUNS, WORDS, is_common
 
 COMMON = [
     "password",

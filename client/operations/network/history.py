@@ -14,8 +14,8 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.continuations import chain_links
 from consilium.client.events import EventCursor, events_of as events_of
-from consilium.client.operations.network.continuations import chain_links
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.contracts.access import (
     accounting,

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network.continuations import next_chain
+from consilium.client.continuations import next_chain
 from consilium.client.operations.network.history import RecordLine, in_parts
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.operations.records.readers import ReadBy, readers_of

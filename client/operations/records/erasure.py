@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.client.operations.network.continuations import chain_from, counterpart
+from consilium.client.continuations import chain_from, counterpart
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.records.erasure_certificate import (
     CERTIFICATE_VERSION,

@@ -43,9 +43,11 @@ def append(
     if not refs:
         return 0
     counted = (
-        sa.select(c.patient, sa.func.max(c.number)).where(c.patient.in_(refs.values())).group_by(c.patient)
+        sa.select(c.patient, sa.func.max(c.number).label("last"))
+        .where(c.patient.in_(refs.values()))
+        .group_by(c.patient)
     )
-    last = {row[0]: row[1] for row in transaction.execute(counted)}
+    last: dict[bytes, int] = {row.patient: row.last for row in transaction.execute(counted)}
     entries = [
         DisclosureEntry(one, last.get(ref, 0) + 1, disclosure, random(SALT_BYTES))
         for one, ref in refs.items()

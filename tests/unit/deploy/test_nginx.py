@@ -36,4 +36,4 @@ def test_the_node_is_told_what_the_file_serves(tmp_path: Path) -> None:
     names = re.findall(r"^    server_name (\S+);$", text, re.M)
     assert names == [*config.rpc.hosts, config.gateway.url.split("/")[2]]
     passed = [int(port) for port in re.findall(r"proxy_pass http://127\.0\.0\.1:(\d+);", text)]
-    assert passed == [config.rpc.port, config.gateway.port]
+    assert passed == [config.rpc.portal_port, config.gateway.port]

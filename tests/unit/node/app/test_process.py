@@ -18,7 +18,7 @@ from consilium.p2p.mesh import Mesh
 
 pytestmark = pytest.mark.integration
 
-ANY_PORT = SimpleNamespace(host="127.0.0.1", port=0)
+ANY_PORT = SimpleNamespace(host="127.0.0.1", port=0, portal_port=0)
 CONFIG = cast(
     Config,
     SimpleNamespace(log=SimpleNamespace(level="warning", format="json"), p2p=ANY_PORT, rpc=ANY_PORT),
