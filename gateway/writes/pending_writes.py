@@ -26,7 +26,7 @@ from consilium.gateway.writes.store import (
     WriteEffects,
     WriteStore,
 )
-from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
+from consilium.ingest.queue.api import AcceptedBatch, IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 
 LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
@@ -252,14 +252,22 @@ class PendingWrites:
         return None if kept is None else _by_record(chart).get(kept.record)
 
     async def status(self, version: AcceptedVersion) -> QueuedBatchStatus:
-        """Return the status of a version's batch. A version that is held for an automatic retry is still pending."""
+        """Return the status of a version's batch."""
+        found = await self.batch_of(version)
+        return QueuedBatchStatus.ANCHORED if found is None else found.standing
+
+    async def batch_of(self, version: AcceptedVersion) -> AcceptedBatch | None:
+        """Return the batch that last carried a version, or None if the queue has pruned it.
+
+        A version that is held for an automatic retry is still pending.
+        """
         found = await self.queue.standing(version.batch)
         if found is None or found.standing is not QueuedBatchStatus.REFUSED:
-            return QueuedBatchStatus.ANCHORED if found is None else found.standing
+            return found
         if version.record in await self.queue.held_records(version.patient):
-            return QueuedBatchStatus.PENDING
+            return replace(found, standing=QueuedBatchStatus.PENDING)
         retried = None if version.deleted else await self.queue.find(version.record)
-        return found.standing if retried is None else retried.taken.standing
+        return found if retried is None else retried.taken
 
     async def retry_held(self, versions: Iterable[AcceptedVersion]) -> None:
         """Queue those of the versions again that are held, so that they are recorded before whatever follows them."""

@@ -138,11 +138,10 @@ class _WriteHandler:
         if record is None:
             raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
         if newest is not None and newest.accepted is not None:
-            batch = await writes.queue.standing(newest.accepted.batch)
-            status = await writes.status(newest.accepted)
+            batch = await writes.batch_of(newest.accepted)
         else:
             batch = kept.taken if (kept := await writes.queue.find(record)) else None
-            status = QueuedBatchStatus.ANCHORED if batch is None else batch.standing
+        status = QueuedBatchStatus.ANCHORED if batch is None else batch.standing
         parameters: list[dict[str, Any]] = [
             {"name": "standing", "valueCode": status.value},
             {"name": "record", "valueString": record.hex()},

@@ -97,9 +97,12 @@ async def test_a_restore_reconciles_erasures(endpoint, tmp_path):  # noqa: F811
         assert await cluster.clients[0].get_envelope(kept.digests[0]) == kept.envelopes[0]
 
         # Only the database is lost this time. The chain is past the erasure, and the backup is from before it.
+        # The journal may know of the erasure by now, so the restore ignores it and leaves the work to the node.
         await cluster.stop_node(0)
         shutil.rmtree(folder / "database")
-        await succeeds("restore", folder, "--only", "database", "--recovery-key", recovery_key)
+        await succeeds(
+            "restore", folder, "--only", "database", "--no-journal", "--recovery-key", recovery_key
+        )
         assert has_key(late)
         await cluster.restart(0)
         await loses_key(late)
