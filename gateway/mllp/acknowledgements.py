@@ -136,6 +136,9 @@ def _errors(refusal: Refused) -> list[_Error]:
     if not places and is_content and (named := _FIELD.match(refusal.detail)):
         places = [named[0]]
     text = _CAUSES.get(refusal.code, refusal.entry.cause)
+    if refusal.code == "bundle.oversized" and problems and places:
+        # The reader states the limit, and quotes nothing from the message.
+        text = f"The message exceeds a limit, because {problems[0].reason}."
     return [_Error(number, one, "E", refusal.code, text) for one in dict.fromkeys(places or [default])]
 
 

@@ -235,3 +235,10 @@ async def test_character_sets(desk, encoding, named):
     text = message("ADT^A31", person={3: PERSON[3], 5: "Müller^J"}, charset=named)
     await desk.send(text.encode(encoding, "replace"))
     assert desk.road.one("Patient")["name"][0]["family"] == "Müller"
+
+
+async def test_an_oversized_message_is_told_its_limit(desk):
+    answer = await desk.answer(message("ORU^R01", "OBR|1||F1|x", "OBX|1|ST|x||a||" + "|N" + "~N" * 100))
+    assert "MSA|AE|" in answer
+    assert "exceeds a limit, because the field has more than 100 repetitions." in answer
+    assert not desk.road.deliveries
