@@ -40,7 +40,8 @@ def immunization(order: Order, administration: Treatment) -> Json | None:
     """Convert an RXA, whether given or not. Return None if it lacks a vaccine, a date or a known status."""
     rxa = administration.head
     code, when = concept(rxa, 5), moment(rxa, 3)
-    status = lookup(rxa, 21, {"D": "entered-in-error"}) or lookup(rxa, 20, _COMPLETION)
+    completion = lookup(rxa, 20, _COMPLETION)
+    status = lookup(rxa, 21, {"D": "entered-in-error"}) or completion
     if code is None or when is None or status is None:
         return None
     if not rxa.peek(20) and status == "completed" and (rxa.peek(18, 0) or rxa.peek(5) == _NO_VACCINE):

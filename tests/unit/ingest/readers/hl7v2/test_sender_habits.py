@@ -15,6 +15,13 @@ def test_an_unknown_vaccine_dose_is_not_a_dose_even_with_a_unit():
     assert "doseQuantity" not in found.one("Immunization")
 
 
+def test_a_deleted_vaccination_may_repeat_its_completion_status():
+    found = Converted(
+        message("VXU^V04", segment("RXA", {3: "20200201", 5: "08^HepB^CVX", 20: "CP", 21: "D"}))
+    )
+    assert not found.for_review
+
+
 def test_a_medication_with_a_refusal_reason_was_not_given():
     rxa = segment("RXA", {3: "202603102000", 5: "1^Morphine", 6: "2", 7: "mg", 18: "^Patient refused"})
     assert (
