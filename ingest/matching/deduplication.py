@@ -356,7 +356,7 @@ class RecordDeduplicator:
             found.alike += any(old.record not in self._added for old in versions)
             return self._add(one, [])
         if new.alias and not versions[-1].alias:
-            self._note_alias(new.alias, versions)
+            self._note_alias(new, versions)
         newest = versions[-1]
         is_newer = (is_paired and new.source == newest.source) or supersedes(new, versions)
         is_same = new.content == newest.content or (
@@ -371,9 +371,9 @@ class RecordDeduplicator:
             return self._skip(one, last_record(versions), is_older=True)
         return self._add(one, versions)
 
-    def _note_alias(self, alias: bytes, versions: Versions) -> None:
+    def _note_alias(self, new: RecordFingerprint, versions: Versions) -> None:
         """Remember a resource's other key, even if the version that states it is skipped."""
-        newest = versions[-1]._replace(alias=alias)
+        newest = versions[-1]._replace(alias=new.alias, alias_group=new.alias_group)
         if newest.record not in self._added:
             self._observe(newest, versions)
         elif versions[-1] in self._found.noted:
@@ -443,7 +443,7 @@ class RecordDeduplicator:
         if (previous := retimed_corrections.last_stated(versions)) is not None:
             new = new._replace(lacks_original=previous.lacks_original)
         if versions and not new.alias:
-            new = new._replace(alias=versions[-1].alias)
+            new = new._replace(alias=versions[-1].alias, alias_group=versions[-1].alias_group)
         while versions and versions[-1].record in self._added:
             # The batch has two versions of this resource, and only the newer one is recorded.
             older = versions.pop()
@@ -532,21 +532,23 @@ class RecordDeduplicator:
         return changed
 
     def _with_latest_status(self, one: _Incoming) -> _Incoming:
-        notes = self._index.find(order_status.status_key(one.new.group))
-        if not notes or not order_status.applies_to(notes[-1], one.new):
+        if not (status := order_status.later_status(self._index, one.new)):
             return one
-        return self._rewritten(one, order_status.with_status(one.payload.raw, one.new.kind, notes[-1].status))
+        return self._rewritten(one, order_status.with_status(one.payload.raw, one.new.kind, status))
 
     def _change_statuses(self, changed: Mapping[bytes, str]) -> None:
         """Give the orders on the ledger their new status, and report each change whose order is unknown."""
         unknown = dict(changed)
         for versions in filter(None, self._index.resources if changed else ()):
             order = versions[-1]
-            if order.group in changed and order.kind in order_status.ORDERS:
-                unknown.pop(order.group, None)
-                note = self._index.find(order_status.status_key(order.group))[-1]
-                if order.record not in self._added and order_status.applies_to(note, order):
-                    self._copy(order, versions, note.status)
+            if order.kind in order_status.ORDERS and (
+                groups := changed.keys() & {order.group, order.alias_group}
+            ):
+                for group in groups:
+                    unknown.pop(group, None)
+                status = order_status.later_status(self._index, order)
+                if status and order.record not in self._added:
+                    self._copy(order, versions, status)
         for group, number in unknown.items():
             status = self._index.find(order_status.status_key(group))[-1].status
             reason = (

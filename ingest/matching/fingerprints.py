@@ -81,6 +81,7 @@ class RecordFingerprint(NamedTuple):
         status: The new status of an order, in a note of a status change. Such a note has no record.
         successor: The `name` of the resource that replaces this conversion by an earlier release.
         alias: The hash of `SourceVersion.alias`.
+        alias_group: The hash of `SourceVersion.alias_group`.
     """
 
     record: bytes
@@ -109,6 +110,7 @@ class RecordFingerprint(NamedTuple):
     status: str = ""
     successor: bytes = b""
     alias: bytes = b""
+    alias_group: bytes = b""
 
     @property
     def sent_at(self) -> tuple[int, int]:
@@ -178,6 +180,7 @@ class Fingerprinter:
             birth_date=str(resource.get("birthDate", "")) if kind == "Patient" else "",
             series=self.mark("key", version.series),
             alias=self.mark("key", version.alias),
+            alias_group=self.mark("group", version.alias_group),
         )
         if original := self.mark("original", _original_text(resource)):
             return found._replace(source=original, essence=original)

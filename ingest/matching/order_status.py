@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from consilium.ingest.matching.fingerprints import RecordFingerprint
+from consilium.ingest.matching.record_index import RecordIndex
 
 ORDERS: Final = frozenset({"MedicationRequest", "ServiceRequest"})
 _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
@@ -17,9 +18,15 @@ def status_key(group: bytes) -> bytes:
     return b"status " + group
 
 
-def applies_to(change: RecordFingerprint, order: RecordFingerprint) -> bool:
-    """Return whether a status change is at least as recent as a version of its order."""
-    return order.kind in ORDERS and not order.withdrawal and change.sent_at >= order.sent_at
+def later_status(index: RecordIndex, order: RecordFingerprint) -> str:
+    """Return the status of the latest change under either of an order's numbers, unless the order is more recent."""
+    if order.kind not in ORDERS or order.withdrawal:
+        return ""
+    changes = [
+        one for group in (order.group, order.alias_group) for one in index.find(status_key(group))[-1:]
+    ]
+    latest = max(changes, key=lambda one: one.sent_at, default=None)
+    return latest.status if latest is not None and latest.sent_at >= order.sent_at else ""
 
 
 def with_status(order: bytes, kind: str, status: str) -> bytes:

@@ -28,6 +28,7 @@ class SourceVersion(NamedTuple):
         series: The `key` without the result's own time, which the measurements of one test in one order share.
         statuses: The orders whose status this message changes without repeating them.
         alias: The `key` that the resource has in a message with only its other order number.
+        alias_group: The `group` that it has in such a message.
     """
 
     key: str = ""
@@ -39,3 +40,4 @@ class SourceVersion(NamedTuple):
     series: str = ""
     statuses: tuple[StatusChange, ...] = ()
     alias: str = ""
+    alias_group: str = ""

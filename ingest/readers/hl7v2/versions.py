@@ -27,6 +27,7 @@ def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> Sou
         tuple(_group(message, one) for one in (key.topic, key.alias) if one and key.is_list),
         series=_name(message.sender, kind, *series) if key.series else "",
         alias=_name(message.sender, kind, key.alias, key.name) if key.alias else "",
+        alias_group=_group(message, key.alias) if key.alias else "",
     )
 
 

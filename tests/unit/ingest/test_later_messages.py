@@ -80,6 +80,14 @@ async def test_an_order_is_discontinued_under_the_fillers_number(sources, route)
     assert [one["status"] for _, one in await sources.chart("MedicationRequest")] == ["stopped"]
 
 
+@pytest.mark.parametrize("step", [1, -1])
+async def test_a_bare_order_control_may_carry_only_the_fillers_number(sources, route, step):
+    messages = [warfarin(8, "P1|F1"), hl7("RDE^O11", 9, "ORC|DC||F1")]
+    await send(sources, route, warfarin(8, "P2|F2"), *messages[::step])
+    statuses = {number: one["status"] for number, one in (await orders(sources)).items()}
+    assert statuses == {"P1": "stopped", "P2": "active"}
+
+
 async def test_a_report_keeps_one_value_if_its_order_numbers_change(sources, route):
     def numbered(numbers, *arguments):
         return report(*arguments).replace("OBR|1||F1", f"OBR|1|{numbers}")
