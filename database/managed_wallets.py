@@ -7,12 +7,13 @@ was, with its folder's passphrase, and is converted when it is first opened.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 import sqlalchemy as sa
 
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import KeptBlinding
 from consilium.database.connection import Database
 from consilium.database.keys import PatientRef
 from consilium.database.schema import StoreSchema, patient_column
@@ -23,6 +24,8 @@ from consilium.runtime.clock import wall_ms
 
 PREFIX_DIGITS: Final = 4
 """The length of the shortest abbreviation of an account id."""
+CLAIMED: Final = "claimed account"
+"""The role of a wallet that has lost its secrets, because the patient has claimed the account."""
 
 Fence: TypeAlias = Callable[[DatabaseTransaction, PatientRef], None]
 """A check inside a write transaction, which raises an exception if the caller may no longer write for a patient."""
@@ -193,6 +196,31 @@ class ManagedWallets:
             self._rewrite(
                 identity, lambda: new, lambda wallet, secret: (wallet, new)
             )  # It is a repeated command.
+
+    def drop_secrets(
+        self, identity: bytes, compartments: Sequence[bytes], is_revoked: Callable[[bytes], bool]
+    ) -> bool:
+        """Replace a wallet whose signing key is revoked by one without its secrets, and return whether this happened.
+
+        The replacement keeps the account id for patient matching. It also keeps the blinding values, because a patient
+        who claimed the account with a card has no other source for the compartments' categories.
+
+        Raises:
+            Refused: `wallet.*` if the wallet is damaged or has an operator's private passphrase.
+        """
+
+        def unavailable() -> str:
+            raise Refused("wallet.wrong_passphrase", "it has an operator's private passphrase")
+
+        def emptied(wallet: Wallet, secret: str | None) -> tuple[Wallet, None]:
+            blindings = (KeptBlinding(one, wallet.class_blinding(one)) for one in compartments)
+            return Wallet.create(wallet.label, CLAIMED).speaking_for(identity).knowing(*blindings), None
+
+        stored = self.of_account(identity)
+        if stored is None or not is_revoked(stored.open(unavailable)[0].signing.public):
+            return False
+        self._rewrite(identity, unavailable, emptied)
+        return True
 
     def _rewrite(
         self,

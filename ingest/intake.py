@@ -28,7 +28,9 @@ from consilium.client.wallet.classes import ClassMap
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
+from consilium.contracts.people.representation import ACCOUNTS
 from consilium.database.journal import wait_until_shipped
+from consilium.database.managed_wallets import CLAIMED
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
 from consilium.ingest.chart_writer import ChartWriter
@@ -481,8 +483,22 @@ class Intake:
         else:
             wallet = await asyncio.to_thread(self._accounts.patient, owner.known.person)
             patient = wallet.identity
+            if owner.known.identity and await self._is_claimed(wallet):
+                wallet = None
         await asyncio.to_thread(self._journal.require_same_person, patient, owner.known.person)
         return patient, wallet
+
+    async def _is_claimed(self, wallet: Wallet) -> bool:
+        """Return whether the patient has claimed the account, and so revoked the wallet that the institution keeps."""
+        if not isinstance(self._accounts, FolderAccounts | ManagedAccounts):
+            return False
+        if wallet.role == CLAIMED:
+            return True
+        account = await self._session.state(ACCOUNTS, wallet.identity)
+        if account is None or not account.generation:
+            return False
+        key = await self._session.state(identity.KEYS, wallet.signing.public)
+        return key is None or key.revoked_ms is not None
 
     async def _index(self, patient: bytes, wallet: Wallet | None) -> RecordIndex:
         """Return the index of the institution's records in a chart, including those that the journal lacked."""

@@ -33,6 +33,7 @@ from consilium.node.custody.resharing.service import RepairPolicy
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
+from consilium.node.services.claimed_accounts import ClaimedAccounts
 from consilium.node.services.patient_data.service import PatientDataService
 from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
 from consilium.node.services.patient_index.service import PatientIndexService
@@ -195,6 +196,8 @@ class Institution:
         }
         if self._committer is not None:
             running["local read log committer"] = self._committer.run
+        if self.database is not None:
+            running["claimed accounts"] = ClaimedAccounts(self._chain, self.database).run
         return running
 
     def _collect_staff_names(self) -> None:
