@@ -16,6 +16,7 @@ PAGES = sorted(
 FOLDERS = (*FLOORS, "deploy", "docs", "scripts", "tests", "web")
 PATH = re.compile(rf"`((?:{'|'.join(FOLDERS)})/[A-Za-z0-9_./-]*)(?![<A-Za-z0-9_./-])")
 LINK = re.compile(r"\[[^\]]+\]\(([^)\s#]*)(?:#([^)\s]+))?\)")
+TEST = re.compile(r"`([\w/]+\.py)::(test_\w+)`")
 CODE = re.compile(r"```.*?```", re.DOTALL)
 
 
@@ -50,3 +51,9 @@ def test_links_lead_somewhere(page: Path) -> None:
         if not file.exists() or (anchor and anchor not in _anchors(file)):
             broken.append(f"{target}#{anchor}")
     assert broken == []
+
+
+def test_the_tests_that_auditors_are_given_exist():
+    named = TEST.findall((PROJECT / "docs/concepts/compliance.md").read_text("utf-8"))
+    assert named
+    assert [name for file, name in named if f"def {name}(" not in (PROJECT / file).read_text("utf-8")] == []
