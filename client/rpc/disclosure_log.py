@@ -56,7 +56,7 @@ class DisclosureEntry(codec.Wire, frozen=True):
 
 
 class DisclosureLeaf(codec.Wire, frozen=True):
-    """A disclosure's place in the local read log. It outlives an erasure, and then identifies nobody."""
+    """A disclosure's place in the local read log. It outlives an erasure, and then identifies no patient."""
 
     version: codec.Uint
     institution: codec.Bytes16

@@ -1,4 +1,4 @@
-"""Recognise the passphrases that anybody would guess first. `web/portal/common-passphrases.ts` has the same rules.
+"""Recognise the passphrases that an attacker would guess first. `web/portal/common-passphrases.ts` has the same rules.
 
 The check applies only when a person chooses a passphrase, so that existing wallets still open.
 """

@@ -1,4 +1,4 @@
-// Recognises the passphrases that anybody would guess first. `client/wallet/weak_passphrases.py` has the same rules.
+// Recognises the passphrases that an attacker would guess first. `client/wallet/weak_passphrases.py` has the same rules.
 
 import { Refused } from "../client/refused.js";
 
