@@ -18,6 +18,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "Patients and records": {
         "records": "Import, list, read and move records.",
+        "export": "Export all of a patient's data, and verify an export offline.",
         "convert": "Show the FHIR that an import of a file would record.",
         "review": "Inspect and decide what was received and is not in a chart.",
         "patients": "Find patients by card or national identifier, and link accounts.",
@@ -77,6 +78,7 @@ MODULES: Final = {
     "documents": "network.documents",
     "emergency": "emergency.commands",
     "erasure": "patients.erasure",
+    "export": "records.export",
     "gateway": "gateway.commands",
     "governance": "network.governance",
     "guest": "patients.guest",

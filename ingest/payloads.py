@@ -78,6 +78,7 @@ def prepare(
         author,
         known,
         birth_date,
+        [entry.classes for entry in bundle.entries],
     )
     names = _names(bundle.entries)
     entries = list(zip(bundle.entries, resources, classified, strict=True))

@@ -2408,6 +2408,14 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "No hold has this id.",
             "Check the id.",
         ),
+        "export.incomplete": _entry(
+            "The patient's export lacks something that was withheld or that a member did not send.",
+            "Read the omissions in `data/export.json`, and export again once their causes are resolved.",
+        ),
+        "export.invalid": _entry(
+            "The patient's export does not match its manifests, the ledger's receipts or the patient's signature.",
+            "Do not rely on it. Check that the genesis file is the exporting network's, and ask for another copy.",
+        ),
     },
 }
 """The core error codes, grouped by their subject in `docs/reference/errors.md`."""

@@ -30,6 +30,7 @@ EXAMPLE: Final = example(
     "consilium records import exports/*.json --node demo/node-0 --check",
     "consilium records import scan.json --node demo/node-0 --patients patients/ --patient 5b0c…",
     "consilium records import report.json --node demo/node-2 --patient 5b0c… --wallet lee.wallet",
+    "consilium records import ada/ --node demo/node-0 --patient-wallet ada.wallet --genesis old-genesis.json",
 )
 
 app = group()
@@ -43,7 +44,8 @@ def import_(
         list[Path],
         argument(
             "FILE...",
-            "Files or folders of FHIR R4 (JSON, NDJSON or XML), C-CDA or HL7 v2, optionally compressed.",
+            "Files or folders of FHIR R4 (JSON, NDJSON or XML), C-CDA or HL7 v2, optionally compressed, "
+            "or a patient's export.",
         ),
     ],
     node: options.Node,
@@ -97,6 +99,12 @@ def import_(
             show_default="do not register",
         ),
     ] = None,
+    genesis: Annotated[
+        Path | None,
+        variant(
+            options.Genesis, "For a patient's export: the genesis file of the network that it comes from."
+        ),
+    ] = None,
     custodian: options.Custodian = None,
     again: Annotated[bool, option("--again", "Import a file even if it was imported before.")] = False,
     partial: Annotated[
@@ -140,13 +148,25 @@ def import_(
     same = _same(same_patient or ())
     # The FHIR definitions and classification vocabulary load slowly, so import them only here.
     from consilium.cli.records import import_report, import_review, import_run, merge_assertions
+    from consilium.client.operations.charts.export_verification import is_export
     from consilium.ingest import intake
     from consilium.ingest.matching.patient_matching import OperatorChoice
 
+    is_named = named is not None or patient_wallet is not None
+    if (genesis is not None or any(map(is_export, files))) and (
+        genesis is None or len(files) > 1 or same or not (is_named or check)
+    ):
+        raise typer.BadParameter(
+            "import a patient's export alone, with --genesis and either --patient-wallet or --patient ID"
+        )
     chosen = target(node)
     targets = custodian_targets(custodian)
-    is_named = named is not None or patient_wallet is not None
-    with import_report.read(report, files, same, chosen.config) as delivery, ExitStack() as stack:
+    reading = (
+        import_report.read(report, files, same, chosen.config)
+        if genesis is None
+        else import_report.read_export(report, files[0], genesis)
+    )
+    with reading as delivery, ExitStack() as stack:
         parts = import_report.accepted(
             report, delivery, files, partial=partial, is_named=is_named, is_check=check
         )
@@ -170,7 +190,9 @@ def import_(
             )
         word = OperatorChoice(named, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip())
         recorder = None if wallet_file is None else anybody(chosen, wallet_file, speaks_for, passphrase_file)
-        review = import_review.ImportReview(report, journal.database, delivery, files, same)
+        # An export's files carry no identifiers by which an erasure would find copies in the review queue.
+        originals = files if genesis is None else []
+        review = import_review.ImportReview(report, journal.database, delivery, originals, same)
         taken = complete(
             import_run.import_files(
                 report,

@@ -7,7 +7,7 @@ patient data, such as a list of doctors or a README, are reported and skipped.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial as partial_
 from pathlib import Path
 from typing import Any, Final
@@ -15,11 +15,17 @@ from typing import Any, Final
 from rich.console import Console
 
 from consilium.appkit.cli.output import Report, say
+from consilium.cli.records import export
+from consilium.client.documents.package_files import open_package
+from consilium.client.operations.charts import export_verification
 from consilium.config.loader import Config
+from consilium.ingest.readers import patient_export
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.input_files import InputFiles, Outcome, Part, Reader
+from consilium.ingest.readers.spool import Spool
 from consilium.ingest.validation.problems import Problem, Problems
 from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
 
 SHOWN_MAX: Final = 20
 """The most errors or kinds of warning that are printed per file. JSON output lists more."""
@@ -45,6 +51,25 @@ def read(
         yield delivery
     finally:
         reader.close()
+
+
+@contextmanager
+def read_export(report: Report, folder: Path, genesis: Path) -> Iterator[InputFiles]:
+    """Verify a patient's export and read its records, which are available until the block ends."""
+    index = export_verification.verify(folder, ceremony.read_genesis(genesis))
+    report.note(export.summary(index, folder)[0])
+    if skipped := sum(one.status in ("hidden", "superseded") for one in index.records):
+        report.note(
+            f"{skipped} hidden or superseded records are not part of the chart, and are not imported."
+        )
+    if not any(one.status in ("current", "unconfirmed") for one in index.records):
+        raise Refused("bundle.empty", f"{folder} has no record to import")
+    with closing(Spool()) as spool, open_package(folder) as files:
+        found = patient_export.read_export(folder, files, index, spool)
+        found.outcomes[0].remarks.add(
+            *(Problem("export.incomplete", "", f"the export lacks {one}") for one in index.omissions)
+        )
+        yield found
 
 
 def accepted(

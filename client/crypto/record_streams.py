@@ -8,6 +8,7 @@ verified. Do not expose it before then. `ResumableDecryptor` accepts pushed piec
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from consilium.client.crypto import envelope as layout, records, stream, wrapping
@@ -35,6 +36,17 @@ class HeadAndRest(NamedTuple):
     head: EnvelopeHead
     head_bytes: bytes
     rest: Iterator[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """What ties a plaintext to its anchor: the record's data key, and its envelope up to the first encrypted chunk.
+
+    The chunks follow from these two and the plaintext, so a holder needs no second copy of a large record.
+    """
+
+    data_key: bytes = field(repr=False)
+    envelope_head: bytes
 
 
 class DecryptedStream(NamedTuple):
@@ -120,6 +132,39 @@ def open_pieces_with_partials(
     return _open(HeadAndRest(head, head_bytes, rest), context, anchor, data_key, liars)
 
 
+def evidence_of(beginning: bytes, data_key: bytes) -> Evidence:
+    """Return the evidence for a record, given at least the first BEGINNING_BYTES of its envelope."""
+    end = (head_length(beginning) or 0) + stream.STREAM_HEADER_BYTES
+    return Evidence(data_key, beginning[:end])
+
+
+def verify_payload(
+    pieces: Iterable[bytes], evidence: Evidence, context: Context, anchor: bytes
+) -> SignedHeader:
+    """Check that a plaintext is the record that the on-chain `anchor` commits to, and return its signed header.
+
+    Raises Refused `sealing.*` or `codec.*`.
+    """
+    head, head_bytes, rest = split_head((evidence.envelope_head,))
+    stream_header = b"".join(rest)
+    if (len(stream_header), len(evidence.data_key)) != (stream.STREAM_HEADER_BYTES, records.DATA_KEY_BYTES):
+        raise Refused("sealing.damaged", "the envelope's head or the data key has the wrong length")
+    header = layout.open_header_with_key(head, context, evidence.data_key)
+    binding, ciphertext = layout.stream_binding(head_bytes, context), layout.ciphertext_hasher()
+    try:
+        for piece in stream.rebuild_stream(
+            evidence.data_key, binding, header.payload_bytes, pieces, stream_header
+        ):
+            ciphertext.update(piece)
+    except ValueError:
+        raise Refused(
+            "sealing.damaged", "the length differs from the length that the author signed"
+        ) from None
+    if layout.anchor_from(head, ciphertext.digest(), context) != anchor:
+        raise Refused("sealing.wrong_anchor", "the content differs from what the author recorded")
+    return header
+
+
 class ResumableDecryptor:
     """A resumable decryptor for an envelope whose pieces the caller supplies from offset `wanted`.
 
@@ -136,6 +181,7 @@ class ResumableDecryptor:
         self._parts = split_head((beginning,))
         self._context = context
         self._anchor = anchor
+        self.evidence = evidence_of(beginning, data_key)
         self.header = layout.open_header_with_key(self._parts.head, context, data_key)
         begun = next(self._parts.rest, b"")[: stream.STREAM_HEADER_BYTES]
         if len(begun) < stream.STREAM_HEADER_BYTES:

@@ -70,6 +70,29 @@ def seal_stream(key: bytes, associated: bytes, length: int, pieces: Iterable[byt
         )
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     yield bindings.crypto_secretstream_xchacha20poly1305_init_push(state, key)
+    yield from _encrypted_chunks(state, associated, length, pieces)
+
+
+def rebuild_stream(
+    key: bytes, associated: bytes, length: int, pieces: Iterable[bytes], header: bytes
+) -> Iterator[bytes]:
+    """Yield the stream that `seal_stream` produced for this payload, given its 24-byte `header`.
+
+    Use the output only to compute a digest, because a different payload would reuse the nonces. Raises ValueError if
+    the pieces do not total `length` bytes.
+    """
+    state = bindings.crypto_secretstream_xchacha20poly1305_state()
+    bindings.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key)
+    yield header
+    yield from _encrypted_chunks(state, associated, length, pieces)
+
+
+def _encrypted_chunks(
+    state: bindings.crypto_secretstream_xchacha20poly1305_state,
+    associated: bytes,
+    length: int,
+    pieces: Iterable[bytes],
+) -> Iterator[bytes]:
     for chunk, last in _cut(_plaintext(length, pieces), CHUNK_BYTES):
         tag = _FINAL if last else _MESSAGE
         yield bindings.crypto_secretstream_xchacha20poly1305_push(state, chunk, associated, tag)

@@ -6,6 +6,7 @@ read log (`local_access_log`), so the ledger commits to them without learning th
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -101,6 +102,19 @@ class DataItem(msgspec.Struct, frozen=True):
     value: object
 
 
+def json_value(value: object) -> object:
+    """Convert a value to JSON's types. Stored structs are arrays, so this restores the names of their fields."""
+    if isinstance(value, msgspec.Struct):
+        value = msgspec.structs.asdict(value)
+    elif isinstance(value, tuple) and hasattr(value, "_asdict"):
+        value = value._asdict()
+    if isinstance(value, Mapping):
+        return {str(json_value(name)): json_value(one) for name, one in value.items()}
+    if isinstance(value, list | tuple):
+        return [json_value(one) for one in value]
+    return value.hex() if isinstance(value, bytes) else msgspec.to_builtins(value)
+
+
 def log_request_digest(
     chain_id: bytes, disclosure: Disclosure, patients: list[bytes], asked_ms: int
 ) -> Digest:
@@ -116,7 +130,10 @@ def data_request_digest(
 
 
 class PageValue(msgspec.Struct, frozen=True):
-    """The result of `patients.data`: an encrypted MessagePack list of items, and whether more follow."""
+    """The result of `patients.data`: an encrypted MessagePack list of byte strings, and whether more follow.
+
+    Each string is a `DataItem` in JSON or an encoded `ProvedDisclosure`, so that browsers can decode it too.
+    """
 
     sealed: bytes
     more: bool

@@ -131,13 +131,17 @@ def classify(
     author: Author = NOT_PART2,
     known: Mapping[str, tuple[int, ...]] | None = None,
     birth_date: str = "",
+    given: Sequence[tuple[int, ...]] = (),
 ) -> list[Classified]:
     """Classify one patient's resources together.
 
     `known` maps earlier resources' references to their categories. `birth_date` applies if no Patient gives one.
+    `given` has, for each resource, the categories that it keeps from another network.
     """
     table = table or network_table()
     found = [_Evidence() for _ in resources]
+    for one, classes in zip(found, given, strict=False):
+        one.add("label", classes, "its category in the exporting network")
     for one, sourced in zip(found, resources, strict=True):
         _by_content(one, sourced.resource, table)
         _by_author(one, sourced.resource, table, author)

@@ -67,4 +67,15 @@ def bundle_of(chart: Chart, part: Sequence[int], spool: Spool, digest: bytes) ->
 
 def _entry(kept: SpooledResource, index: int, start: int) -> Entry:
     span = (start, start + len(kept.raw))
-    return Entry(index, kept.full_url, kept.kind, kept.id, span, kept.raw, kept.condition, None, kept.version)
+    return Entry(
+        index,
+        kept.full_url,
+        kept.kind,
+        kept.id,
+        span,
+        kept.raw,
+        kept.condition,
+        None,
+        kept.version,
+        kept.classes,
+    )

@@ -27,6 +27,7 @@ class SpooledResource(NamedTuple):
     id: str | None
     condition: Condition | None = None
     version: SourceVersion | None = None
+    classes: tuple[int, ...] = ()
 
 
 _out: Final = msgspec.msgpack.Encoder()

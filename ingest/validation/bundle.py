@@ -64,7 +64,7 @@ LIMITS: Final = BundleLimits()
 @dataclass(frozen=True, slots=True)
 class Entry:
     """One resource of a bundle: its original bytes (`raw`), their position (`span`), and an optional ledger id
-    (`record`).
+    (`record`). `classes` are the sensitive categories that it had in another network.
     """
 
     index: int
@@ -76,6 +76,7 @@ class Entry:
     condition: Condition | None = None
     record: bytes | None = None
     version: SourceVersion | None = None
+    classes: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

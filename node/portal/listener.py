@@ -36,7 +36,7 @@ PUBLIC: Final = (
 SELF_AUTHENTICATED: Final = (
     *("transaction.submit", "transaction.commit", "transaction.wait", "acts.carry"),
     *("custodian.deposit", "custodian.conditions", "custodian.release", "custodian.piece"),
-    *("accounting.list", "readings.lines", "staff.names", "letters.leave", "letters.fetch"),
+    *("accounting.list", "readings.lines", "patients.data", "staff.names", "letters.leave", "letters.fetch"),
     *(
         "patients.look",
         "patients.part",

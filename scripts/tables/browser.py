@@ -22,7 +22,7 @@ from consilium.cli.error_catalogue import load_all
 from consilium.cli.inspect.shape_builder import ShapeBuilder
 from consilium.client.crypto import envelope, release, sharing
 from consilium.client.documents import share_link
-from consilium.client.rpc import local_access_log
+from consilium.client.rpc import disclosure_log, local_access_log
 from consilium.client.wallet import classes, file
 from consilium.contracts.access import accounting
 from consilium.contracts.kernel import keys
@@ -40,6 +40,7 @@ FURTHER: Final[dict[str, type[msgspec.Struct]]] = {
     "GuestLetter": share_link.GuestLetter,
     "GuestLetterOwn": share_link.Own,
     "GuestLetterShared": share_link.Shared,
+    "ProvedDisclosure": disclosure_log.ProvedDisclosure,
     "ProvedReading": local_access_log.ProvedReading,
     "Release": release.Release,
     "ShareParcel": sharing.ShareParcel,

@@ -216,8 +216,8 @@ class MemoryRpcClient:
         self._called("release")
         return await self.service.release(transaction, operation, signature, start, **options)
 
-    async def state_receipt(self, key: bytes) -> bytes:
-        return await self.service.state_receipt(key, await self._certified())
+    async def state_receipt(self, key: bytes, height: int | None = None) -> bytes:
+        return await self.service.state_receipt(key, await self._certified() if height is None else height)
 
     async def verdict_receipt(self, transaction: bytes) -> bytes:
         await self._certified()

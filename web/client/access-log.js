@@ -14,7 +14,8 @@ const LINES_PER_CALL = 1000;
  * `type` says what it is: "Decided" on a request, with what was `released` on it so far; "Consulted", who looked at this
  * log; "Opened", an emergency summary. One that only its patient may see has its `digest` alone.
  * @param {import("./session.js").Session} session
- * @returns {Promise<{lines: any[], count: number, timeMs: number}>} complete as of block time `timeMs`
+ * @returns {Promise<{lines: any[], count: number, timeMs: number, height: number, rows: any[]}>} complete as of block
+ *   `height`, at time `timeMs`. `rows` are the entries as the node encodes them.
  */
 export async function accessLog(session, patient = session.identity) {
   const { id, results: [consulted] } = await session.act("disclosure.consult", { patient, credential: null });
@@ -22,7 +23,7 @@ export async function accessLog(session, patient = session.identity) {
   const digest = tagged("consilium/accounting-request/1", fromHex(session.chainId), fromHex(id), [0, 0]);
   const asked = { transaction: id, operation: 0, signature: toHex(session.wallet.sign(digest)), limit: LINES_PER_CALL };
   // First the head, then the lines: what is entered meanwhile is beyond the head.
-  const { value: head, timeMs } = await session.stateAt("accounting", patient);
+  const { value: head, timeMs, height } = await session.stateAt("accounting", patient);
   const rows = [];
   for (let [after, more] = [undefined, true]; more && rows.length < head.lines; ) {
     const page = await session.rpc.call("accounting.list", { ...asked, ...(after && { after }) });
@@ -30,7 +31,7 @@ export async function accessLog(session, patient = session.identity) {
     rows.push(...page.rows);
     [after, more] = [page.next, page.more];
   }
-  return { lines: checkedLines(rows.slice(0, head.lines), head, patient), count: head.lines, timeMs };
+  return { lines: checkedLines(rows.slice(0, head.lines), head, patient), count: head.lines, timeMs, height, rows: rows.slice(0, head.lines) };
 }
 
 /**

@@ -64,7 +64,7 @@ const MASK = 0x6e6578742d76657273696f6e2d696473n; // "next-version-ids"
 const counterpart = (record) => (BigInt(`0x${record}`) ^ MASK).toString(16).padStart(32, "0");
 
 /** Links each full chain of versions to the record that continues it, as `client/operations/network/continuations.py` does. */
-function chainLinks(later, authors) {
+export function chainLinks(later, authors) {
   const corrections = new Set(later.values());
   const lasts = new Map();
   for (const first of [...later.keys()].filter((one) => !corrections.has(one))) {
@@ -83,7 +83,7 @@ function chainLinks(later, authors) {
 }
 
 const placeOf = (author, bundle) => `${author}/${bundle}`;
-const partOf = (written) => (written?.outcome === "hidden" ? 2 : written?.reason === "none" && written.outcome !== "confirmed" ? 1 : 0);
+export const partOf = (written) => (written?.outcome === "hidden" ? 2 : written?.reason === "none" && written.outcome !== "confirmed" ? 1 : 0);
 
 function note({ lines, places, complete, written, later, erased }, { kind, subjects, data, timeMs, transaction }) {
   const author = subjects[1];

@@ -49,22 +49,28 @@ async function linesOf(session, node, institution, aheadMs) {
 }
 
 async function verified(session, institution, raw, number, nowMs) {
-  const { logged, batch, proof } = decode("ProvedReading", raw);
+  const proved = decode("ProvedReading", raw);
+  const { logged } = proved;
   const { entry } = logged;
   const own = entry.institution === institution && entry.patient === session.identity && entry.number === number;
   require(own, "accounting.broken", `reading ${number} is missing, or another's`);
   const hash = tagged("consilium/own-reading/1", encode("OwnReading", entry));
   await checkSigned(session, institution, logged.institution_key, hash, logged.signature, number);
   await checkSigned(session, entry.reader, entry.reader_key, requestDigest(session.chainId, entry), entry.signature, number);
-  const commitment = batch === null ? null : await session.state("reading_batch", institution, batch);
+  const committedMs = await committedAt(session, proved, hash, number);
+  return { number, reader: entry.reader, purpose: entry.purpose, records: entry.records, readMs: entry.read_ms, committedMs,
+    isLate: (committedMs ?? nowMs) > entry.read_ms + COMMITTED_WITHIN_MS, proof: toHex(raw) };
+}
+
+/** Verify a log entry with this hash against the ledger's commitment. Return the commitment's time, or null if there is none yet. */
+export async function committedAt(session, { logged: { entry }, batch, proof }, hash, number) {
+  const commitment = batch === null ? null : await session.state("reading_batch", entry.institution, batch);
   if (commitment) {
     const isThere = proof && proof.index === entry.sequence - commitment.first && proof.size === commitment.count &&
       compare(rootOf(hash, proof), fromHex(commitment.root)) === 0;
     require(isThere, "accounting.broken", `reading ${number} is not what the ledger has a commitment to`);
   }
-  const committedMs = commitment?.committed_ms ?? null;
-  return { number, reader: entry.reader, purpose: entry.purpose, records: entry.records, readMs: entry.read_ms, committedMs,
-    isLate: (committedMs ?? nowMs) > entry.read_ms + COMMITTED_WITHIN_MS };
+  return commitment?.committed_ms ?? null;
 }
 
 function requestDigest(chainId, { institution, patient, reader, purpose, records, read_ms: readMs, ephemeral }) {
@@ -72,7 +78,7 @@ function requestDigest(chainId, { institution, patient, reader, purpose, records
   return tagged("consilium/own-reading-request/1", packed([...who, purpose, records.map(fromHex), BigInt(readMs), fromHex(ephemeral)]));
 }
 
-async function checkSigned(session, who, key, digest, signature, number) {
+export async function checkSigned(session, who, key, digest, signature, number) {
   const good = (await session.state("key", key))?.identity === who &&
     sodium.crypto_sign_verify_detached(fromHex(signature), digest, fromHex(key));
   require(good, "accounting.broken", `reading ${number} is not signed by ${who}`);

@@ -12,7 +12,7 @@ import { Refused, require } from "./refused.js";
 import { pause } from "./rpc.js";
 import { BEGINNING_BYTES, anchoring, contextDigest, envelopeDigest, headOf, headerOf, recordKey, streamBinding } from "./sealing.js";
 import { sodium } from "./sodium.js";
-import { StreamOpening } from "./stream.js";
+import { HEADER_BYTES, StreamOpening } from "./stream.js";
 
 /** Records that one request asks for. */
 const RECORDS_MAX = 256;
@@ -45,13 +45,14 @@ export async function request(session, { records = null, compartments = null }, 
  * Read records, a part at a time: `opened` has each record's `payload`, `header` and `author`; `withheld` the others, each
  * with its `refusal`. One with the code LARGE is read with `stream`. `progress` is told how many are open.
  * @param {import("./session.js").Session} session @param {string[]} records @param {string} [purpose]
- * @param {{progress?: (count: number) => void}} [options]
+ * With `withEvidence`, each record also has the `evidence` that an export needs: its data key and its envelope's head.
+ * @param {{progress?: (count: number) => void, withEvidence?: boolean}} [options]
  */
-export async function* read(session, records, purpose = "PATRQT", { progress = () => {} } = {}) {
+export async function* read(session, records, purpose = "PATRQT", { progress = () => {}, withEvidence = false } = {}) {
   let before = 0;
   for (let at = 0; at < records.length; at += RECORDS_MAX) {
     const asked = await request(session, { records: records.slice(at, at + RECORDS_MAX) }, purpose);
-    const part = await fetchRecords(session, asked, (count) => progress(before + count));
+    const part = await fetchRecords(session, { ...asked, withEvidence }, (count) => progress(before + count));
     before += part.opened.length;
     yield { asked, ...part };
   }
@@ -145,7 +146,7 @@ async function opened(known, asked, record, answers) {
  * A record of any length, in pieces: `for await (const piece of file.pieces)`. They are provisional until the loop ends
  * without a refusal: only then was the last one held against the ledger.
  * @param {import("./session.js").Session} session @param {string} record @param {string} [purpose]
- * @returns {Promise<{header: any, author: string, bytes: number, pieces: AsyncGenerator<Uint8Array>}>}
+ * @returns {Promise<{header: any, author: string, bytes: number, evidence: any, pieces: AsyncGenerator<Uint8Array>}>}
  */
 export async function stream(session, record, purpose = "PATRQT") {
   const asked = await request(session, { records: [record] }, purpose);
@@ -160,7 +161,8 @@ export async function stream(session, record, purpose = "PATRQT") {
       const { begun, first } = firstThatOpens(entry, sources);
       await known.checkAuthor(begun.header.key, entry.author);
       const download = { begun, first, nodes: sources.map((one) => one.node), asked, record, signature };
-      return { header: begun.header.fields, author: entry.author, bytes: begun.header.payload_bytes, pieces: piecesOfRecord(download) };
+      return { header: begun.header.fields, author: entry.author, bytes: begun.header.payload_bytes, evidence: begun.evidence,
+        pieces: piecesOfRecord(download) };
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
       problem = error; // another custodian may know better
@@ -294,7 +296,8 @@ async function openRecord(known, asked, id, answers) {
   const payload = begun.take(envelope.subarray(begun.size));
   begun.finish();
   await known.checkAuthor(begun.header.key, record.author);
-  return { record: id, payload, header: begun.header.fields, author: record.author, recordedMs: record.anchored_ms };
+  return { record: id, payload, header: begun.header.fields, author: record.author, recordedMs: record.anchored_ms,
+    ...(asked.withEvidence && { evidence: begun.evidence }) };
 }
 
 // Opens an envelope whose first bytes are there.
@@ -307,6 +310,7 @@ function begin({ context, commitments, anchor }, beginning, partials) {
   return {
     header,
     size,
+    evidence: { key, head: beginning.slice(0, size + HEADER_BYTES) },
     take: (piece) => payload.take(piece),
     cutOff: () => payload.cutOff(),
     get taken() {

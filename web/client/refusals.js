@@ -399,6 +399,8 @@ export default {
   "erasure.unknown": ["No erasure has this id.", "Check the id: `consilium erasure list` shows a patient's erasures."],
   "erasure.unknown_record": ["This patient has no such record.", "Check the record's id, and whose it is."],
   "evidence.invalid": ["The evidence does not hold two different contents, signed by one validator for the same kind of vote, height and view of this chain.", "No action is needed, because invalid evidence is ignored. Its sender is faulty or malicious."],
+  "export.incomplete": ["The patient's export lacks something that was withheld or that a member did not send.", "Read the omissions in `data/export.json`, and export again once their causes are resolved."],
+  "export.invalid": ["The patient's export does not match its manifests, the ledger's receipts or the patient's signature.", "Do not rely on it. Check that the genesis file is the exporting network's, and ask for another copy."],
   "following.bad_answer": ["The hospital's FHIR server returned a response that is not valid FHIR, or that never ends.", "Report the message to the server's administrator. The connector retries automatically."],
   "following.bad_list": ["An opt-out list on the hospital's FHIR server is incomplete, or has a member that the connector cannot interpret. The connector imports nothing until the list is corrected.", "Correct the list that the message names. List each patient as `Patient/ID` or by an identifier. If a member is another Group, remove it and give that Group as a further opt-out list."],
   "following.bad_source": ["The FHIR connector's options or `[follow]` settings are invalid.", "Correct the setting shown in the message."],

@@ -7,7 +7,7 @@ import { sodium } from "./sodium.js";
 
 const CHUNK_BYTES = 64 * 1024;
 const OVERHEAD_BYTES = 17;
-const HEADER_BYTES = 24;
+export const HEADER_BYTES = 24;
 const LENGTH_BYTES = 8;
 const PADDED_BYTES_MIN = 256;
 

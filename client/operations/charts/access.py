@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, overload
 
 from consilium.client.crypto import boxes, group, records as sealing
 from consilium.client.crypto.envelope import Context, ParsedEnvelope, SignedHeader, parse_anchored
+from consilium.client.crypto.record_streams import Evidence, evidence_of
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
 from consilium.client.custody import institutions, resharing, routing
@@ -68,13 +69,14 @@ class Asked:
     """An access request with the ledger's decision.
 
     The `ephemeral` key decrypts the custodians' responses. It is only ever stored encrypted to the reader's wallet
-    (`decisions`).
+    (`decisions`). With `with_evidence`, each decrypted record keeps its data key, as an export needs.
     """
 
     transaction: bytes
     height: int
     decision: access.Decision
     ephemeral: boxes.BoxKey
+    with_evidence: bool = False
 
     @property
     def allowed(self) -> bool:
@@ -85,13 +87,14 @@ class Asked:
 @dataclass(frozen=True, slots=True)
 class Opened:
     """A decrypted record. `written` gives the basis for writing it and whether that is confirmed, or None if the
-    network did not yet require one.
+    network did not yet require one. `evidence` is None unless the request has `with_evidence`.
     """
 
     record: bytes
     payload: bytes
     header: SignedHeader
     written: writing.Written | None = None
+    evidence: Evidence | None = None
 
     @property
     def notice(self) -> str | None:
@@ -139,6 +142,7 @@ class _DecryptionInput(NamedTuple):
     key: CompartmentKey
     envelope: bytes
     partials: list[Partial]
+    with_evidence: bool = False
 
 
 class _LedgerCache:
@@ -621,7 +625,7 @@ async def _read(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Re
             missing = Refused("sealing.wrong_anchor", f"the envelope of record {identifier.hex()} is missing")
             withheld.append(Withheld(verdict, identifier, missing))
             continue
-        wanted.append(_DecryptionInput(identifier, record, key, envelopes[0], given))
+        wanted.append(_DecryptionInput(identifier, record, key, envelopes[0], given, asked.with_evidence))
     opened = await _open_in_threads(session.chain_id, wanted)
     authors = {one.identifier: one.record.author for one in wanted}
     vouched = await _vouched(
@@ -817,7 +821,7 @@ def _open_together(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[
     """Decrypt one batch of records, computing the arithmetic of all proofs in one call."""
     read: dict[int, Opened | Refused] = {}
     anchored: dict[int, tuple[ParsedEnvelope, Context]] = {}
-    for place, (identifier, record, _, envelope, _) in enumerate(wanted):
+    for place, (identifier, record, _, envelope, *_) in enumerate(wanted):
         context = Context(chain_id, identifier, record.compartment, record.epoch, record.author)
         try:
             anchored[place] = parse_anchored(envelope, context, record.anchor), context
@@ -830,10 +834,14 @@ def _open_together(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[
     )
     with group.precomputed_claims(claims):
         for place, (parsed, context) in anchored.items():
+            one, evidence = wanted[place], None
             try:
-                opened = sealing.open_parsed(parsed, context, wanted[place].key, wanted[place].partials)
+                opened = sealing.open_parsed(parsed, context, one.key, one.partials)
+                if one.with_evidence:
+                    data_key, _ = sealing.data_key_with_partials(parsed.head, context, one.key, one.partials)
+                    evidence = evidence_of(one.envelope, data_key)
             except Refused as refusal:
                 read[place] = refusal
             else:
-                read[place] = Opened(context.record, opened.payload, opened.header)
+                read[place] = Opened(context.record, opened.payload, opened.header, evidence=evidence)
     return [read[place] for place in range(len(wanted))]

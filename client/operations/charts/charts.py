@@ -142,6 +142,7 @@ async def read_records(
     patience_s: float = 0.0,
     decisions: Decisions = FROM_LEDGER,
     with_files: bool = False,
+    with_evidence: bool = False,
 ) -> AsyncIterator[Slice]:
     """Request, fetch and decrypt records in slices, prefetching the next slice.
 
@@ -158,6 +159,7 @@ async def read_records(
         patience_s: How long to wait for custodians that are still copying records from their author.
         decisions: The source of decisions, which may reuse those of an earlier attempt.
         with_files: Whether to list large records in `Slice.files` instead of loading them.
+        with_evidence: Whether each record keeps its data key, in `Opened.evidence`.
 
     Yields:
         One slice per access decision.
@@ -175,6 +177,8 @@ async def read_records(
         asked = await decisions.request(
             session, purpose, record_ids=part, application=asker.application, automated=asker.automated
         )
+        if with_evidence:
+            asked = replace(asked, with_evidence=True)
         try:
             return asked, await _fetched(
                 session, custodian, asked, patience_s, with_files=with_files, opening=opening

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 from consilium.client.crypto.envelope import RESOURCE_ID_CHARS_MAX, Context, HeaderFields, SignedHeader
 from consilium.client.crypto.record_streams import (
     BEGINNING_BYTES,
+    Evidence,
     ResumableDecryptor,
     seal_pieces,
     split_head,
@@ -78,6 +79,7 @@ class ReadFile:
     sha256: str
     header: SignedHeader
     written: writing.Written | None = None
+    evidence: Evidence | None = None
 
     @property
     def notice(self) -> str | None:
@@ -393,7 +395,7 @@ async def fetch(
             await download.run(await asyncio.to_thread(opening, sources), part)
         await asyncio.to_thread(part.finish)
         written = await session.state(writing.WRITTEN, known.author, known.bundle)
-        return ReadFile(record, target, part.size, part.sha256, first.header, written)
+        return ReadFile(record, target, part.size, part.sha256, first.header, written, first.evidence)
 
 
 async def _sources(

@@ -17,7 +17,7 @@ from consilium.client.crypto.records import open_with_key
 from consilium.client.operations.charts.access import Fetched, Opened, Withheld, withheld_refusal
 from consilium.client.operations.network.history import in_parts, records_of
 from consilium.client.operations.records.corrections import newest_lines
-from consilium.client.rpc import readings as rpc
+from consilium.client.rpc import RpcClient, readings as rpc
 from consilium.client.rpc.disclosure_log import DisclosureLeaf
 from consilium.client.rpc.local_access_log import (
     COMMITTED_WITHIN_MS,
@@ -120,10 +120,13 @@ async def read_own(
     return read
 
 
-async def readings_of(session: Session) -> list[Reading]:
+async def readings_of(session: Session, node: RpcClient | None = None) -> list[Reading]:
     """Return the connected institution's log of reads of its own records about the session's patient, oldest first.
 
     Each entry is verified against its signatures and the ledger's commitment, and the sequence must have no gaps.
+
+    Args:
+        node: Another institution's node to ask instead of the session's.
 
     Returns:
         The verified entries. `committed_ms` is None if the ledger has no commitment to an entry yet.
@@ -133,15 +136,16 @@ async def readings_of(session: Session) -> list[Reading]:
             institution.
     """
     found: list[Reading] = []
+    node = node or session.rpc
     while True:
         asked_ms = session.clock_ms
-        institution = await _institution(session)
+        institution = await _institution(node)
         digest = look_digest(
             chain_id=session.chain_id, institution=institution, patient=session.identity, asked_ms=asked_ms
         )
         signing = session.wallet.signing
         _, lines = await rpc.lines_about(
-            session.rpc, session.identity, signing.public, asked_ms, signing.sign(digest), len(found)
+            node, session.identity, signing.public, asked_ms, signing.sign(digest), len(found)
         )
         if not lines:
             return found
@@ -149,8 +153,8 @@ async def readings_of(session: Session) -> list[Reading]:
             found.append(await _verified(session, institution, line, len(found) + 1))
 
 
-async def _institution(session: Session) -> bytes:
-    named = (await session.rpc.status()).get("institution")
+async def _institution(node: RpcClient) -> bytes:
+    named = (await node.status()).get("institution")
     if not named:
         raise Refused("readings.not_yours")
     return bytes.fromhex(str(named))

@@ -115,7 +115,8 @@ async def disclosures_of(session: Session) -> Collected[Disclosed]:
     """Ask every member what its applications have disclosed about the session's patient, and verify the entries.
 
     Returns:
-        The disclosures of each institution. One that omits or alters an entry has the error `accounting.broken`.
+        The disclosures of each institution. One that alters an entry or leaves a gap has the error
+        `accounting.broken`. Nothing shows whether an institution has left out its newest entries.
     """
     collected = await _collect(session, "disclosures", ProvedDisclosure)
     verified: dict[bytes, list[Disclosed]] = {}
@@ -159,6 +160,7 @@ async def _fetch(
     session: Session, node: RpcClient, institution: bytes, part: Part, kind: type[_T]
 ) -> list[_T]:
     ephemeral, signing = boxes.new_box_key(), session.wallet.signing
+    decode = msgspec.json.decode if part == "data" else msgspec.msgpack.decode
     found: list[_T] = []
     for _ in range(PAGES_MAX):
         asked_ms = session.clock_ms
@@ -181,9 +183,9 @@ async def _fetch(
         }
         page = await node.ask("patients.data", params, PageValue)
         try:
-            items = msgspec.msgpack.decode(boxes.open_sealed(ephemeral, page.sealed), type=list[msgspec.Raw])
-            found += [msgspec.msgpack.decode(one, type=kind) for one in items]
-        except (msgspec.DecodeError, RecursionError) as error:
+            items = msgspec.msgpack.decode(boxes.open_sealed(ephemeral, page.sealed), type=list[bytes])
+            found += [decode(one, type=kind) for one in items]
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Refused(
                 "codec.malformed", f"the answer of institution {institution.hex()}: {error}"
             ) from None
@@ -200,11 +202,12 @@ def _require_no_gap(found: Sequence[ProvedDisclosure]) -> None:
 
 async def _verified(session: Session, institution: bytes, proved: ProvedDisclosure) -> Disclosed:
     entry, logged = proved.entry, proved.logged
+    if entry is not None and (entry.patient, entry.disclosure) != (session.identity, proved.disclosure):
+        raise Refused("accounting.broken", f"entry {entry.number} is for another patient or disclosure")
     if entry is None or logged is None:
         return Disclosed(institution, proved.disclosure, None, None, proved)
     leaf = logged.entry
-    expected = (session.identity, proved.disclosure, entry.digest, institution)
-    if (entry.patient, entry.disclosure, leaf.entry, leaf.institution) != expected:
+    if (leaf.entry, leaf.institution) != (entry.digest, institution):
         raise Refused("accounting.broken", f"disclosure {entry.number} does not match its entry in the log")
     known = await session.state(identity.KEYS, logged.institution_key)
     if (

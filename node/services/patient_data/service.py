@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final
@@ -20,12 +20,14 @@ from consilium.client.rpc.disclosure_log import (
     Part,
     ProvedDisclosure,
     data_request_digest,
+    json_value,
     log_request_digest,
 )
 from consilium.contracts.access import readings
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.local_reads.service import LocalReadService
@@ -106,11 +108,11 @@ class PatientDataService:
             database.prepare(schema)
         with database.read() as transaction:
             if part == "data":
-                items, more = _page_of(islice(_data(transaction, patient), after, None), None)
+                found = islice(_data(transaction, patient), after, None)
+                items, more = _page_of(map(msgspec.json.encode, found), None)
             else:
-                items, more = _page_of(
-                    self._disclosures(transaction, patient, after), DISCLOSURES_PER_PAGE_MAX
-                )
+                proved = self._disclosures(transaction, patient, after)
+                items, more = _page_of(map(codec.encode, proved), DISCLOSURES_PER_PAGE_MAX)
         return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), more)
 
     def _write_leaves(self, entries: Sequence[DisclosureEntry]) -> Sequence[int]:
@@ -151,29 +153,16 @@ class PatientDataService:
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
     for application, hooks in plugins.privacy_hooks().items():
         for section, value in hooks.export(transaction, patient):
-            yield DataItem(application, section, _plain(value))
+            yield DataItem(application, section, json_value(value))
 
 
-def _page_of(items: Iterable[object], count_max: int | None) -> tuple[list[msgspec.Raw], bool]:
-    """Encode items until a page is full, and return them and whether more follow."""
-    page: list[msgspec.Raw] = []
+def _page_of(items: Iterable[bytes], count_max: int | None) -> tuple[list[bytes], bool]:
+    """Take items until a page is full, and return them and whether more follow."""
+    page: list[bytes] = []
     size = 0
     for item in items:
         if size >= PAGE_BYTES or len(page) == count_max:
             return page, True
-        page.append(msgspec.Raw(msgspec.msgpack.encode(item)))
+        page.append(item)
         size += len(page[-1])
     return page, False
-
-
-def _plain(value: object) -> object:
-    """Convert a value to JSON's types. Stored structs are arrays, so this restores the names of their fields."""
-    if isinstance(value, msgspec.Struct):
-        value = msgspec.structs.asdict(value)
-    elif isinstance(value, tuple) and hasattr(value, "_asdict"):
-        value = value._asdict()
-    if isinstance(value, Mapping):
-        return {str(_plain(name)): _plain(one) for name, one in value.items()}
-    if isinstance(value, list | tuple):
-        return [_plain(one) for one in value]
-    return value.hex() if isinstance(value, bytes) else msgspec.to_builtins(value)

@@ -1,16 +1,18 @@
 // The *Download* page saves a chart as a readable page, or as a FHIR Bundle with each resource as its author wrote it.
+// Patients can also save their complete export.
 
 import { html, nothing, type TemplateResult } from "lit";
 import { toBase64 } from "../../client/base64.js";
 import type { Session } from "../../client/session.js";
 import { stringifyFhir } from "../../clinical/index.ts";
+import "../export/button.ts";
 import type { Home } from "../home.js";
 import { save } from "../pages/records-saving.js";
 import { about, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import "../records/chart-status.ts";
 import { SourceController } from "../records/controller.ts";
-import type { SourceRecord } from "../records/source.ts";
+import type { ChartSource, SourceRecord } from "../records/source.ts";
 import { walletSource } from "../records/wallet-source.ts";
 import { isSensitive } from "./context.ts";
 import { savePage } from "./saved-page.ts";
@@ -53,9 +55,17 @@ class DownloadPage extends Part {
   override render(): TemplateResult {
     const source = walletSource(this);
     const { records, loading, failure, large } = source;
-    const { withSensitive } = this;
     const isOwn = source.reader === "patient";
-    if (!loading && !failure && !records.length && !large.length) return html`<p>${about(isOwn, "records.none")}</p>`;
+    const isEmpty = !loading && !failure && !records.length && !large.length;
+    // One template holds the export in both cases, so that a change to the chart does not interrupt it.
+    return html`${isEmpty ? html`<p>${about(isOwn, "records.none")}</p>` : this.#chartFiles(source, isOwn)}
+      ${isOwn ? html`<h2>${t("export.title")}</h2><p>${t("export.why")}</p><cs-export .source=${source}></cs-export>` : nothing}
+      <p class="care">${t("download.care")}</p>`;
+  }
+
+  #chartFiles(source: ChartSource, isOwn: boolean): TemplateResult {
+    const { records, loading } = source;
+    const { withSensitive } = this;
     const saveReadable = () => savePage(source, FILE_NAME, { title: about(isOwn, "records.title"), withSensitive });
     const saveBundle = () => save(bundleOf(records.filter((record) => withSensitive || !isSensitive(record)), new Date()), "application/fhir+json", FILE_NAME);
     return html`<cs-chart-status .source=${source}></cs-chart-status>
@@ -66,8 +76,7 @@ class DownloadPage extends Part {
       <div class="buttons"><button ?disabled=${loading} @click=${saveReadable}>${t("download.people.save")}</button></div>
       <h2>${t("download.computers")}</h2>
       <p>${t("download.computers.why")}</p>
-      <div class="buttons"><button class="second" ?disabled=${loading} @click=${saveBundle}>${t("download.computers.save")}</button></div>
-      <p class="care">${t("download.care")}</p>`;
+      <div class="buttons"><button class="second" ?disabled=${loading} @click=${saveBundle}>${t("download.computers.save")}</button></div>`;
   }
 }
 customElements.define("cs-download", DownloadPage);

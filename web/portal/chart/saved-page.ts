@@ -13,6 +13,9 @@ const POLICY = "default-src 'none'; style-src 'unsafe-inline'";
 export interface SaveOptions {
   title: string;
   withSensitive: boolean;
+  /** Templates to show above and below the chart. */
+  before?: unknown;
+  after?: unknown;
 }
 
 const stylesheet = (): string => [...document.styleSheets].flatMap((sheet) => [...sheet.cssRules]).map((rule) => rule.cssText).join("\n");
@@ -29,11 +32,11 @@ function serialize(template: unknown): string {
 }
 
 /** Returns the HTML of a page with a chart's summary and all of its records. */
-export async function savedPage(source: ChartSource, { title, withSensitive }: SaveOptions): Promise<string> {
+export async function savedPage(source: ChartSource, { title, withSensitive, before, after }: SaveOptions): Promise<string> {
   const context = await staticContext(source, withSensitive);
-  const body = html`<main class="saved chart"><h1>${title}</h1>
+  const body = html`<main class="saved chart"><h1>${title}</h1>${before}
     <p>${t("download.made", { when: moment(new Date()), count: context.chart.entries.length })}</p>
-    ${identityBar(identityOf(context.chart.banner))}${alertBar(context)}${summary(context, null)}${allRecords(context)}</main>`;
+    ${identityBar(identityOf(context.chart.banner))}${alertBar(context)}${summary(context, null)}${allRecords(context)}${after}</main>`;
   const heading = Object.assign(document.createElement("title"), { textContent: title }).outerHTML;
   return `<!doctype html>
 <html lang="${language()}"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">

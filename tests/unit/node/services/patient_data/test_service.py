@@ -63,8 +63,9 @@ class Node(Hospital):
         while more:
             signed = Signed(signer.key.public, self.clock_ms, signature)
             page = self.service.page(patient.id, part, len(found), key.public, signed)
-            kind = list[DataItem] if part == "data" else list[ProvedDisclosure]
-            found += msgspec.msgpack.decode(boxes.open_sealed(key, page.sealed), type=kind)
+            codec, kind = (msgspec.json, DataItem) if part == "data" else (msgspec.msgpack, ProvedDisclosure)
+            items = msgspec.msgpack.decode(boxes.open_sealed(key, page.sealed), type=list[bytes])
+            found += [codec.decode(one, type=kind) for one in items]
             more = page.more
         return found
 

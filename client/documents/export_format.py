@@ -1,0 +1,232 @@
+"""The layout of a patient's export, and the facts that its writer and its verifier both derive from ledger state.
+
+See docs/guides/users/export.md. `web/portal/export/` writes the same format in the browser.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Annotated, Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from consilium.client.crypto.envelope import SignedHeader
+from consilium.client.documents import bag, part2_notice
+from consilium.client.documents.package_files import PackageFiles
+from consilium.contracts.records import records
+from consilium.contracts.writing import corrections, writing
+from consilium.formats.fhir.strict_json import BYTE_ORDER_MARK, read_json
+from consilium.ledger.crypto import Digest, Tag
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+FORMAT: Final = "consilium-export/1"
+INDEX_FILE: Final = "data/export.json"
+PAGE_FILE: Final = "data/index.html"
+GENESIS_FILE: Final = "data/genesis.json"
+CONSENTS_FILE: Final = "data/consents.json"
+APPLICATIONS_FILE: Final = "data/applications.json"
+KEYS_FILE: Final = "data/evidence/keys.json"
+RECEIPTS_FILE: Final = "data/evidence/receipts.json"
+ACCOUNTING_PROOF_FILE: Final = "data/accounting/accounting.proof.json"
+ACCOUNTING_TABLE_FILE: Final = "data/accounting/accounting.csv"
+DISCLOSURES_FILE: Final = "data/accounting/disclosures.json"
+LOCAL_READS_FILE: Final = "data/accounting/local_reads.json"
+SIGNATURE_FILE: Final = "signature.json"
+TAG_FILES: Final = (
+    bag.DECLARATION_FILE,
+    bag.INFO_FILE,
+    bag.MANIFEST_FILE,
+    bag.TAG_MANIFEST_FILE,
+    SIGNATURE_FILE,
+)
+RECORDS_FOLDER: Final = "data/records/"
+FHIR_FOLDER: Final = "data/fhir/"
+
+ERASED: Final = "erasure.erased"
+"""The code of an omission that no retry can fill."""
+RESOURCE_BYTES_MAX: Final = 32 * 1024 * 1024
+RESOURCE_DEPTH_MAX: Final = 100
+RESOURCE_VALUES_MAX: Final = 1_000_000
+
+_MANIFEST: Final = Tag("consilium/export-manifest/1")
+_SUFFIXES: Final = {
+    "application/dicom": "dcm",
+    "application/fhir+json": "json",
+    "application/json": "json",
+    "application/pdf": "pdf",
+    "image/jpeg": "jpg",
+    "image/png": "png",
+    "text/plain": "txt",
+}
+"""Any other media type gets `bin`, so that an author cannot put an executable file on the patient's computer."""
+
+HexId = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
+Part = Literal["record", "consent", "accounting", "applications", "disclosures", "local reads", "account"]
+Status = Literal["current", "unconfirmed", "hidden", "superseded"]
+
+
+class Entry(msgspec.Struct, frozen=True):
+    """An exported record. `resource_type` is empty unless the file is a FHIR resource in JSON.
+
+    The evidence proves every field, except which of the sensitive `categories` a sensitive record has.
+    """
+
+    record: HexId
+    file: str
+    author: HexId
+    recorded_ms: int
+    status: Status
+    categories: tuple[str, ...]
+    media_type: str
+    resource_type: str
+    full_url: str
+    notice: str | None
+
+
+class Omission(msgspec.Struct, frozen=True):
+    """Something that an export lacks. `subject` is the id of the record, consent, institution or account."""
+
+    part: Part
+    subject: HexId
+    code: str
+    reason: str
+
+    def __str__(self) -> str:
+        text = f"{self.part} {self.subject} ({self.code}): {self.reason}"
+        return "".join(one if one.isprintable() else " " for one in text)
+
+
+class Index(msgspec.Struct, frozen=True):
+    """The table of contents of an export. Its records are as of block `height`, at the time `as_of_ms`."""
+
+    format: str
+    network: str
+    patient: HexId
+    height: int
+    as_of_ms: int
+    records: list[Entry]
+    omissions: list[Omission]
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether nothing was withheld, erased or left unanswered."""
+        return not self.omissions
+
+
+class Signature(msgspec.Struct, frozen=True):
+    """The patient's signature over `manifest_digest`, which covers the files that the ledger cannot prove."""
+
+    key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
+    signature: Annotated[bytes, msgspec.Meta(min_length=64, max_length=64)]
+
+
+class Facts(NamedTuple):
+    """What the ledger says about a record. `bundle_size` is None while the bundle is unfinished."""
+
+    record: records.Record
+    patient: bytes
+    is_general: bool
+    is_erased: bool
+    bundle_size: int | None
+    rank: int
+    later: bytes | None
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether the record is part of the chart."""
+        return self.bundle_size is not None and not self.is_erased
+
+
+def facts_of(state: StateReader, identifier: bytes) -> Facts | None:
+    """Return the facts about a record, or None if the ledger does not have it."""
+    record = records.RECORDS.get(state, identifier)
+    compartment = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
+    if record is None or compartment is None:
+        return None
+    bundle = records.BUNDLES.get(state, record.author, record.bundle)
+    version = corrections.VERSIONS.get(state, identifier)
+    return Facts(
+        record,
+        compartment.patient,
+        compartment.general,
+        records.is_erased(state, record),
+        bundle.count if bundle is not None and bundle.complete else None,
+        writing.confirmation_rank(writing.WRITTEN.get(state, record.author, record.bundle)),
+        None if version is None else version.later,
+    )
+
+
+def file_of(identifier: bytes, header: SignedHeader) -> str:
+    """Return the path of a record's file within the export."""
+    return f"{RECORDS_FOLDER}{identifier.hex()}.{_SUFFIXES.get(header.fields.media_type, 'bin')}"
+
+
+def entry_of(
+    files: PackageFiles,
+    identifier: bytes,
+    header: SignedHeader,
+    facts: Facts,
+    status: Status,
+    categories: tuple[str, ...],
+) -> Entry:
+    """Describe a record whose file is in the export."""
+    fields, file = header.fields, file_of(identifier, header)
+    resource = resource_in(files, file) if file.endswith(".json") else None
+    return Entry(
+        record=identifier.hex(),
+        file=file,
+        author=facts.record.author.hex(),
+        recorded_ms=facts.record.anchored_ms,
+        status=status,
+        categories=categories,
+        media_type=fields.media_type,
+        resource_type="" if resource is None else resource["resourceType"],
+        full_url=fields.full_url,
+        notice=part2_notice.notice_of(fields),
+    )
+
+
+def resource_in(files: PackageFiles, name: str) -> dict[str, Any] | None:
+    """Parse a record's file. Return None if it is not a FHIR resource, because an author may record any bytes."""
+    if files.size(name) > RESOURCE_BYTES_MAX:
+        return None
+    raw = files.read(name, RESOURCE_BYTES_MAX)
+    try:
+        value = read_json(raw, RESOURCE_DEPTH_MAX, RESOURCE_VALUES_MAX)
+    except Refused:
+        return None
+    return value if isinstance(value, dict) and isinstance(value.get("resourceType"), str) else None
+
+
+def resource_bytes(files: PackageFiles, entry: Entry) -> bytes:
+    """Return a FHIR record as its author wrote it, without a byte order mark."""
+    return files.read(entry.file, RESOURCE_BYTES_MAX).removeprefix(BYTE_ORDER_MARK)
+
+
+def bundles_of(entries: Sequence[Entry]) -> dict[str, list[Entry]]:
+    """Return the current FHIR records by the path of their Bundle.
+
+    Each author has its own Bundle, because two institutions may use the same resource ids.
+    """
+    found: dict[str, list[Entry]] = {}
+    for entry in entries:
+        if entry.resource_type and entry.status == "current":
+            found.setdefault(f"{FHIR_FOLDER}{entry.author}.json", []).append(entry)
+    return found
+
+
+def bundle_pieces(files: PackageFiles, entries: Sequence[Entry]) -> Iterator[bytes]:
+    """Yield a FHIR collection that contains these records unchanged. A repeated fullUrl is left out (rule bdl-7)."""
+    yield b'{"resourceType":"Bundle","type":"collection","entry":['
+    used = {""}
+    for number, entry in enumerate(entries):
+        url = b"" if entry.full_url in used else b'"fullUrl":%b,' % msgspec.json.encode(entry.full_url)
+        used.add(entry.full_url)
+        yield b'%b\n{%b"resource":%b}' % (b"," if number else b"", url, resource_bytes(files, entry))
+    yield b"\n]}\n"
+
+
+def manifest_digest(chain_id: bytes, digests: Mapping[str, str]) -> Digest:
+    """Return the digest that the patient signs for the payload files with these checksums."""
+    return _MANIFEST.digest(chain_id, bag.manifest_of(digests))

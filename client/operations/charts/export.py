@@ -1,0 +1,336 @@
+"""Export everything that the network holds about a patient as a BagIt folder (GDPR, Articles 15 and 20).
+
+`export_verification` checks the folder offline. Whatever cannot be fetched is listed as an omission.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.crypto.envelope import SignedHeader
+from consilium.client.crypto.obligations import open_conditions
+from consilium.client.crypto.record_streams import Evidence
+from consilium.client.custody import institutions
+from consilium.client.documents import bag, export_format as layout
+from consilium.client.documents.export_format import Entry, Facts, Index, Omission
+from consilium.client.documents.export_page import Names, page_pieces
+from consilium.client.documents.package_files import Folder
+from consilium.client.operations.charts import (
+    accounting_export,
+    charts,
+    disclosures,
+    files,
+    linking,
+    own_records,
+    patient_data,
+)
+from consilium.client.operations.charts.export_verification import statuses_of
+from consilium.client.operations.network.history import ConsentLine, consents_of, in_parts, records_of
+from consilium.client.operations.records.records import class_map_from
+from consilium.client.rpc.disclosure_log import DataItem, json_value
+from consilium.client.session import Session
+from consilium.client.user_files import private_folder, require_free
+from consilium.client.wallet.classes import ClassMap
+from consilium.contracts.access.consent import CONSENTS
+from consilium.contracts.kernel.classes import GENERAL, NAMES, RESTRICTED
+from consilium.contracts.people.identity import KEYS
+from consilium.formats.fhir.strict_json import read_json
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import genesis_to_json
+from consilium.ledger.receipt import Proved, verify_receipt
+
+PURPOSE: Final = "PATRQT"
+_DOWNLOADS: Final = "downloads"
+_UNFINISHED: Final = Refused("export.incomplete", "its author had not finished recording it")
+_LINKED: Final = Refused("export.incomplete", "it is linked to this account, and needs its own export")
+
+
+async def create(
+    session: Session,
+    out: Path,
+    names: Names = lambda identity: None,
+    progress: Callable[[int, int], None] = lambda done, total: None,
+) -> Index:
+    """Write the export of the session's patient to a new folder, which only its owner can open.
+
+    The folder is not encrypted. It appears under its name only when it is finished.
+
+    Args:
+        session: The patient's own session.
+        out: The folder to create.
+        names: Returns the display names for the page.
+        progress: Called with the number of fetched records and their total.
+
+    Returns:
+        The table of contents. Check its `omissions` before you treat the export as complete.
+
+    Raises:
+        Refused: `cli.unwritable`, `records.unknown_compartment` if the wallet is no patient's, and the errors of the
+            session's own node.
+    """
+    await asyncio.to_thread(require_free, out)
+    class_map = await class_map_from(session, session.wallet)
+    try:
+        with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.parent) as staging:
+            folder = Path(staging) / "export"
+            await asyncio.to_thread(private_folder, folder)
+            index = await _Exporter(session, folder, class_map).run(names, progress)
+            await asyncio.to_thread(_publish, folder, out)
+    except OSError as error:
+        raise Refused("cli.unwritable", f"{out}: {error.strerror}") from None
+    return index
+
+
+def _publish(folder: Path, out: Path) -> None:
+    """Make the export durable before it gets its name, because the patient may order an erasure next."""
+    for path in (*folder.rglob("*"), folder):
+        _sync(path)
+    folder.rename(out)
+    _sync(out.parent)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+class _Receipts:
+    """A state source that keeps a verified receipt for each key. The first key fixes the height for all others."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._height: int | None = None
+        self.by_key: dict[bytes, bytes] = {}
+
+    async def prove(self, key: bytes) -> Proved:
+        raw = await self._session.rpc.state_receipt(key, self._height)
+        proved = await asyncio.to_thread(verify_receipt, raw, self._session.genesis)
+        if proved.key != key or self._height not in (None, proved.height):
+            raise Refused("receipt.invalid", "the node sent a receipt for another key or height")
+        self._height, self.by_key[key] = proved.height, raw
+        return proved
+
+    async def state(self, key: bytes) -> tuple[bytes | None, int]:
+        proved = await self.prove(key)
+        return proved.value, proved.height
+
+
+class _Exporter:
+    """Collects one export in a staging folder."""
+
+    def __init__(self, session: Session, folder: Path, class_map: ClassMap) -> None:
+        self._session = session
+        self._folder = folder
+        self._files = Folder(folder)
+        self._class_map = class_map
+        self._omissions: list[Omission] = []
+        self._headers: dict[bytes, SignedHeader] = {}
+        self._evidence: dict[str, Evidence | None] = {}
+
+    async def run(self, names: Names, progress: Callable[[int, int], None]) -> Index:
+        session, receipts = self._session, _Receipts(self._session)
+        # Nodes prove only recent heights, so all receipts are fetched before the first record.
+        await session.rpc.certified_height()
+        proved = await receipts.prove(KEYS.key(session.wallet.signing.public))
+        facts = await self._facts(CertifiedState(receipts))
+        await self._fetch([one for one, known in facts.items() if known.is_readable], progress)
+        entries = await asyncio.to_thread(self._entries, facts)
+        # The accounting follows the records, so that it shows this export's own requests.
+        sections = {
+            "Consents": await self._save(layout.CONSENTS_FILE, await self._consents()),
+            "Data in applications": await self._save(layout.APPLICATIONS_FILE, await self._applications()),
+            "Requests for your records": await self._accounting(),
+            "Reads of an institution's own records": await self._save(
+                layout.LOCAL_READS_FILE, await self._local_reads()
+            ),
+            "Disclosures by applications": await self._save(
+                layout.DISCLOSURES_FILE, await self._disclosures()
+            ),
+        }
+        network, patient = session.chain_id.hex(), session.identity.hex()
+        index = Index(
+            layout.FORMAT, network, patient, proved.height, proved.time_ms, entries, self._omissions
+        )
+        await self._save(layout.INDEX_FILE, index)
+        await self._save(layout.KEYS_FILE, self._evidence)
+        await self._save(layout.RECEIPTS_FILE, list(receipts.by_key.values()))
+        await self._write(layout.GENESIS_FILE, genesis_to_json(session.genesis))
+        await asyncio.to_thread(self._finish, index, sections, names)
+        return index
+
+    def _finish(self, index: Index, sections: Mapping[str, object], names: Names) -> None:
+        folder, signing = self._folder, self._session.wallet.signing
+        shutil.rmtree(folder / _DOWNLOADS, ignore_errors=True)
+        for name, entries in layout.bundles_of(index.records).items():
+            bag.write(folder, name, layout.bundle_pieces(self._files, entries))
+        bag.write(folder, layout.PAGE_FILE, page_pieces(self._files, index, sections, names))
+        digests = bag.digests_of(self._files)
+        signature = signing.sign(layout.manifest_digest(self._session.chain_id, digests))
+        signed = msgspec.json.encode(layout.Signature(signing.public, signature))
+        bag.finish(folder, digests, {layout.SIGNATURE_FILE: signed})
+
+    def _omit(self, part: layout.Part, subject: bytes, refusal: Refused) -> None:
+        omission = Omission(part, subject.hex(), refusal.code, refusal.words)
+        if part != "account" or omission not in self._omissions:
+            self._omissions.append(omission)
+
+    async def _write(self, name: str, raw: bytes) -> None:
+        await asyncio.to_thread(bag.write, self._folder, name, (raw,))
+
+    async def _save(self, name: str, value: object) -> object:
+        await self._write(
+            name, await asyncio.to_thread(lambda: msgspec.json.format(msgspec.json.encode(value)))
+        )
+        return value
+
+    # --- records ------------------------------------------------------------------------------------------------------
+
+    async def _facts(self, state: CertifiedState) -> dict[bytes, Facts]:
+        listed = [line.record for line in await records_of(self._session.rpc, self._session.identity)]
+        found = await in_parts(listed, lambda one: state.judge(partial(layout.facts_of, identifier=one)))
+        for record, facts in zip(listed, found, strict=True):
+            if facts is not None and facts.is_erased:
+                self._omit("record", record, Refused(layout.ERASED, "it was erased"))
+            elif facts is None or facts.bundle_size is None:
+                self._omit("record", record, _UNFINISHED)
+        return {record: facts for record, facts in zip(listed, found, strict=True) if facts is not None}
+
+    async def _fetch(self, wanted: Sequence[bytes], progress: Callable[[int, int], None]) -> None:
+        session = self._session
+        reasons: dict[bytes | None, Refused] = {}
+        failure = Refused("access.not_allowed", "the ledger or the custodians did not release it")
+        await asyncio.to_thread(private_folder, self._folder / layout.RECORDS_FOLDER)
+        try:
+            async for part in charts.read_records(
+                session, (), PURPOSE, wanted, with_files=True, with_evidence=True
+            ):
+                reasons |= {one.record: one.refusal for one in part.withheld}
+                for one in part.opened:
+                    await self._write(layout.file_of(one.record, one.header), one.payload)
+                    self._headers[one.record], self._evidence[one.record.hex()] = one.header, one.evidence
+                for link in await linking.found(session, part.opened):
+                    if link.stands:
+                        self._omit("account", link.other, _LINKED)
+                for record in part.files:
+                    try:
+                        await self._download(record, part)
+                    except Refused as refusal:
+                        reasons[record] = refusal
+                progress(len(self._headers), len(wanted))
+        except Refused as refusal:
+            failure = refusal
+        missing = [record for record in wanted if record not in self._headers]
+        for record in missing:
+            self._omit("record", record, reasons.get(record, failure))
+
+    async def _download(self, record: bytes, part: charts.Slice) -> None:
+        target = self._folder / _DOWNLOADS / record.hex()
+        await asyncio.to_thread(private_folder, target.parent)
+        file = await files.read(self._session, (), PURPOSE, record, target, asked=part.asked)
+        await asyncio.to_thread(target.rename, self._folder / layout.file_of(record, file.header))
+        self._headers[record], self._evidence[record.hex()] = file.header, file.evidence
+
+    def _entries(self, facts: Mapping[bytes, Facts]) -> list[Entry]:
+        statuses, entries = statuses_of(facts), []
+        for record, known in facts.items():
+            if (header := self._headers.get(record)) is not None:
+                codes = map(self._class_map.class_of, (known.record.compartment, *known.record.also))
+                sensitive = {RESTRICTED if code is None else code for code in codes} - {GENERAL}
+                categories = tuple(NAMES[code] for code in sorted(sensitive) or [GENERAL])
+                entries.append(
+                    layout.entry_of(self._files, record, header, known, statuses[record], categories)
+                )
+        return entries
+
+    # --- everything else ----------------------------------------------------------------------------------------------
+
+    async def _consents(self) -> list[object]:
+        session, time_ms = self._session, await self._session.tip_ms()
+        lines = await consents_of(session.rpc, session.identity)
+        return [await self._consent(one, time_ms) for one in lines if one.patient == session.identity]
+
+    async def _consent(self, line: ConsentLine, time_ms: int) -> object:
+        session = self._session
+        value: dict[str, Any] = {"status": line.standing(time_ms), **asdict(line)}
+        try:
+            held = await session.state(CONSENTS, line.consent)
+            if held is None:
+                raise Refused("consent.unknown", "the ledger does not hold its provisions")
+            value["provisions"] = held.provisions
+            if held.obligations is not None:
+                raw = await session.rpc.get_envelope(held.obligations)
+                ids = [one for one in (line.consent, held.parent) if one is not None]
+                opened = open_conditions(
+                    raw, held.obligations, session.chain_id, ids, session.wallet.encryption
+                )
+                value["conditions"] = opened.conditions
+        except Refused as refusal:
+            self._omit("consent", line.consent, refusal)
+        return json_value(value)
+
+    async def _accounting(self) -> object:
+        try:
+            found = await disclosures.consult(self._session, self._session.identity, None, self._class_map)
+        except Refused as refusal:
+            self._omit("accounting", self._session.identity, refusal)
+            return []
+        await self._write(layout.ACCOUNTING_PROOF_FILE, found.to_json())
+        await self._write(layout.ACCOUNTING_TABLE_FILE, accounting_export.to_csv(found))
+        return accounting_export.rows(found)
+
+    async def _applications(self) -> list[object]:
+        collected = await patient_data.data_of(self._session)
+        found: list[object] = []
+        for institution, items in collected.items.items():
+            try:
+                found += [{"institution": institution.hex(), **_checked_json(one)} for one in items]
+            except Refused as refusal:
+                collected.errors[institution] = refusal
+        for institution, error in collected.errors.items():
+            self._omit("applications", institution, error)
+        return found
+
+    async def _disclosures(self) -> list[object]:
+        collected = await patient_data.disclosures_of(self._session)
+        for institution, refusal in collected.errors.items():
+            self._omit("disclosures", institution, refusal)
+        return [_with_proof(one) for items in collected.items.values() for one in items]
+
+    async def _local_reads(self) -> list[object]:
+        found: list[object] = []
+        for institution, node in (await institutions.discover(self._session.rpc)).items():
+            try:
+                found += map(_with_proof, await own_records.readings_of(self._session, node))
+            except Refused as refusal:
+                if refusal.code != patient_data.NO_LOG:
+                    self._omit("local reads", institution, refusal)
+        return found
+
+
+def _with_proof(entry: patient_data.Disclosed | own_records.Reading) -> object:
+    return json_value({**asdict(entry), "proof": codec.encode(entry.proof)})
+
+
+def _checked_json(item: DataItem) -> dict[str, object]:
+    """Return an item as JSON. Raises Refused `codec.malformed` if its member sent anything else."""
+    try:
+        raw = msgspec.json.encode(item)
+        read_json(raw, layout.RESOURCE_DEPTH_MAX, len(raw))
+    except (TypeError, RecursionError, Refused):
+        raise Refused("codec.malformed", "an item is not JSON, or is nested too deeply") from None
+    return msgspec.json.decode(raw, type=dict[str, object])

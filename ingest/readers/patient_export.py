@@ -1,0 +1,120 @@
+"""Turn a verified export of another network into the parts of an import.
+
+The export proves that its records are one patient's, so they are not grouped by their references as a file's are.
+The importing institution becomes the author on its ledger, and Provenance resources name the original authors.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import uuid
+from array import array
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from consilium.client.documents.export_format import Entry, Index, bundles_of, resource_bytes
+from consilium.client.documents.package_files import PackageFiles
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.client.operations.charts.moving import RECORD_SYSTEM
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.contracts.kernel.classes import GENERAL, NAMES
+from consilium.ingest.readers.charts import Chart
+from consilium.ingest.readers.input_files import InputFiles, Outcome, Part
+from consilium.ingest.readers.parts import digest_of, parts_of
+from consilium.ingest.readers.patients import person_of
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import ValidatedResource, check
+from consilium.ingest.readers.spool import Spool, SpooledResource
+from consilium.ingest.validation.problems import Problem
+
+FORM: Final = "a patient's export"
+NETWORK_SYSTEM: Final = "urn:consilium:network"
+TARGETS_MAX: Final = 500
+"""The number of records that one Provenance covers."""
+
+_CODES: Final = {name: code for code, name in NAMES.items()}
+
+
+def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -> InputFiles:
+    """Return the export's current FHIR records as one chart, and an error for each record that cannot be imported.
+
+    Superseded and hidden records are not part of the chart. This blocks on the disk.
+    """
+    found, chart = InputFiles(), Chart(None, "", array("q"))
+    for name, entries in bundles_of(index.records).items():
+        outcome = Outcome(folder / name, FORM, charts=1)
+        places: array[int] = array("q")
+        targets: dict[tuple[int, tuple[str, ...]], list[tuple[Entry, str]]] = {}
+        for entry in entries:
+            checked = _checked(files, entry)
+            outcome.remarks.add(*checked.remarks)
+            outcome.left_out.add(*checked.faults)
+            if checked.faults:
+                continue
+            places.append(_add(spool, checked, entry))
+            reference = checked.resource.full_url or f"{checked.kind}/{checked.id}"
+            targets.setdefault((entry.recorded_ms, entry.categories), []).append((entry, reference))
+            if checked.kind == "Patient" and chart.person is None:
+                chart.person = person_of(checked, places[-1], ())
+            elif checked.kind == "Patient" and chart.person is not None:
+                chart.person.places.append(places[-1])
+        for group in targets.values():
+            places.extend(_add(spool, check(one), group[0][0]) for one in _provenances(index, group))
+        outcome.records = len(places)
+        found.outcomes.append(outcome)
+        for part in parts_of(Chart(None, "", places), spool):
+            found.parts.append(Part(outcome.path, digest_of(part, spool), chart, spool, part))
+    for entry in index.records:
+        if (reason := _obstacle(entry)) is not None:
+            found.outcomes.append(Outcome(folder / entry.file, FORM))
+            found.outcomes[-1].left_out.add(Problem("bundle.malformed", "", reason))
+    return found
+
+
+def _obstacle(entry: Entry) -> str | None:
+    if entry.status == "unconfirmed":
+        return "its author had no basis to record it, and the patient has not confirmed it"
+    if entry.status == "current" and not entry.resource_type:
+        categories = ", ".join(entry.categories)
+        return f"it is not a FHIR resource: record it with `consilium records send` (category: {categories})"
+    return None
+
+
+def _checked(files: PackageFiles, entry: Entry) -> ValidatedResource:
+    """Validate a record. One that has neither a URL nor an id gets a URL, so that its Provenance can name it."""
+    raw = resource_bytes(files, entry)
+    checked = check(Resource(raw, entry.file, entry.full_url or None))
+    if entry.full_url or checked.id:
+        return checked
+    return check(Resource(raw, entry.file, uuid.UUID(entry.record).urn))
+
+
+def _add(spool: Spool, checked: ValidatedResource, entry: Entry) -> int:
+    """Spool a resource with the categories of `entry`, so that the import never lowers a record's protection."""
+    one = checked.resource
+    classes = tuple(_CODES[name] for name in entry.categories if _CODES[name] != GENERAL)
+    return spool.add(
+        SpooledResource(one.raw, one.place, one.full_url, checked.kind, checked.id, classes=classes)
+    )
+
+
+def _provenances(index: Index, group: Sequence[tuple[Entry, str]]) -> Iterator[Resource]:
+    """Yield the Provenance of records with one author, time and set of categories. Another export yields the same."""
+    first = group[0][0]
+    for start in range(0, len(group), TARGETS_MAX):
+        some = group[start : start + TARGETS_MAX]
+        sources = [(NETWORK_SYSTEM, index.network), *((RECORD_SYSTEM, entry.record) for entry, _ in some)]
+        value = {
+            "resourceType": "Provenance",
+            "id": hashlib.sha256(json.dumps(sources).encode()).hexdigest(),
+            "target": [{"reference": reference} for _, reference in some],
+            "recorded": instant(first.recorded_ms),
+            "agent": [{"who": {"identifier": {"system": IDENTITY_SYSTEM, "value": first.author}}}],
+            "entity": [
+                {"role": "source", "what": {"identifier": {"system": system, "value": name}}}
+                for system, name in sources
+            ],
+        }
+        yield Resource(json.dumps(value).encode(), f"the Provenance of {first.file}")

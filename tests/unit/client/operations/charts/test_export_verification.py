@@ -1,0 +1,342 @@
+"""An export verifies offline, and every change is reported, even if its forger repairs the manifests."""
+
+import json
+import shutil
+import tracemalloc
+import zipfile
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from consilium.client.continuations import counterpart
+from consilium.client.crypto import stream
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.documents import bag, export_format as layout
+from consilium.client.documents.package_files import ANY_RATIO_BYTES_MAX, Folder
+from consilium.client.operations.charts import export
+from consilium.client.operations.charts.export_verification import is_export, verify
+from consilium.client.operations.records import corrections, erasure, records, writing
+from consilium.client.operations.records.records import Payload
+from consilium.client.wallet import Wallet
+from consilium.contracts.writing.corrections import VERSIONS_MAX
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import Genesis
+from consilium.testkit.memory import rpc
+from consilium.testkit.memory.chain import ChainHarness
+from consilium.testkit.memory.network import network
+
+HEADER = HeaderFields("Observation", "", "application/fhir+json", "urn:uuid:1")
+
+
+def observation(value):
+    return (
+        b'{"resourceType": "Observation", "code": {"text": "<script>"}, "valueQuantity": {"value": %b}}'
+        % value
+    )
+
+
+async def write(care, patient, *contents):
+    written = await records.import_records(care.north, patient, [Payload(raw, HEADER) for raw in contents])
+    await care.tick()
+    return written.records
+
+
+async def continue_chain(author, patient):
+    """Record a full chain of versions and the version that continues it, and return that version's id."""
+    ids = [patient[:15] + bytes([number]) for number in range(VERSIONS_MAX)]
+    ids.append(counterpart(ids[-1]))
+    versions = [Payload(observation(b"%d" % number), HEADER, record=one) for number, one in enumerate(ids)]
+    for some in (versions[:-2], versions[-2:]):
+        written = await records.import_records(author, patient, some)
+        await author.rpc.wait(written.transactions[-1], certified=True)
+    await corrections.correct(author, dict(zip(ids[1:-1], ids, strict=False)))
+    return ids[-1]
+
+
+@dataclass
+class Package:
+    """An export, with the means of a forger who has the patient's key."""
+
+    folder: Path
+    genesis: Genesis
+    wallet: Wallet
+
+    def load(self, name):
+        return json.loads((self.folder / name).read_bytes())
+
+    def edit(self, name, change):
+        value = self.load(name)
+        change(value)
+        (self.folder / name).write_text(json.dumps(value))
+
+    def file(self, record):
+        return self.folder / f"data/records/{record.hex()}.json"
+
+    def drop(self, record):
+        self.file(record).unlink()
+        kept = [one for one in self.load(layout.INDEX_FILE)["records"] if one["record"] != record.hex()]
+        self.edit(layout.INDEX_FILE, lambda index: index.update(records=kept))
+
+    def repair(self, signer=None):
+        """Rewrite the manifests, and with `signer` also the signature."""
+        signature = (self.folder / layout.SIGNATURE_FILE).read_bytes()
+        for path in self.folder.glob("*.*"):
+            path.unlink()
+        digests = bag.digests_of(Folder(self.folder))
+        if signer is not None:
+            signed = signer.signing.sign(layout.manifest_digest(self.genesis.chain_id, digests))
+            signature = msgspec.json.encode(layout.Signature(signer.signing.public, signed))
+        bag.finish(self.folder, digests, {layout.SIGNATURE_FILE: signature})
+
+    def faults(self):
+        with pytest.raises(Refused, match=r"export\.invalid") as refused:
+            verify(self.folder, self.genesis)
+        return refused.value.detail
+
+
+@pytest.fixture
+async def care(monkeypatch):
+    # The node of this network has no institution's database, and says so if it is asked.
+    monkeypatch.setattr(rpc, "ASKED", {*rpc.ASKED, "patients.data", "readings.lines"})
+    async with network() as made:
+        await writing.invite(made.patient, made.north.identity)
+        yield made
+
+
+@pytest.fixture
+async def chart(care):
+    return await write(care, care.petra.identity, observation(b"1.50"), observation(b"2.0"), b'1},{"a":')
+
+
+async def exported(care, folder, wallet=None):
+    await export.create(care.session(wallet or care.petra), folder)
+    return Package(folder, care.harness.genesis, wallet or care.petra)
+
+
+@pytest.fixture
+async def package(care, chart, tmp_path):
+    return await exported(care, tmp_path / "petra")
+
+
+def test_an_export_holds_the_authors_bytes_and_proves_them(package, chart, care):
+    index = verify(package.folder, package.genesis)
+    assert (index.patient, index.omissions) == (care.petra.identity.hex(), [])
+    assert {(one.author, one.status) for one in index.records} == {(care.north.identity.hex(), "current")}
+    assert package.file(chart[0]).read_bytes() == observation(b"1.50")
+    bundle = (package.folder / f"data/fhir/{care.north.identity.hex()}.json").read_bytes()
+    assert observation(b"1.50") in bundle
+    assert [one.get("fullUrl") for one in json.loads(bundle)["entry"]] == ["urn:uuid:1", None]
+    page = (package.folder / layout.PAGE_FILE).read_text()
+    assert "<script>" not in page
+    assert "<dd>1.50</dd>" in page
+    assert package.folder.stat().st_mode & 0o077 == 0
+    assert [path.name for path in package.folder.parent.iterdir()] == ["petra"]
+
+
+def test_a_changed_byte_in_any_file_is_reported(package):
+    for name in bag.digests_of(Folder(package.folder)):
+        path = package.folder / name
+        raw = path.read_bytes()
+        path.write_bytes(bytes([raw[0] ^ 1]) + raw[1:])
+        assert name in package.faults() or name == bag.TAG_MANIFEST_FILE
+        path.write_bytes(raw)
+
+
+@pytest.mark.parametrize(
+    ("value", "fault"), [(b"1.51", "the content differs"), (b"1.500", "the length differs")]
+)
+def test_not_even_the_patient_can_change_a_record(package, chart, value, fault):
+    package.file(chart[0]).write_bytes(observation(value))
+    package.repair(package.wallet)
+    assert f"{chart[0].hex()}.json: {fault}" in package.faults()
+
+
+@pytest.mark.parametrize(
+    ("change", "fault"),
+    [
+        ({"author": "00" * 16}, "describes it differently"),
+        ({"recorded_ms": 1}, "describes it differently"),
+        ({"status": "hidden"}, "describes it differently"),
+        ({"categories": ["hiv"]}, "describes it differently"),
+        ({"file": "../outside.json"}, "../outside.json is missing"),
+    ],
+)
+def test_the_index_must_agree_with_the_evidence(package, change, fault):
+    package.edit(layout.INDEX_FILE, lambda index: index["records"][0].update(change))
+    package.repair(package.wallet)
+    assert fault in package.faults()
+
+
+def test_the_signature_covers_what_the_ledger_cannot_prove(package):
+    (package.folder / layout.APPLICATIONS_FILE).write_text('[{"paid": 100}]')
+    package.repair()
+    assert "after the patient signed" in package.faults()
+    package.repair(Wallet.create("Mallory", "patient"))
+    assert "signature.json: a receipt is missing" in package.faults()
+
+
+def test_a_missing_record_is_reported(package, chart):
+    package.drop(chart[2])
+    package.repair(package.wallet)
+    assert "has 3, and the export lists 2" in package.faults()
+    omission = {"part": "record", "subject": chart[2].hex(), "code": layout.ERASED, "reason": ""}
+    package.edit(layout.INDEX_FILE, lambda index: index["omissions"].append(omission))
+    package.repair(package.wallet)
+    assert "listed as erased, but the ledger still has it" in package.faults()
+
+
+async def test_a_correction_cannot_be_left_out(care, chart, tmp_path):
+    (newer,) = await write(care, care.petra.identity, observation(b"15.0"))
+    await corrections.correct(care.north, {newer: chart[0]})
+    await care.tick()
+    package = await exported(care, tmp_path / "petra")
+    statuses = {one.record: one.status for one in verify(package.folder, package.genesis).records}
+    assert (statuses[chart[0].hex()], statuses[newer.hex()]) == ("superseded", "current")
+    assert b"1.50" not in (package.folder / f"data/fhir/{care.north.identity.hex()}.json").read_bytes()
+    package.drop(newer)
+    package.repair(package.wallet)
+    assert f"record {newer.hex()} is missing" in package.faults()
+
+
+async def test_another_patients_record_is_reported_despite_its_valid_evidence(care, chart, tmp_path):
+    paul = Wallet.create("Paul", "patient")
+    await records.enrol(care.north, "patient", paul)
+    paul = await records.open_compartments(care.session(paul), paul, care.north.identity, lambda wallet: None)
+    (his,) = await write(care, paul.identity, observation(b"9"))
+    hers, other = await exported(care, tmp_path / "petra"), await exported(care, tmp_path / "paul", paul)
+    receipts = export._Receipts(care.patient)
+    receipts._height = hers.load(layout.INDEX_FILE)["height"]
+    await export.CertifiedState(receipts).judge(lambda state: layout.facts_of(state, his))
+    shutil.copy(other.file(his), hers.file(his))
+    hers.repair(hers.wallet)
+    assert "is not one of this patient's exported records" in hers.faults()
+    hers.edit(layout.RECEIPTS_FILE, lambda own: own.extend(msgspec.to_builtins([*receipts.by_key.values()])))
+    hers.edit(layout.KEYS_FILE, lambda own: own.update(other.load(layout.KEYS_FILE)))
+    hers.edit(layout.INDEX_FILE, lambda own: own["records"].extend(other.load(layout.INDEX_FILE)["records"]))
+    hers.repair(hers.wallet)
+    assert f"record {his.hex()}: it belongs to another patient" in hers.faults()
+
+
+async def test_erased_and_withheld_records_are_listed(care, chart, tmp_path, monkeypatch):
+    await erasure.request(care.patient, "consent-withdrawn", record_ids=[chart[0]])
+    await care.tick()
+
+    async def unreachable(*_, **__):
+        raise Refused("rpc.unreachable", "the custodian is down")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(export.charts.reading, "collect", unreachable)
+        package = await exported(care, tmp_path / "petra")
+    index = verify(package.folder, package.genesis)
+    assert (index.records, index.is_complete) == ([], False)
+    codes = [layout.ERASED, "rpc.unreachable", "rpc.unreachable"]
+    assert [(bytes.fromhex(one.subject), one.code) for one in index.omissions] == [
+        *zip(chart, codes, strict=True)
+    ]
+    assert "This export is incomplete" in (package.folder / layout.PAGE_FILE).read_text()
+    again = await exported(care, tmp_path / "again")
+    index = verify(again.folder, again.genesis)
+    assert (len(index.records), [one.code for one in index.omissions]) == (2, [layout.ERASED])
+
+
+def test_another_network_and_a_link_are_rejected(package, tmp_path):
+    (package.folder / "data/link").symlink_to(tmp_path)
+    assert "is a link" in package.faults()
+    (package.folder / "data/link").unlink()
+    package.genesis = ChainHarness(2).genesis
+    assert "different networks" in package.faults()
+
+
+@pytest.mark.parametrize("size", [0, 1, stream.CHUNK_BYTES - stream.LENGTH_BYTES, 3 * stream.CHUNK_BYTES])
+def test_a_stream_is_rebuilt_from_its_plaintext(size):
+    key, payload = bytes(range(32)), b"x" * size
+    sealed = list(stream.seal_stream(key, b"bound", size, [payload]))
+    assert list(stream.rebuild_stream(key, b"bound", size, [payload], sealed[0])) == sealed
+
+
+async def test_only_the_newest_version_of_a_continued_chain_is_current(care, tmp_path):
+    newest = await continue_chain(care.north, care.petra.identity)
+    await care.tick()
+    package = await exported(care, tmp_path / "petra")
+    index = verify(package.folder, package.genesis)
+    assert [one.record for one in index.records if one.status == "current"] == [newest.hex()]
+
+
+def zipped(package, base="petra"):
+    """Compress the package, either in its folder or (with ".") at the top of the archive."""
+    root = package.folder if base == "." else package.folder.parent
+    return Path(shutil.make_archive(package.folder.parent / "copy", "zip", root, base))
+
+
+@pytest.mark.parametrize("base", ["petra", "."])
+def test_an_archive_verifies_like_its_folder_despite_desktop_files(package, base):
+    index = verify(package.folder, package.genesis)
+    for name in (".DS_Store", "data/.DS_Store", "data/records/Thumbs.db", "data/._index.html"):
+        (package.folder / name).write_bytes(b"metadata")
+    archive = zipped(package, base)
+    with zipfile.ZipFile(archive, "a") as file:
+        file.writestr("__MACOSX/petra/._bagit.txt", b"metadata")
+    assert is_export(archive)
+    assert verify(archive, package.genesis) == verify(package.folder, package.genesis) == index
+
+
+@pytest.mark.filterwarnings("ignore:Duplicate name")
+@pytest.mark.parametrize(
+    ("name", "size", "fault"),
+    [
+        ("petra/data/index.html", 1, "have the same name"),
+        ("petra/../outside", 1, "'../outside' is in no manifest"),
+        ("beside.exe", 1, "is not an export"),
+        ("petra/data/zeros", ANY_RATIO_BYTES_MAX, "expands too much"),
+    ],
+)
+def test_an_archive_with_an_added_file_is_rejected(package, name, size, fault):
+    package.folder = zipped(package)
+    with zipfile.ZipFile(package.folder, "a", zipfile.ZIP_DEFLATED) as file:
+        file.writestr(name, bytes(size))
+    assert fault in package.faults()
+
+
+def test_a_damaged_archive_is_rejected(package):
+    package.folder = zipped(package)
+    raw = package.folder.read_bytes()
+    start = raw.index(b"receipts.json") + 100
+    package.folder.write_bytes(raw[:start] + bytes(100) + raw[start + 100 :])
+    assert "cannot be extracted" in package.faults()
+    package.folder.write_bytes(raw[: len(raw) // 2])
+    assert "complete ZIP archive" in package.faults()
+    assert not is_export(package.folder)
+
+
+def test_a_missing_file_is_reported(package):
+    for name in Folder(package.folder).names():
+        path = package.folder / name
+        raw = path.read_bytes()
+        path.unlink()
+        assert f"{name} is missing" in package.faults()
+        path.write_bytes(raw)
+
+
+@pytest.mark.parametrize(
+    ("name", "fault"),
+    [("read-me.html", "outside the signed payload"), ("../outside", "../outside is missing")],
+)
+def test_a_manifest_cannot_add_a_file(package, name, fault):
+    (package.folder / name).write_bytes(b"x")
+    with (package.folder / bag.TAG_MANIFEST_FILE).open("a") as manifest:
+        manifest.write(f"{bag.sha256_of([b'x'])}  {name}\n")
+    assert fault in package.faults()
+
+
+def test_a_large_record_is_checked_in_bounded_memory(package, chart):
+    size = 128 * 1024 * 1024
+    with package.file(chart[0]).open("ab") as file:
+        file.truncate(size)
+    tracemalloc.start()
+    try:
+        assert "the length differs" in package.faults()
+        assert tracemalloc.get_traced_memory()[1] < size // 8
+    finally:
+        tracemalloc.stop()

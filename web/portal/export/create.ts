@@ -1,0 +1,100 @@
+// Builds a patient's complete export in the browser, in the format that `consilium export verify` checks
+// (docs/guides/users/export.md). Whatever cannot be fetched is listed as an omission.
+
+import { accessLog } from "../../client/access-log.js";
+import { toBase64 } from "../../client/base64.js";
+import { FOREVER } from "../../client/codec.js";
+import { consents } from "../../client/consents.js";
+import { tagged } from "../../client/hash.js";
+import { ownReadings } from "../../client/own-readings.js";
+import { Refused } from "../../client/refused.js";
+import { fromHex, toHex } from "../../msgpack.js";
+import { readGenesis } from "../../receipt.js";
+import { genesisText } from "../parts/node.js";
+import type { ChartSource } from "../records/source.ts";
+import { Draft, INCOMPLETE, type Omission } from "./draft.ts";
+import { Receipts } from "./facts.ts";
+import { NO_LOG, applicationData, disclosures } from "./members.ts";
+import { indexPage } from "./page.ts";
+import { type Progress, addRecords } from "./records.ts";
+
+const FORMAT = "consilium-export/1";
+
+/** Returns the export of the patient's own chart as a ZIP archive with one folder, and what it lacks. */
+export async function createExport(source: ChartSource, folder: string, progress: Progress): Promise<{ archive: Blob; omissions: Omission[] }> {
+  const { session } = source;
+  const { wallet, chainId } = session;
+  const draft = new Draft(session);
+  const { bag, omissions } = draft;
+  const genesisFile = await genesisText();
+  const genesis = await readGenesis(genesisFile);
+  if (toHex(genesis.chainId) !== chainId) throw new Refused("genesis.wrong_network", "the node serves another network's genesis file");
+  const { height, timeMs } = await session.stateAt("key", wallet.signingKey);
+  const receipts = new Receipts(session, genesis, height);
+  await receipts.state("key", wallet.signingKey);
+  const records = await addRecords(draft, receipts, progress);
+  // The accounting follows the records, so that it shows this export's own requests.
+  const sections = {
+    consents: await addConsents(draft),
+    applications: await addApplications(draft),
+    accounting: await addAccounting(draft, genesis),
+    reads: await addLocalReads(draft),
+    disclosures: await disclosures(draft),
+  };
+  await draft.addJson("data/accounting/disclosures.json", sections.disclosures);
+  await draft.addJson("data/evidence/receipts.json", receipts.kept);
+  await draft.addJson("data/export.json", { format: FORMAT, network: chainId, patient: session.identity, height, as_of_ms: timeMs, records, omissions });
+  await bag.add("data/genesis.json", genesisFile);
+  await bag.add("data/index.html", await indexPage(source, records, omissions, sections));
+  const digest = tagged("consilium/export-manifest/1", fromHex(chainId), new TextEncoder().encode(bag.manifest()));
+  await draft.addJson("signature.json", { key: toBase64(fromHex(wallet.signingKey)), signature: toBase64(wallet.sign(digest)) });
+  return { archive: await bag.finish(folder), omissions };
+}
+
+async function addConsents(draft: Draft): Promise<object[]> {
+  const { session } = draft;
+  const found = [];
+  for (const one of await consents(session)) {
+    const { consent, grantee, purposes, effect, compartments, parent, provisions } = one!;
+    const isConditional = (await session.state("consent", consent)).obligations !== null;
+    if (isConditional) draft.omit("consent", consent, new Refused(INCOMPLETE, "the portal cannot fetch its encrypted conditions"));
+    found.push({ status: one!.standing, consent, patient: session.identity, grantee, purposes, effect, compartments, not_before_ms: one!.from,
+      not_after_ms: one!.until, granted_ms: one!.grantedMs, revoked_ms: one!.revokedMs, provisions, is_conditional: isConditional, parent });
+  }
+  // JSON.stringify cannot write a BigInt as a number.
+  const text = JSON.stringify(found, (_, value) => (typeof value === "bigint" ? String(value) : value), 2);
+  await draft.bag.add("data/consents.json", text.replaceAll(`"${FOREVER}"`, `${FOREVER}`));
+  return found;
+}
+
+async function addApplications(draft: Draft): Promise<object[]> {
+  const items = await applicationData(draft);
+  await draft.bag.add("data/applications.json", `[\n${items.join(",\n")}\n]\n`);
+  return items.map((text) => JSON.parse(text));
+}
+
+async function addAccounting(draft: Draft, genesis: unknown): Promise<object[]> {
+  const { session } = draft;
+  try {
+    const { lines, rows, height } = await accessLog(session);
+    const head = new Receipts(session, genesis, height);
+    await head.state("accounting", session.identity);
+    const entries = rows.map(({ number, digest, line }) => ({ number, digest: line === null ? digest : null, line }));
+    await draft.addJson("data/accounting/accounting.proof.json",
+      { format: "consilium-accounting", version: 1, patient: session.identity, entries, receipt: head.kept[0], categories: {} });
+    return lines;
+  } catch (error) {
+    draft.omit("accounting", session.identity, error);
+    return [];
+  }
+}
+
+async function addLocalReads(draft: Draft): Promise<object[]> {
+  const found = (await ownReadings(draft.session)).flatMap(({ institution, lines, refusal }) => {
+    if (refusal && refusal.code !== NO_LOG) draft.omit("local reads", institution, refusal);
+    return lines.map(({ number, reader, purpose, records, readMs, committedMs, proof }) =>
+      ({ institution, number, reader, purpose, records, read_ms: readMs, committed_ms: committedMs, proof }));
+  });
+  await draft.addJson("data/accounting/local_reads.json", found);
+  return found;
+}

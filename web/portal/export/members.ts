@@ -1,0 +1,95 @@
+// Asks every member what its applications store or have disclosed about the patient, like
+// client/operations/charts/patient_data.py.
+
+import { fromBase64 } from "../../client/base64.js";
+import { openSealed } from "../../client/boxes.js";
+import { decode, encode } from "../../client/codec.js";
+import { tagged } from "../../client/hash.js";
+import { nodesOf } from "../../client/institutions.js";
+import { checkSigned, committedAt } from "../../client/own-readings.js";
+import { Refused } from "../../client/refused.js";
+import type { Session } from "../../client/session.js";
+import { sodium } from "../../client/sodium.js";
+import { Malformed, type Reader, fromHex, packed, toHex, whole } from "../../msgpack.js";
+import type { Draft } from "./draft.ts";
+
+/** The error of a node that has no institution's wallet, and therefore no log and no database. */
+export const NO_LOG = "readings.not_yours";
+const PAGES_MAX = 256;
+const PAGE_BYTES_MAX = 16 * 1024 * 1024;
+const PAGE_ITEMS_MAX = 65_535;
+
+interface Member {
+  institution: string;
+  node: { call(method: string, params: object): Promise<{ sealed: string; more: boolean }> };
+  /** The difference between the network's clock and this device's. */
+  aheadMs: number;
+}
+
+/** Returns each item as JSON text, so that its numbers keep their digits. */
+export const applicationData = (draft: Draft): Promise<string[]> =>
+  collect(draft, "applications", async (member) => (await fetchItems(draft.session, member, "data")).map((raw) => itemOf(raw, member.institution)));
+
+/** Returns the verified entries of every member's log of disclosures. */
+export const disclosures = (draft: Draft): Promise<object[]> =>
+  collect(draft, "disclosures", async (member) => verifyLog(draft.session, member.institution, await fetchItems(draft.session, member, "disclosures")));
+
+async function collect<T>(draft: Draft, part: "applications" | "disclosures", ask: (member: Member) => Promise<T[]>): Promise<T[]> {
+  const { clock, validators } = await draft.session.rpc.call("node.status");
+  const aheadMs = (clock?.time_ms ?? Date.now()) - Date.now();
+  const nodes = await nodesOf(draft.session, new Set<string>(validators.map((one: { institution: string }) => one.institution)));
+  const answers = await Promise.all([...nodes].map(([institution, node]) => ask({ institution, node, aheadMs }).catch((error): T[] => {
+    if (error.code !== NO_LOG) draft.omit(part, institution, error instanceof Malformed ? new Refused("codec.malformed", error.message) : error);
+    return [];
+  })));
+  return answers.flat() as T[];
+}
+
+async function fetchItems({ chainId, identity, wallet }: Session, { institution, node, aheadMs }: Member, part: string): Promise<Uint8Array[]> {
+  const pair = sodium.crypto_box_keypair();
+  const items: Uint8Array[] = [];
+  for (let pages = 0; pages < PAGES_MAX; pages++) {
+    const askedMs = Date.now() + aheadMs;
+    const request = packed([...[chainId, institution, identity].map(fromHex), part, BigInt(askedMs), pair.publicKey]);
+    const signature = toHex(wallet.sign(tagged("consilium/patient-data-request/1", request)));
+    const page = await node.call("patients.data",
+      { patient: identity, part, after: items.length, key: wallet.signingKey, asked_ms: askedMs, ephemeral: toHex(pair.publicKey), signature });
+    const readPage = (reader: Reader) => reader.array(() => items.push(reader.bin(PAGE_BYTES_MAX)), PAGE_ITEMS_MAX);
+    whole(openSealed(pair, fromBase64(page.sealed)), PAGE_BYTES_MAX, readPage);
+    if (!page.more) return items;
+  }
+  throw new Refused("codec.oversized", `the institution sent more than ${PAGES_MAX} pages`);
+}
+
+function itemOf(raw: Uint8Array, institution: string): string {
+  const text = `${new TextDecoder().decode(raw).slice(0, -1)},"institution":"${institution}"}`;
+  try {
+    JSON.parse(text);
+  } catch {
+    throw new Refused("codec.malformed", "an item is not a JSON object");
+  }
+  return text;
+}
+
+async function verifyLog(session: Session, institution: string, items: Uint8Array[]): Promise<object[]> {
+  const found: object[] = [];
+  let number = 0;
+  for (const raw of items) {
+    const proved = decode("ProvedDisclosure", raw);
+    const { disclosure, entry, logged } = proved;
+    const expected = entry && encode("DisclosureEntry", { ...entry, patient: session.identity, number: ++number, disclosure });
+    if (entry && toHex(expected) !== toHex(encode("DisclosureEntry", entry))) throw new Refused("accounting.broken", `disclosure ${number} is missing or altered`);
+    let times = { logged_ms: null, committed_ms: null };
+    if (entry && logged) {
+      const leaf = logged.entry;
+      if (leaf.institution !== institution || leaf.entry !== toHex(tagged("consilium/disclosure/1", expected))) {
+        throw new Refused("accounting.broken", `disclosure ${number} does not match its entry in the log`);
+      }
+      const hash = tagged("consilium/disclosure-leaf/1", encode("DisclosureLeaf", leaf));
+      await checkSigned(session, institution, logged.institution_key, hash, logged.signature, number);
+      times = { logged_ms: leaf.read_ms, committed_ms: await committedAt(session, proved, hash, number) };
+    }
+    found.push({ institution, disclosure: { ...disclosure, reference: toHex(disclosure.reference) }, ...times, proof: toHex(raw) });
+  }
+  return found;
+}
