@@ -1,8 +1,8 @@
 """Manage a node's snapshots: serve them to peers, and sync from one when necessary.
 
-A node syncs from a snapshot if it is new and far behind, if its peers have pruned the next block, or if the
-operator requests it. It serves its current chain until the new one is complete. `run` then returns, and the node
-restarts on the new chain (`node.stores.disk`).
+A node syncs from a snapshot if its peers have pruned the next block, or if the operator requests it. A node without
+an institution's wallet also does so if it is new and far behind. It serves its current chain until the new one is
+complete. `run` then returns, and the node restarts on the new chain (`node.stores.disk`).
 
 If this program lacks the snapshot's contract versions, the node keeps its chain, reports that, and retries much
 later. The fetched data is kept for an upgraded program.
@@ -17,6 +17,7 @@ from typing import Any, Final
 import structlog
 
 from consilium.appkit import plugins
+from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import execute_genesis
@@ -84,9 +85,11 @@ class Snapshots:
         """The unsupported contracts that made the last snapshot unusable."""
         self._chosen = False
         self._head_start = False
+        # An institution lists its patients' records and consents from events, which a snapshot does not contain.
+        needs_history = wallet_path(config).exists()
         self._new_until_s = (
             asyncio.get_running_loop().time() + NEW_S
-            if executor.store.tip.height < LITTLE_HEIGHTS and not executor.store.base
+            if executor.store.tip.height < LITTLE_HEIGHTS and not executor.store.base and not needs_history
             else 0.0
         )
 

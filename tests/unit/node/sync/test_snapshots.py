@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from consilium.appkit import plugins
+from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.contracts.registry import Rulebook
 from consilium.node.consensus.executor import Executor
@@ -97,3 +98,18 @@ async def test_a_program_without_the_rules_keeps_its_chain_and_what_it_fetched_f
     assert chains(config) == {CHAIN_FOLDER, SYNCED_FOLDER}
     again = [kind for _, kind in world.asked if kind != Kind.SNAPSHOT_REQUEST]
     assert len(again) <= 1  # the branch at the root says which parts are wanted
+
+
+@pytest.mark.parametrize("has_wallet", [True, False])
+async def test_an_institution_replays_a_long_chain_unless_its_peers_have_pruned(
+    tmp_path, monkeypatch, has_wallet
+):
+    config = folder.create_cluster(tmp_path / "cluster", 1)[0].config()
+    if not has_wallet:
+        wallet_path(config).unlink()
+    world, blocks = World(monkeypatch), Blocks(best_known=config.sync.snapshot_gap + 1_000)
+    async with running(world, config, world.harness.executor(), blocks) as (snapshots, task):
+        assert snapshots._needed() is not has_wallet
+        blocks.starved = True
+        await asyncio.wait_for(task, 20)
+    assert SYNCED_FOLDER in chains(config)
