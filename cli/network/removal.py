@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Mapping
 from typing import Any, Final
 
 import msgspec
@@ -33,7 +34,10 @@ async def preview(session: Session, report: Report, change: ballot.Votable) -> d
 
     At a terminal, this asks before it lets a loss of records go ahead. Scripts get no question.
     """
-    institution = await _departing(session, change)
+    if not isinstance(change, ballot.SuspendInstitution | ballot.RemoveValidator):
+        return {}
+    status = await session.rpc.status()
+    institution = _departing(status, change)
     if institution is None:
         return {}
     try:
@@ -42,9 +46,15 @@ async def preview(session: Session, report: Report, change: ballot.Votable) -> d
     except Refused as refusal:
         found, text = None, f"the node cannot tell ({refusal.code})"
     report.note(f"without {institution.hex()}: {text}")
-    if (found is None or found.unreadable_epochs) and sys.stdin.isatty() and not report.as_json:
+    risks = _risks(status, institution)
+    if risks:
+        report.note(
+            f"{' and '.join(risks)}, so more records may depend on that institution; every member should finish "
+            "`consilium node wait-repaired` first"
+        )
+    if (found is None or found.unreadable_epochs or risks) and sys.stdin.isatty() and not report.as_json:
         typer.confirm("Approve although records may become unreadable?", abort=True, err=True)
-    return {"dependencies": None if found is None else msgspec.structs.asdict(found)}
+    return {"dependencies": None if found is None else msgspec.structs.asdict(found), "risks": risks}
 
 
 def describe(found: Dependencies) -> str:
@@ -63,13 +73,31 @@ def describe(found: Dependencies) -> str:
     return "no record would become unreadable, because it is no longer a custodian"
 
 
-async def _departing(session: Session, change: ballot.Votable) -> bytes | None:
+def _risks(status: Mapping[str, Any], institution: bytes) -> list[str]:
+    """Return the reasons to doubt that the remaining custodians hold their key shares and envelopes.
+
+    The counts of dependencies come from the ledger, which knows who should hold a record but not who does.
+    """
+    repair, risks = status.get("repair") or {}, []
+    if shares := repair.get("missing_shares"):
+        risks.append(f"this node lacks {plural(shares, 'key share')}")
+    if envelopes := repair.get("missing_envelopes", 0) - repair.get("lost_envelopes", 0):
+        risks.append(f"this node lacks {plural(envelopes, 'envelope')}")
+    if repair.get("scanning") or repair.get("scanning_envelopes"):
+        risks.append("this node is still checking what it holds")
+    remaining = [one for one in status["validators"] if one["institution"] != institution.hex()]
+    if absent := sum(not one["connected"] for one in remaining):
+        risks.append(f"this node cannot reach {plural(absent, 'remaining validator')}")
+    return risks
+
+
+def _departing(
+    status: Mapping[str, Any], change: ballot.SuspendInstitution | ballot.RemoveValidator
+) -> bytes | None:
     """Return the institution that the change suspends or leaves without a validator, or None."""
     if isinstance(change, ballot.SuspendInstitution):
         return change.institution
-    if not isinstance(change, ballot.RemoveValidator):
-        return None
-    validators = (await session.rpc.status())["validators"]
+    validators = status["validators"]
     owners = [one["institution"] for one in validators if one["key"] == change.key.hex()]
     is_last = bool(owners) and sum(one["institution"] == owners[0] for one in validators) == 1
     return bytes.fromhex(owners[0]) if is_last else None

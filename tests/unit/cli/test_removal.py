@@ -13,12 +13,12 @@ MEMBER = bytes(range(16))
 VALIDATORS = [{"key": "aa" * 32, "institution": MEMBER.hex()}]
 
 
-async def preview(found, validators=VALIDATORS):
+async def preview(found, validators=VALIDATORS, **repair):
     async def ask(*_, **__):
         return DependenciesResult(found)
 
     async def status():
-        return {"validators": validators}
+        return {"validators": validators, "repair": repair}
 
     notes, session = [], SimpleNamespace(rpc=SimpleNamespace(ask=ask, status=status))
     report = SimpleNamespace(note=notes.append, as_json=False)
@@ -39,6 +39,28 @@ async def test_unreadable_records_are_shown_and_need_confirmation_at_a_terminal(
     with pytest.raises(typer.Abort):
         await preview(found)
     assert "no record would become unreadable" in (await preview(Dependencies(9, 3, 0, 0, None)))[1][0]
+
+
+@pytest.mark.parametrize(
+    ("repair", "is_connected", "risks"),
+    [
+        ({"missing_envelopes": 2, "lost_envelopes": 2}, True, []),
+        ({"missing_shares": 9}, True, ["this node lacks 9 key shares"]),
+        ({"missing_envelopes": 5, "lost_envelopes": 2}, True, ["this node lacks 3 envelopes"]),
+        ({"scanning_envelopes": True}, True, ["this node is still checking what it holds"]),
+        ({}, False, ["this node cannot reach 1 remaining validator"]),
+    ],
+)
+async def test_an_unfinished_repair_needs_confirmation_although_the_ledger_shows_no_loss(
+    monkeypatch, repair, is_connected, risks
+):
+    questions = []
+    monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr(typer, "confirm", lambda text, **_: questions.append(text))
+    other = {"key": "bb" * 32, "institution": "ff" * 16, "connected": is_connected}
+    value, notes = await preview(Dependencies(9, 3, 0, 0, None), [*VALIDATORS, other], **repair)
+    assert value["risks"] == risks
+    assert len(questions) == len(notes[1:]) == len(risks)
 
 
 async def test_removing_one_of_two_validators_leaves_the_institution_in_place():
