@@ -60,9 +60,15 @@ async def leave(
     writes the managed patients' wallets to a file for the successor, and proposes the vote that the successor needs.
     Once nothing depends on the institution, it proposes the removal of its validator. Keep the node running until then.
     """
-    written = await _write_handover(session, chosen, successor, out, passphrase_file)
     announced = await session.state(departures.DEPARTURES, session.identity)
-    if announced is None or not announced.is_leaving:
+    is_leaving = announced is not None and announced.is_leaving
+    if unrecorded := await asyncio.to_thread(_unrecorded, chosen):
+        if not is_leaving:
+            raise Refused("custody.still_needed", unrecorded)
+        # The successor may already have the patients' wallets, so waiting could last for good.
+        report.note(f"warning: {unrecorded}")
+    written = await _write_handover(session, chosen, successor, out, passphrase_file)
+    if not is_leaving:
         await announce_leaving(session)
     managed, noted = await asyncio.to_thread(_managed_accounts, session, chosen), ""
     attempts = Retry(first_s=POLL_S, max_s=POLL_S_MAX, within_s=timeout_s).schedule()
@@ -81,6 +87,26 @@ async def leave(
             report.note(f"waiting: {(noted := left)}")
         if not await attempts.pause():
             raise Refused("custody.still_needed", left)
+
+
+def _unrecorded(chosen: Node) -> str:
+    """Describe the accepted content that exists only in the institution's database, or return an empty string."""
+    from consilium.database.layout import was_created
+    from consilium.ingest.backlog import Backlog, backlog_of
+
+    config = config_of(chosen)
+    backlog, steps = backlog_of(config) if was_created(config) else Backlog(), []
+    if backlog.pending:
+        steps.append(
+            f"run the gateway or the connector until it has recorded {plural(backlog.pending, 'pending write')}"
+        )
+    if backlog.review.open:
+        steps.append(f"decide {plural(backlog.review.open, 'open review item')} (`consilium review list`)")
+    return (
+        f"no other member has the accepted content that is not in a chart yet: {', and '.join(steps)}"
+        if steps
+        else ""
+    )
 
 
 async def _write_handover(

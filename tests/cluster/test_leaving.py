@@ -12,7 +12,7 @@ from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
 from tests.cluster.founded_network import command, founded, session_at
-from tests.cluster.test_deployed_network import NAMES, import_chart, permit
+from tests.cluster.test_deployed_network import NAMES, chart, import_chart, permit
 from tests.cluster.test_quorum_recovery import Operators, attempt, gauge
 from tests.cluster.test_runbook import blocks
 from tests.cluster.workload import HEADER
@@ -93,9 +93,20 @@ async def test_a_founder_whose_licence_has_lapsed_hands_everything_over_and_leav
     assert (early["dependencies"]["patients"], early["dependencies"]["unreadable_epochs"]) == (2, 0)
     await command("governance", "withdraw", early["proposal"], "--node", north)
 
+    # An entry that waits for review exists only in west's database.
+    partial = chart(1)
+    partial["entry"][1]["resource"]["status"] = 7
+    (file := tmp_path / "partial.json").write_text(json.dumps(partial))
+    (imported,) = await command(
+        "records", "import", file, "--node", west, "--patients", west / "patients", "--partial"
+    )
+    impatient = ("--to", "north", "--out", west.parent / "handover", "--timeout", 0, "--yes")
+    assert "decide 1 open review item" in await attempt("network", "leave", "--node", west, *impatient)
+    assert not (west.parent / "handover").exists()
+    await command("review", "discard", *imported["review"], "--reason", "a duplicate", "--node", west)
+
     started = await run("west", LEAVE, 0)
     assert (started["complete"], started["wallets"], started["managed_patients"]) == (False, 1, 1)
-    impatient = ("--to", "north", "--out", west.parent / "handover", "--timeout", 0, "--yes")
     assert "custody.still_needed" in await attempt("network", "leave", "--node", west, *impatient)
     await approve(started["proposal"])
     shutil.copy(west.parent / "handover", north.parent / "handover")
