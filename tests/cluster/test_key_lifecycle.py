@@ -25,6 +25,7 @@ from consilium.gateway.smart.store import Store
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys import renewal
 from consilium.node.membership.keys.new_epochs import EpochDealer
+from consilium.node.membership.keys.renewal_store import NewKeys
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.test_resharing import wait_repaired
@@ -145,6 +146,10 @@ async def test_an_old_copy_of_the_folder_opens_nothing_new(tmp_path):
             link = await sdk.guests.invite(own, "sister", not_after_ms=wall_ms() + 3_600_000)
         before = await network.epochs_of(absent)
         await operator.type(SET_UP_BACKUPS)
+        (operator.node / "ward").mkdir()
+        (operator.node / "ward/ada.wallet").touch()
+        with network.managed(0) as store:  # A recovery of the network has discarded this wallet's renewal.
+            store.put(StoredWallet.of(NewKeys.generate([]).added_to(managed), managed.identity.hex() * 2))
 
         await operator.types("Lost or stolen key")
         (said,) = await operator.types(RENEWAL)
@@ -159,6 +164,7 @@ async def test_an_old_copy_of_the_folder_opens_nothing_new(tmp_path):
         await cluster.wait_level()
         said, *_ = await operator.types(RENEWAL, 2)
         assert "the renewal is complete" in said
+        assert re.search(r"can still use 1 wallet file, such as\s+\S+ward/ada.wallet", said)
 
         renewed = network.managed_wallet(0, managed.identity)
         newcomer = await network.enrol(is_managed=True)
