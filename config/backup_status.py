@@ -73,6 +73,20 @@ def overdue(since_ms: int | None, now_ms: int) -> str:
     return f"a backup is overdue: none from the last {OVERDUE_MS // HOUR_MS} hours has been verified"
 
 
+def not_configured(config: Config, now_ms: int) -> str:
+    """Return a warning if an institution's node has no backup target after its first day, or an empty string.
+
+    The node's age is the time since its genesis file was written or copied to this machine.
+    """
+    if config.backup.target or config.backup.external or not wallet_path(config).exists():
+        return ""
+    try:
+        age_ms = now_ms - config.genesis_path.stat().st_ctime_ns // 1_000_000
+    except OSError:
+        return ""
+    return "backups are not set up" if age_ms > OVERDUE_MS else ""
+
+
 def keys_digest(config: Config) -> str:
     """Return a digest of the wallet file and the node key file. It skips a file that cannot be read."""
     digest = hashlib.sha256()

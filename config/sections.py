@@ -262,12 +262,15 @@ class SyncSection(Section, frozen=True):
     mode: Annotated[
         Literal["auto", "blocks"],
         Meta(
-            description="auto: start from a snapshot if the chain is long or pruned. blocks: always replay every block."
+            description="auto: use a snapshot if the peers have pruned or `snapshot_gap` applies. blocks: never."
         ),
     ] = "auto"
     snapshot_gap: Annotated[
         int,
-        Meta(ge=0, description="An empty node uses a snapshot if it is more than this many blocks behind."),
+        Meta(
+            ge=0,
+            description="An empty node without a wallet uses a snapshot if it is more than this many blocks behind.",
+        ),
     ] = 10_000
     trusted_header: Annotated[
         str,
@@ -301,6 +304,10 @@ class BackupSection(Section, frozen=True):
         str,
         Meta(max_length=1_024, description="A folder, or a bucket as s3://BUCKET/PREFIX. Empty: no backups."),
     ] = ""
+    external: Annotated[
+        bool,
+        Meta(description="Whether other tools back up the node. If so, an empty target causes no warning."),
+    ] = False
     key_file: Annotated[
         Text, Meta(description="The keys that encrypt and sign backups, but cannot decrypt them; mode 0600.")
     ] = "backup.key"

@@ -569,7 +569,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "backup.not_configured": _entry(
             "No backup target has been set up for this node.",
-            "Run `consilium backup init`.",
+            "Run `consilium backup init`. If other tools back up the node, set `backup.external` to end the warning.",
         ),
         "backup.not_empty": _entry(
             "The database to restore into already has tables.",
@@ -2123,11 +2123,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Nothing to do.",
         ),
         "custody.repair_pending": _entry(
-            "The node had not finished its repairs when the time limit ended.",
-            "Start every member's node and wait again. `consilium doctor DIR` says what a repair is waiting for.",
+            "The node has not finished its repairs, so another lost disk could make records unreadable.",
+            "Start every member's node, and run `consilium node wait-repaired DIR`. After a minute, "
+            "`consilium node status DIR` says what a repair is waiting for.",
         ),
         "custody.still_needed": _entry(
-            "The time ran out while records or managed patients still depend on the departing institution.",
+            "Records, accepted writes or managed patients still depend on the departing institution.",
             "Keep its node running, do what the message says, and run `consilium network leave` again.",
         ),
         "custody.unconfirmed": _entry(

@@ -1,4 +1,4 @@
-"""Check that the network and the institution can carry on: recoveries, backups, block time and licences."""
+"""Check that the network and the institution can carry on: recoveries, backups, history, block time and licences."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, secrets
 from consilium.config import backup_status
+from consilium.config.layout import wallet_path
 from consilium.runtime.clock import wall_ms
 
 
@@ -26,11 +27,25 @@ def recovery(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets))
 def backups(node: Examined) -> Iterator[Finding]:
-    """If backups are configured, a backup from the last 26 hours has been verified, and the newest has the keys."""
+    """Backups are set up, one from the last 26 hours has been verified, and the newest has the current keys."""
+    if reason := backup_status.not_configured(node.config, wall_ms()):
+        yield Finding("backup.not_configured", reason)
     overdue = backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms())
     if reason := overdue or backup_status.lacks_keys(node.config):
         command = shell_command(["consilium", "backup", "create", node.folder, "--verify"])
         yield Finding("backup.overdue", reason, command)
+
+
+@check(after=(configuration, secrets))
+def history(node: Examined) -> Iterator[Finding]:
+    """An institution's node has all events, from which it lists records and consents."""
+    base = (node.status or {}).get("sync", {}).get("base_height")
+    if base and wallet_path(node.config).exists():
+        yield Finding(
+            "chain.before_snapshot",
+            f"this node began from a snapshot at height {base}, so it cannot open charts; see the runbook's "
+            'section "Missing history"',
+        )
 
 
 @check(after=(configuration, secrets))

@@ -15,3 +15,11 @@ def replication(node: Examined) -> Iterator[Finding]:
     section = (node.status or {}).get("replication") or {}
     if section.get("overdue"):
         yield Finding("records.under_replicated", section["note"])
+
+
+@check(after=(answers,))
+def shares(node: Examined) -> Iterator[Finding]:
+    """No repair of key shares has waited for more than a minute."""
+    section = (node.status or {}).get("repair") or {}
+    if reason := section.get("warning") or section.get("error"):
+        yield Finding("custody.repair_pending", reason)

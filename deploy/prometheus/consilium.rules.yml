@@ -191,6 +191,15 @@ groups:
           remedy: "Run `consilium backup create DIR --verify`, which names the cause, and check the timer or CronJob."
           page: docs/guides/operators/backup.md
 
+      - alert: ConsiliumBackupNotConfigured
+        expr: consilium_backup_not_configured == 1
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has no backups, so a lost disk would lose its database and its patients' wallets"
+          remedy: "Set up backups. If other tools back up the node, set `external` in `[backup]`."
+          page: docs/guides/operators/runbook.md#set-up-backups
+
       - alert: ConsiliumBackupJournalStopped
         expr: consilium_backup_journal_age_seconds > 60
         for: 5m

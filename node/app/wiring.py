@@ -536,7 +536,7 @@ class _Node:
         self._metrics.checking(self._checker)
         self._metrics.rules(self._rule_watch)
         self._metrics.beside(lambda: len(status.failing()), lambda: log_state().dropped)
-        self._metrics.backups(self._backups.ages_s)
+        self._metrics.backups(self._backups.ages_s, self._backups.lacks_target)
         self._metrics.sections(status.sections)
         self._metrics.clock(self._freshness.status)
 

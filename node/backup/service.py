@@ -60,6 +60,7 @@ class BackupService:
         self._verified_ms = 0
         self._covered_ms: int | None = None
         self._lacks_keys = ""
+        self._not_configured = ""
         self._shipped_s = monotonic_s()
         self._reconfigured = asyncio.Event()
 
@@ -86,14 +87,16 @@ class BackupService:
         return {
             "configured": is_configured,
             "verified_ms": self._verified_ms or None,
-            "warning": overdue or self._lacks_keys,
+            "warning": (overdue or self._lacks_keys) if is_configured else self._not_configured,
         }
+
+    def lacks_target(self) -> bool:
+        """Return whether the status warns that backups are not set up."""
+        return not self._config.backup.target and bool(self._not_configured)
 
     async def watch_status(self) -> None:
         """Follow the status file, which commands also write."""
         while True:
-            if not self._config.backup.target:
-                await self._reconfigured.wait()
             await asyncio.to_thread(self._read_status)
             await asyncio.sleep(STATUS_EVERY_S)
 
@@ -175,6 +178,7 @@ class BackupService:
         self._verified_ms = backup_status.read_status(self._config.data_dir).verified_ms
         self._covered_ms = backup_status.verified_or_configured_ms(self._config)
         self._lacks_keys = backup_status.lacks_keys(self._config)
+        self._not_configured = backup_status.not_configured(self._config, wall_ms())
 
     def _create(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
         from consilium.node.backup.create import create_backup

@@ -112,14 +112,19 @@ class Durability:
         }
 
     def _short(self) -> int:
-        """Return how many of this node's records have too few reachable custodians on a replicated network."""
+        """Return how many of this node's records have too few reachable custodians for the factor.
+
+        If the network has too few members to replicate, only records with a split key count, because the loss of
+        any member would make them unreadable. A network that has shrunk to two members has only such records.
+        """
         network = self._network
-        if not network.is_replicated:
+        if network.factor < replication.FACTOR_MIN:
             return 0
         reachable = network.active & {self._institution, *self._replicator.transfer.connected().values()}
         return sum(
             count
             for (custodians, threshold), count in self._replicator.verification.placements.items()
+            if network.is_replicated or threshold >= replication.THRESHOLD_MIN
             if len(reachable.intersection(custodians)) < replication.holders_needed(threshold, network.factor)
         )
 

@@ -1,4 +1,4 @@
-"""The metrics of the institution's backups. They are absent if no backup target is configured."""
+"""The metrics of the institution's backups. The ages are absent if no backup target is configured."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ from consilium.node.metrics.descriptions import named
 
 
 class BackupCollector(Collector):
-    """Collects the ages of the newest verified backup and of the journal."""
+    """Collects the ages of the newest verified backup and of the journal, and whether a target is missing."""
 
-    def __init__(self, ages_s: Callable[[], tuple[float, float] | None]) -> None:
+    def __init__(
+        self, ages_s: Callable[[], tuple[float, float] | None], lacks_target: Callable[[], bool]
+    ) -> None:
+        self._lacks_target = lacks_target
         self._ages_s = ages_s
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
@@ -24,3 +27,4 @@ class BackupCollector(Collector):
             journal.add_metric([], ages_s[1])
         yield backup
         yield journal
+        yield GaugeMetricFamily(*named("consilium_backup_not_configured"), value=int(self._lacks_target()))

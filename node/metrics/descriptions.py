@@ -79,6 +79,8 @@ SERIES: Final[dict[str, str]] = {
     "and absent if backups are not configured.",
     "consilium_backup_journal_age_seconds": "Time since the backup target last had all journaled changes. If it "
     "exceeds a few seconds, the target or the database is unreachable.",
+    "consilium_backup_not_configured": "1 if an institution's node is more than 26 hours old and has no backup target, "
+    "unless `backup.external` is set.",
     "consilium_replicated": "1 if the network replicates records, or 0 if its replication factor is 1 or it has "
     "fewer than three custodian institutions.",
     "consilium_records_under_replicated": "Records that belong on this node and have too few reachable custodians, "

@@ -335,9 +335,11 @@ class Metrics:
         """Register the private data metrics. Call this once."""
         self._show(_PrivateDataCollector(totals))
 
-    def backups(self, ages_s: Callable[[], tuple[float, float] | None]) -> None:
+    def backups(
+        self, ages_s: Callable[[], tuple[float, float] | None], lacks_target: Callable[[], bool]
+    ) -> None:
         """Register the ages of the newest verified backup and of the journal. Call this once."""
-        self._show(BackupCollector(ages_s))
+        self._show(BackupCollector(ages_s, lacks_target))
 
     def checking(self, checker: VerifierPool) -> None:
         """Register the count of signature verifier processes."""

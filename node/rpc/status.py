@@ -157,7 +157,7 @@ class NodeStatus:
             return False, STALE + self._clocks_apart() + self._other_programs()
         warnings = (self.sections.get(name, dict)().get("warning") for name in WARNING_SECTIONS)
         later = (
-            str(standing["reason"]) or next(filter(None, warnings), "") or self.sections["ending"]()["note"]
+            str(standing["reason"]) or "; ".join(filter(None, warnings)) or self.sections["ending"]()["note"]
         )
         return True, self.sections["storage"]().get("warning", "") or later
 

@@ -50,19 +50,23 @@ def report(backlog: Backlog, survey: Survey, unsettled: int, *, is_enabled: bool
         ),
     )
     before_s = monotonic_s() - OVERDUE_S
-    overdue = [task for task in tasks if task.has_records and task.since_s < before_s]
-    if not overdue or not is_enabled:
+    # If repair is turned off, moves wait on purpose, and the section `replication` reports any shortfall.
+    watched = tasks if is_enabled else [task for task in tasks if task.is_missing or not task.is_moving]
+    overdue = [task for task in watched if task.has_records and task.since_s < before_s]
+    if not overdue:
         return counts
     what = (
         f"{counts.missing_shares} key shares, {counts.missing_header_keys} header keys and the conditions of "
         f"{counts.missing_conditions} consents are missing, and {counts.moving} epochs wait for re-sharing"
     )
-    return counts._replace(warning=f"{what}: {_cause(overdue, survey)}")
+    return counts._replace(warning=f"{what}: {_cause(overdue, survey, is_enabled=is_enabled)}")
 
 
-def _cause(overdue: list[Task], survey: Survey) -> str:
+def _cause(overdue: list[Task], survey: Survey, *, is_enabled: bool) -> str:
     if not survey.is_in_force:
         return "repair needs protocol version 5 (`consilium governance switch`)"
+    if not is_enabled:
+        return "repair is turned off (`custodian.repair`)"
     failure = next((task.failure for task in overdue if task.failure is not None), None)
     if failure is None:
         return "the repair is in progress"

@@ -38,6 +38,33 @@ def test_a_backup_is_overdue_after_26_hours_or_a_change_of_keys(sick, tmp_path):
     assert reports() == (["backup.overdue"], True)
 
 
+@pytest.mark.integration
+def test_a_node_without_backups_warns_after_26_hours_unless_other_tools_take_them(sick, monkeypatch):
+    def reports():
+        service = BackupService(sick.config, None, None)
+        service._read_status()
+        return [one.code for one in sick.findings()], service.status()["warning"], service.lacks_target()
+
+    assert reports() == ([], "", False)
+    for module in ("cli.doctor.continuity", "node.backup.service"):
+        monkeypatch.setattr(f"consilium.{module}.wall_ms", lambda: wall_ms() + 27 * backup_status.HOUR_MS)
+    assert reports() == (["backup.not_configured"], "backups are not set up", True)
+    sick.type(f"consilium node set {sick.folder} backup.external=true")
+    assert reports() == ([], "", False)
+
+
+def test_an_institution_whose_node_began_from_a_snapshot_is_told_that_it_lacks_the_history(tmp_path):
+    config = SimpleNamespace(folder=tmp_path, custodian=SimpleNamespace(wallet_file="wallet"))
+
+    def findings(base):
+        node = SimpleNamespace(config=config, status={"sync": {"base_height": base}})
+        return [one.code for one in continuity.history(node)]
+
+    assert findings(24) == []
+    (tmp_path / "wallet").touch()
+    assert (findings(0), findings(24)) == ([], ["chain.before_snapshot"])
+
+
 def test_block_time_is_reported_once_it_is_more_than_a_minute_ahead():
     def findings(ahead_ms):
         node = SimpleNamespace(status={"block_time": block_time_status(10**6 + ahead_ms, 10**6)})

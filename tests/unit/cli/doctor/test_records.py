@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from consilium.cli.doctor import records
+from consilium.cli.doctor import examination, network, records
+from consilium.cli.doctor.finding import Check, Finding
 from consilium.cli.node.commands import summary
 
 NOTE = "2 envelopes are missing or damaged on this node"
@@ -26,3 +29,19 @@ def test_the_status_line_reports_missing_key_shares() -> None:
     status = {"name": "west", "height": 3, "validators": [], "healthy": True}
     warning = "9 key shares are missing"
     assert summary(status | {"repair": {"warning": warning}}).endswith(f"healthy; {warning}")
+
+
+def test_the_doctor_explains_a_waiting_repair_although_a_peer_is_unreachable(monkeypatch) -> None:
+    def peer_is_away(_):
+        yield Finding("peer.away", "south")
+
+    kept = [one for one in examination.CHECKS if one.look in (network.parts, records.shares)]
+    stand_ins = [
+        replace(one, after=tuple(peer_is_away if look is network.peers else look for look in one.after))
+        for one in kept
+    ]
+    monkeypatch.setattr(examination, "CHECKS", [Check(peer_is_away, ()), *stand_ins])
+    warning = "9 key shares are missing: too few custodians are connected"
+    node: Any = SimpleNamespace(folder=Path(), status={"repair": {"warning": warning}})
+    found = [(one.code, one.detail) for one in examination.examine(node)]
+    assert found == [("peer.away", "south"), ("custody.repair_pending", warning)]

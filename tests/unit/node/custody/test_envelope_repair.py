@@ -10,7 +10,7 @@ import pytest
 
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.contracts.erasure import erasure_types
-from consilium.contracts.network import rules
+from consilium.contracts.network import ballot, rules
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ledger import codec
@@ -285,3 +285,18 @@ async def test_the_status_counts_under_replicated_records(chain: Chain, nodes: l
     at_version(chain, 4)
     assert counts()[:3] == (2, 0, 0)
     assert counts()[3].startswith("records are not replicated")
+
+
+async def test_a_network_that_has_shrunk_to_two_custodians_reports_its_records(
+    chain: Chain, nodes: list[Node]
+) -> None:
+    first, author, *_ = nodes
+    write(chain, author, [envelope(0), envelope(1)])
+    chain.place(INSTITUTIONS[:2], 2)
+    for one in INSTITUTIONS[2:]:
+        del chain._values[identity.IDENTITIES.key(one)]
+    await rounds(author, first)
+    status = durability(chain, first, 0).status()
+    assert (status["replicated"], status["members"], status["under_replicated"]) == (False, 2, 2)
+    chain._values[ballot.REPLICATION.key()] = codec.encode(ballot.ChangeReplication(1))
+    assert durability(chain, first, 0).status()["under_replicated"] == 0

@@ -442,6 +442,16 @@ def test_the_report_warns_about_overdue_repairs_and_stuck_ones_make_room() -> No
     assert (list(backlog.epochs), report(backlog, survey, 0, is_enabled=True).pending) == ([(b"new", 0)], 2)
 
 
+def test_missing_shares_are_reported_although_repair_is_turned_off() -> None:
+    long_ago_s, survey = monotonic_s() - 1_000, SimpleNamespace(is_scanning=False, height=7, is_in_force=True)
+    backlog = Backlog({(b"moving", 0): Task(long_ago_s, long_ago_s, is_moving=True)})
+    assert report(backlog, survey, 0, is_enabled=False).warning == ""
+    backlog.epochs[b"missing", 0] = Task(long_ago_s, long_ago_s, is_missing=True)
+    warning = report(backlog, survey, 0, is_enabled=False).warning
+    assert warning.startswith("1 key shares")
+    assert warning.endswith("repair is turned off (`custodian.repair`)")
+
+
 async def test_a_member_is_indispensable_until_its_compartment_has_moved() -> None:
     net = Network(1, 1)
     net.world.ok(w.NORTH, w.anchoring("a", w.PETRA))
