@@ -66,6 +66,7 @@ class Operators:
                     "COLUMNS": "400",
                     "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
                 },
+                stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.STDOUT,
             )
