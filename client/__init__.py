@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from consilium.client.events import Bookmark, EventCursor, first_position, wait_until_visible
     from consilium.client.format_version import refuse_newer
     from consilium.client.operations.charts import charts, research
-    from consilium.client.operations.charts.patient_data import log_disclosure, require_not_erased
+    from consilium.client.operations.charts.patient_data import is_erased, log_disclosure, require_not_erased
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
     from consilium.client.operations.consent import consent
     from consilium.client.operations.consent.representation import new_key_proof
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from consilium.client.operations.identity.patients import Member
     from consilium.client.operations.network import credentials, documents as published_documents
     from consilium.client.operations.network.history import events_of, in_parts
+    from consilium.client.operations.network.rules import shared_version
     from consilium.client.operations.records import corrections, records
     from consilium.client.operations.records.records import Payload, general_compartment, import_records
     from consilium.client.operations.records.writing import lacks_reason
@@ -128,6 +129,7 @@ __all__ = [
     "import_records",
     "in_parts",
     "institutions_of",
+    "is_erased",
     "kept_out",
     "lacks_reason",
     "letter_digest",
@@ -154,6 +156,7 @@ __all__ = [
     "require_not_erased",
     "research",
     "save",
+    "shared_version",
     "slices",
     "texts",
     "wait_until_visible",

@@ -59,6 +59,7 @@ from consilium.client import (
     private_data as letters,
     rehearse,
     require_not_erased,
+    shared_version,
 )
 from consilium.contracts.api import (
     DAY_MS,
@@ -74,6 +75,8 @@ from consilium.contracts.api import (
 )
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Operation, Refused, codec
 
+REFERENCE_VERSION_MIN: Final = 5
+"""The protocol version from which a claim names its coverage by reference. Payers of earlier releases need `look`."""
 VERSIONS_AHEAD: Final = 4
 """How many versions of a coverage are fetched in one request."""
 CONFIRMED_DAYS: Final = 30
@@ -345,8 +348,9 @@ async def submit(
     """
     payer = await identity_of(session, view.payer)
     claim = view.claim(number)
+    covered_by = view.reference if await shared_version(session) >= REFERENCE_VERSION_MIN else view.look
     letter = private_data.seal(
-        view.claim_text_key(claim), text, private_data.hint(payer.encryption_key, view.look)
+        view.claim_text_key(claim), text, private_data.hint(payer.encryption_key, covered_by)
     )
     lines = [mark_of(proof) for proof in text.proofs]
     before = [] if handed is None else [operation("claims.confirm", handed.body)]

@@ -113,6 +113,10 @@ class ClaimsDatabase:
         """Return the coverage with this provider-facing card value, or None."""
         return await self._read(lambda tables: tables.cover(look))
 
+    async def hinted_cover(self, hint: bytes) -> KnownCover | None:
+        """Return the coverage that a claim's decrypted hint names, or None."""
+        return await self._read(lambda tables: tables.hinted_cover(hint))
+
     async def covers(self, names: Names) -> list[KnownCover]:
         """Return the coverages that have one of these names."""
         return await self._read(lambda tables: tables.covers(names, "coverage"))

@@ -94,7 +94,8 @@ class ClaimsTables:
         if called:
             taken = COVERAGE_NAMES.c.name.in_(self._hashes("own", called))
             self._transaction.execute(COVERAGE_NAMES.delete().where(taken))
-        self._index(COVERAGE_NAMES, look, patient, {"own": called, "coverage": known.text.cover.names})
+        names = {"own": called, "coverage": known.text.cover.names, "reference": [view.reference.hex()]}
+        self._index(COVERAGE_NAMES, look, patient, names)
         if former_patient != patient:
             self._reassign(look, patient)
 
@@ -102,6 +103,10 @@ class ClaimsTables:
         """Return a coverage, or None."""
         row = self._first(COVERAGES.select().where(COVERAGES.c.key == self._key(look)))
         return None if row is None else self._cover(row)
+
+    def hinted_cover(self, hint: bytes) -> KnownCover | None:
+        """Return the coverage with this `reference` or `look`, or None."""
+        return next(iter(self.covers([hint.hex()], "reference")), None) or self.cover(hint)
 
     def covers(self, names: Sequence[str], *kinds: str) -> list[KnownCover]:
         """Return the coverages that have one of these names, of any of the kinds."""

@@ -32,6 +32,7 @@ _WHOLE: Final = 0x80
 """The bit that is set in the first byte of a card's secret and clear in its provider-facing code."""
 
 _LOOK: Final = Tag("consilium/claims/look/1")
+_REFERENCE: Final = Tag("consilium/claims/coverage-reference/1")
 _SCALAR: Final = Tag("consilium/claims/card-scalar/1")
 _PROVIDER: Final = Tag("consilium/claims/provider/1")
 _PLACE: Final = Tag("consilium/claims/coverage-place/1")
@@ -59,6 +60,15 @@ class PresentedCard:
     def reading_key(self, version: int) -> SigningKey:
         """Return the key that authorises fetching a version of the coverage from the nodes."""
         return SigningKey(_READING.digest(self.look, version.to_bytes(8, "big")))
+
+    @property
+    def reference(self) -> bytes:
+        """The 16-byte name by which the payer finds the coverage in its database. It decrypts nothing.
+
+        Its first bit is set, which distinguishes it from `look`.
+        """
+        first, *others = _REFERENCE.digest(self.look)[:SECRET_BYTES]
+        return bytes([first | _WHOLE, *others])
 
     @property
     def text_key(self) -> bytes:

@@ -1,7 +1,8 @@
 """The encrypted off-chain documents for coverages, claims, responses, appeals and payments.
 
 A claim's documents are encrypted under a key that the provider, payer and patient derive from the member card. The
-claim is prefixed with a *hint*, encrypted for the payer only, that identifies the coverage.
+claim is prefixed with a *hint*, encrypted for the payer only, that identifies the coverage. The nodes keep
+these documents after the patient's erasure, so the hint is a reference that is useless without the payer's database.
 
 A payer signs its response so that the provider can present it to the next payer.
 """
@@ -115,9 +116,9 @@ def unseal(key: bytes, sealed: bytes, kind: type[_W]) -> _W:
         raise UNREADABLE(str(error)) from None
 
 
-def hint(payer_key: bytes, look: bytes) -> bytes:
-    """Encrypt a claim's coverage identifier for the payer with this X25519 key."""
-    return boxes.seal_to(payer_key, look)
+def hint(payer_key: bytes, coverage: bytes) -> bytes:
+    """Encrypt a coverage's `reference` or `look` for the payer with this X25519 key."""
+    return boxes.seal_to(payer_key, coverage)
 
 
 def hinted(wallet: Wallet, sealed: bytes) -> tuple[bytes, bytes]:

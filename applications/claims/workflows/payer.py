@@ -158,14 +158,14 @@ class PayerService:
             raise NOT_THE_PAYER(state.payer.hex())
         letter = await private_data.fetch(self.session, (), contract.CLAIM_LETTER, claim, digest=state.text)
         with reading():
-            look, sealed = hinted(self.session.wallet, letter)
-            cover = await self.book.cover(look)
+            hint, sealed = hinted(self.session.wallet, letter)
+            cover = await self.book.hinted_cover(hint)
             if cover is None or cover.card is None:
                 raise UNKNOWN_CARD(f"the card for claim {claim.hex()}")
             view = await client.view_of(self.session, cover.card, state.provider, claim)
             text = unseal(view.claim_text_key(claim), sealed, BillText)
             await self._require_sound(claim, cover, state, text)
-        known = KnownClaim(claim, look, state.provider, state.payer, 0, text, None)
+        known = KnownClaim(claim, cover.view.look, state.provider, state.payer, 0, text, None)
         await self.book.keep_claim(known)
         return known
 

@@ -48,6 +48,7 @@ from consilium.applications.claims.model.private_data import HINT_BYTES, hint, h
 from consilium.applications.claims.store import ClaimsDatabase, ImportedHistory, KnownClaim, KnownCover
 from consilium.client import (
     CertifiedState,
+    Disclosure,
     Hex16,
     Hex32,
     Hex64,
@@ -55,7 +56,9 @@ from consilium.client import (
     boxes,
     decode_json,
     encode_json,
+    log_disclosure,
     refuse_newer,
+    require_not_erased,
 )
 from consilium.contracts.api import identity
 from consilium.ledger.api import Digest, Refused, Tag, codec, verify
@@ -136,7 +139,7 @@ async def hand_over(session: Session, book: ClaimsDatabase, raw: bytes) -> bytes
     """Verify a patient's request and return their history, encrypted for the payer that the request names.
 
     Raises Refused `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_asked`, `claims.unknown_card`,
-    `claims.too_long`.
+    `claims.too_long`, and as `log_disclosure`.
     """
     asked = _read_asked(raw)
     if asked.chain_id != session.chain_id or asked.payer != session.identity:
@@ -166,6 +169,8 @@ async def hand_over(session: Session, book: ClaimsDatabase, raw: bytes) -> bytes
         bytes(64),
     )
     signed = replace(history, signature=session.wallet.signing.sign(_history_digest(history)))
+    disclosure = Disclosure("claims", _asked_digest(asked), bytes(asked.to), "PATRQT")
+    await log_disclosure(session, disclosure, [cover.text.person])
     return _seal(reader.encryption_key, signed)
 
 
@@ -214,7 +219,8 @@ async def take(session: Session, book: ClaimsDatabase, raw: bytes, cover: KnownC
     """Verify and store a member's history from a previous payer. This is idempotent, and never replaces a newer
     history.
 
-    Raises Refused `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_signed`, `claims.move_of_another`.
+    Raises Refused `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_signed`, `claims.move_of_another`,
+    `erasure.erased`.
     """
     history = _unseal(session, raw)
     if history.chain_id != session.chain_id or history.to != session.identity:
@@ -225,6 +231,7 @@ async def take(session: Session, book: ClaimsDatabase, raw: bytes, cover: KnownC
         raise MOVE_NOT_SIGNED(history.payer.hex())
     if history.person != cover.text.person:
         raise MOVE_OF_ANOTHER(", ".join(cover.text.cover.names))
+    await require_not_erased(session, history.person)
     read_bundle(history.bundle)  # reject an unreadable Bundle now and not when it is first used
     moved = ImportedHistory(cover.view.look, history.payer, history.made_ms, history.bundle)
     await book.keep_moved(moved)

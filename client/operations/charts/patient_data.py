@@ -98,6 +98,18 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
                 raise
 
 
+async def is_erased(session: Session, patient: bytes) -> bool:
+    """Check whether the ledger has erased a whole patient.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        Whether the patient is erased. It is False for an id that the ledger does not know.
+    """
+    return await session.state(ERASED_PATIENTS, patient) is not None
+
+
 async def require_not_erased(session: Session, patient: bytes) -> None:
     """Check that the ledger has not erased a patient, before an application stores new data about them.
 
@@ -107,7 +119,7 @@ async def require_not_erased(session: Session, patient: bytes) -> None:
     Raises:
         Refused: `erasure.erased`.
     """
-    if await session.state(ERASED_PATIENTS, patient) is not None:
+    if await is_erased(session, patient):
         raise Refused("erasure.erased", f"patient {patient.hex()}")
 
 
