@@ -6,7 +6,10 @@ from collections.abc import Iterator
 
 from consilium.appkit import PrivacyHooks
 from consilium.applications.devices.store import alerts, device_names, schema
+from consilium.applications.devices.store.owner import owner_of
 from consilium.applications.devices.store.reading_rows import details_of
+from consilium.applications.devices.workflows.hub import disclosure_of
+from consilium.client import Disclosure
 from consilium.database import DatabaseTransaction
 
 
@@ -22,4 +25,12 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
         yield "readings", {"reading": details_of(transaction, row).reading, "rejected": row.code}
 
 
-PRIVACY = PrivacyHooks(erase=None, export=export, account=None)
+def account(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Disclosure]:
+    """Yield the alerts that a responder other than this institution has acknowledged."""
+    owner = owner_of(transaction)
+    for alert in alerts.of_patient(transaction, patient):
+        if owner is not None and alert.answered_by is not None and alert.answered_by != owner.who:
+            yield disclosure_of(alert.id, alert.answered_by)
+
+
+PRIVACY = PrivacyHooks(erase=None, export=export, account=account)

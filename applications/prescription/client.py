@@ -61,6 +61,7 @@ from consilium.client import (
     operation,
     reading_private_data as reading,
     refused_by as refused_by,
+    require_not_erased,
 )
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Operation, Refused
@@ -112,7 +113,8 @@ async def issue(
         resume or cancel it.
 
     Raises:
-        Refused: `prescription.not_accredited`, `prescription.bad_limits`, `prescription.not_signed`.
+        Refused: `prescription.not_accredited`, `prescription.bad_limits`, `prescription.not_signed`,
+            `erasure.erased`.
     """
     slip, time_ms = slips.new(), await session.tip_ms()
     checks.require_sound(limits)
@@ -151,9 +153,10 @@ async def issue_signed(
         The new prescription's status, with its text.
 
     Raises:
-        Refused: `prescription.*`, and as `Session.submit`.
+        Refused: `prescription.*`, `erasure.erased`, and as `Session.submit`.
     """
     fhir.require_dispensable(text.prescription, is_new=True)
+    await _require_not_erased(session, text)
     time_ms = await session.tip_ms()
     if time_ms >= text.limits.until_ms:
         raise contract.BAD_LIMITS("its last day has passed")
@@ -290,6 +293,7 @@ async def claim(
         await rehearsed(session, found.known, [claiming], time_ms)
         found = await show(session, found, others=others)
         _require_fillable(found, time_ms)
+        await _require_not_erased(session, _text(found))
         return await settled(session, found, [claiming], others=others, keep=keep)
     found = await look(session, slip.view)
     claiming = operation("prescription.claim", slip.claim.body)
@@ -298,6 +302,7 @@ async def claim(
     try:
         found = await show(session, found, others=others)
         _require_fillable(found, time_ms)
+        await _require_not_erased(session, _text(found))
     except Refused:
         await release(session, found)
         raise
@@ -339,6 +344,7 @@ async def fill(
     least = contract.Fill(*names, 1, None if is_reported else bytes(32), fact)
     await rehearsed(session, found.known, [*operations, operation("prescription.fill", least)], time_ms)
     found = await show(session, found, others=others)
+    await _require_not_erased(session, _text(found))
     if is_reported:
         note, sealed = await read_note(session, found, contract.REPORT_LETTER, others), None
         given = note.entries[-1].amount
@@ -387,6 +393,7 @@ async def report(
     await rehearsed(session, found.known, [least], time_ms)
     found = await show(session, found, others=others)
     note, _ = _checked_dispensing(session, found, dispenses, amount, time_ms)
+    await _require_not_erased(session, _text(found))
     sealed = _sealed(found, note)
     reporting = operation("prescription.report", contract.Report(*found.names(), letter_digest(sealed)))
     return await settled(session, found, [reporting], {contract.REPORT_LETTER: sealed}, others, keep)
@@ -566,6 +573,11 @@ def _text(found: SlipStatus) -> Text:
     if found.text is None:
         raise contract.NOT_THE_HOLDER()
     return found.text
+
+
+async def _require_not_erased(session: Session, text: Text) -> None:
+    if (patient := document.account_of(text.prescription.patient)) is not None:
+        await require_not_erased(session, patient)
 
 
 def _require_fillable(found: SlipStatus, time_ms: int) -> None:

@@ -26,8 +26,8 @@ from consilium.applications.devices.model.alert_rules import read_rules
 from consilium.applications.devices.model.entries import SALT_BYTES
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.workflows.hub import external_alerts, sync_alerts
-from consilium.client import Session, new_id
+from consilium.applications.devices.workflows.hub import external_alerts, log_alert, sync_alerts
+from consilium.client import Session, new_id, require_not_erased
 from consilium.ledger.api import Refused
 
 app = group()
@@ -125,6 +125,8 @@ async def watch(
             patient = list(dict.fromkeys(one.person for one in held if one.person is not None))
         if not patient:
             raise Refused("cli.bad_value", "name patients with --patient, or give --all")
+        for who in () if ends else patient:
+            await require_not_erased(session, who)
         for who in patient:
             await known.book.change(partial(alerts.watch, who=who, plan=name, now_ms=now_ms, is_on=not ends))
     who_ = patient[0].hex() if len(patient) == 1 else f"{len(patient)} patients"
@@ -149,6 +151,7 @@ async def flag(
     session: Session, chosen: Node, name: PlanArgument, patient: options.Patient, *, book: BookOption = None
 ) -> Answer:
     """Raise an alert for a patient manually, using a plan's responders."""
+    await require_not_erased(session, patient)
     async with opened(session, chosen, book) as known:
         meant = await known.book.ask(partial(alerts.plan_of, name=name))
         now_ms = session.clock_ms
@@ -158,6 +161,7 @@ async def flag(
             )
             await client.flag(session, look, meant.id)
             await known.book.change(partial(alerts.flagged, look=look, flagged_ms=now_ms))
+        await log_alert(session, look, patient, meant.responders)
     return Answer(
         {"look": look.hex(), "patient": patient.hex()}, f"{look.hex()}: alert raised. {output.NOT_WOKEN}"
     )

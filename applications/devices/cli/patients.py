@@ -25,7 +25,7 @@ from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.store import assignments, device_names, patients
 from consilium.applications.devices.store.days import StoredReading, gaps, readings
-from consilium.client import Session, general_compartment, lacks_reason
+from consilium.client import Session, general_compartment, lacks_reason, require_not_erased
 from consilium.contracts.api import DAY_MS, classes, identity
 from consilium.ledger.api import Refused, codec
 
@@ -174,6 +174,7 @@ async def bind(
         )
     if (await session.identity_of(patient)).kind != identity.PATIENT:
         raise NOT_A_PATIENT(patient.hex())
+    await require_not_erased(session, patient)
     await general_compartment(session, patient)
     now_ms = session.clock_ms
 

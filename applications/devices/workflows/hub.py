@@ -12,6 +12,7 @@ the ledger has it, so an outage or a crash neither loses nor duplicates anything
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -24,7 +25,7 @@ from consilium.applications.devices.store import alerts, minutes
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.store.pruning import KEPT_MS, prune
 from consilium.applications.devices.workflows.recording import DailyRecordResult, all_of, record_due
-from consilium.client import Bookmark, RefusedByLedger, Session
+from consilium.client import Bookmark, Disclosure, RefusedByLedger, Session, log_disclosure
 from consilium.contracts.api import identity
 from consilium.database import TRANSIENT
 from consilium.ledger.api import Refused
@@ -177,7 +178,24 @@ class Gateway:
         (known,) = await client.looks(self._session, [look.id])
         flagged_ms = self._session.clock_ms if known is None else known.flagged_ms
         await self._book.change(lambda transaction: alerts.flagged(transaction, look.id, flagged_ms))
+        await log_alert(self._session, look.id, look.person, () if known is None else known.responders)
         return True
+
+
+def disclosure_of(alert: bytes, responder: bytes) -> Disclosure:
+    """Describe an alert for the patient's accounting of disclosures."""
+    return Disclosure("devices", alert, responder, "TREAT")
+
+
+async def log_alert(session: Session, alert: bytes, patient: bytes, responders: Sequence[bytes]) -> None:
+    """Log a raised alert as a disclosure to each responder other than the session's institution.
+
+    An alert must not fail because of the log. If the log is unavailable, `privacy.account` reports who responded.
+    """
+    with suppress(Refused):
+        for responder in responders:
+            if responder != session.identity:
+                await log_disclosure(session, disclosure_of(alert, responder), [patient])
 
 
 async def sync_alerts(session: Session, book: DeviceDatabase) -> list[alerts.StoredAlert]:

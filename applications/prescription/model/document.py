@@ -7,8 +7,9 @@ pharmacy cannot alter them.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import date
 from decimal import Decimal
 from typing import Annotated, Final, Literal, TypeVar
@@ -23,6 +24,8 @@ ENTRIES_MAX: Final = 1_024
 DISPENSES_MAX: Final = 64
 WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 16
+
+_ACCOUNT: Final = re.compile(r"(?:urn:consilium:person|Patient)\|([0-9a-f]{32})")
 
 _TEXT: Final = Tag("consilium/prescription/text/1")
 _ENTRY: Final = Tag("consilium/prescription/note/1")
@@ -278,3 +281,8 @@ def _open(key: bytes, sealed: bytes, kind: type[_W], tag: Tag) -> _W:
         return texts.unseal(key, sealed, kind, tag)
     except ValueError as error:
         raise TEXT_DIFFERS(str(error)) from None
+
+
+def account_of(patient: Iterable[str]) -> bytes | None:
+    """Return the id on the ledger that is among a prescription's names for its patient, or None."""
+    return next((bytes.fromhex(one[1]) for one in map(_ACCOUNT.fullmatch, patient) if one), None)

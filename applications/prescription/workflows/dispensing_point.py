@@ -32,13 +32,14 @@ from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, Unfinished
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats.slip_files import FOLDER
+from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.queries import known, read_note
 from consilium.applications.prescription.operations.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.slip_store import SlipStore
-from consilium.client import Outbox, RefusedByLedger, Session, Wallet
+from consilium.client import Outbox, RefusedByLedger, Session, Wallet, is_erased
 from consilium.ledger.api import Refused
 
 ELSEWHERE: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})
@@ -198,6 +199,9 @@ class DispensingPoint:
         time_ms, before = await self.session.tip_ms(), await self.slips.seen(found.slip)
         seen = status_text.seen(found, time_ms, before, await self._reported(found))
         patient = () if found.text is None else found.text.prescription.patient
+        account = account_of(patient) if self.slips.is_in_database else None
+        if account is not None and await is_erased(self.session, account):
+            return await self.slips.discard(found.slip), seen
         return await self.slips.keep(found.slip, seen, whole=whole, patient=patient), seen
 
     async def _reported(self, found: SlipStatus) -> Decimal:

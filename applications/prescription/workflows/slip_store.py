@@ -22,9 +22,11 @@ from consilium.applications.prescription.formats.slip_files import (
     Kept,
     Saved,
     SlipFiles,
+    local_names,
     read_saved,
 )
 from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.client import Outcome, named_file
@@ -39,7 +41,6 @@ PHOTO_CHARS_MAX: Final = 100_000
 
 _SHORT: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
 _ALIKE: Final = str.maketrans("OIL", "011")
-_PATIENT_ID: Final = re.compile(r"(?:urn:consilium:person|Patient)\|([0-9a-f]{32})")
 
 _T = TypeVar("_T")
 
@@ -130,7 +131,7 @@ class SlipStore:
         `patient` holds the prescription's names for its patient. If one is an id on the ledger, that patient's
         erasure deletes the slip from the institution's database.
         """
-        patient_id = next((bytes.fromhex(one[1]) for one in map(_PATIENT_ID.fullmatch, patient) if one), None)
+        patient_id = account_of(patient)
 
         def keep(records: SlipRecords) -> str:
             kept = _kept(records, slip)
@@ -139,6 +140,22 @@ class SlipStore:
             return records.put(slip, replace(kept, seen=seen or kept.seen), patient_id)
 
         return await self._run(keep, write=True)
+
+    @property
+    def is_in_database(self) -> bool:
+        """Whether the slips are in a database, and not in a folder such as a patient's own."""
+        return not isinstance(self._storage, SlipFiles)
+
+    async def discard(self, slip: View) -> str:
+        """Delete a slip that was saved only for an operation that has finished, and return a name for it."""
+
+        def discard(records: SlipRecords) -> str:
+            saved = records.get(slip)
+            if saved is not None and saved.kept.seen is None and saved.kept.unfinished is None:
+                records.delete(slip)
+            return next(iter(local_names(slip))) if saved is None else saved.name
+
+        return await self._run(discard, write=True)
 
     async def save(self, unfinished: Unfinished) -> None:
         """Store an outbox entry with its slip."""
