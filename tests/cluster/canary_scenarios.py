@@ -1,0 +1,331 @@
+"""One patient's way through every interface and every application, with a canary in each value that people enter.
+
+An application that stores personal data needs an entry in `SCENARIOS`. A scenario is a generator: it uses the
+application, yields, and after the patient's erasure tries to add more.
+"""
+
+import asyncio
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from consilium import sdk
+from consilium.appkit.cli.inputs import open_wallet
+from consilium.applications.claims.cli.context import whole_card
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.datasets import client as datasets, demo as datasets_demo
+from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.prescription.model import slip
+from consilium.client.events import wait_until_visible
+from consilium.client.operations.records.records import class_map_from
+from consilium.client.wallet import Wallet, save
+from consilium.ingest.payloads import prepare
+from consilium.ingest.validation.bundle import parse_bundle
+from consilium.runtime.net.ports import Reservation
+from tests.cluster.endpoint import endpoint_of
+from tests.cluster.test_application_privacy import claim
+from tests.cluster.test_database_faults import acknowledgement
+from tests.cluster.test_deployed_network import HIV, chart
+from tests.cluster.test_fhir_writing import anchored, send
+from tests.cluster.test_following import Killed
+from tests.cluster.test_own_records import PASSPHRASE
+from tests.cluster.walkthroughs import Walker, append
+from tests.hospital_server import Hospital, running
+from tests.unit.ingest.readers.hl7v2.messages import admission
+
+CLINIC, PAYER, PHARMACY, BANK = "node-0", "node-1", "node-2", "node-3"
+SECOND_PAYER = PHARMACY
+NUMBERS = "urn:oid:1.2.276.0.99999.1"
+BORN = "1984-03-02"
+
+
+class Journey(Walker):
+    """Types the applications' walkthroughs for the canary patient instead of their own Ada.
+
+    Attributes:
+        patient: Her wallet, which is also in the file `wallet_file`.
+        unreached: The canaries that her erasure cannot find. docs/concepts/erasure.md must list each kind.
+        unstored: The canaries that no node receives in any form.
+    """
+
+    def __init__(self, cluster, root, canaries):
+        self.cluster, self.canaries, self.word = cluster, canaries, canaries.word
+        self.folders = {f"node-{index}": node.path for index, node in enumerate(cluster.nodes)}
+        self.sessions = dict(zip(self.folders, map(cluster.session, range(4)), strict=True))
+        super().__init__(self.folders, [*self.sessions.values()], root)
+        self.patient, self.wallet_file = None, root / "patient.wallet"
+        self.unreached, self.unstored, self._replacements = set(), set(), {}
+
+    @property
+    def id(self):
+        return self.patient.identity.hex()
+
+    def unreached_word(self, name):
+        self.unreached.add(name)
+        return self.word(name)
+
+    def unstored_word(self, name):
+        self.unstored.add(name)
+        return self.word(name)
+
+    async def at(self, node, *words):
+        return await super().type(*words, "--node", self.folders[node])
+
+    async def refused(self, node, *words):
+        with pytest.raises(AssertionError, match=r'"code": "erasure\.erased"'):
+            await self.at(node, *words)
+
+    async def walk(self, application, replacements):
+        """Run a walkthrough with these words replaced, and return its variables."""
+        self._replacements = {"ada.wallet": self.wallet_file, **replacements}
+        await self._walk(application)
+        return self.variables[application]
+
+    async def type(self, *words):
+        if words[0] == "keys" and "patient" in words:
+            return {"identity": self.id}
+        if words[:2] == ("records", "import"):
+            return [{"patient": self.id}]
+        return await super().type(*(self._replacements.get(word, word) for word in words))
+
+    async def _lay_out_study(self, text):
+        """Ask for no mean, because the other patients have no age and the mean would reveal hers."""
+        await super()._lay_out_study(text.replace(', {"mean": "age"}', ""))
+
+    def demographics(self):
+        identifier = {"type": {"text": "MRN"}, "system": NUMBERS, "value": self.word("record number")}
+        return {
+            "resourceType": "Patient",
+            "identifier": [identifier],
+            "name": [{"family": self.word("name"), "given": ["Ada"]}],
+            "birthDate": BORN,
+            "gender": "female",
+        }
+
+    def diagnosis(self, name, patient):
+        note = [{"text": self.word(name)}]
+        return {"resourceType": "Condition", "code": HIV, "note": note, "subject": {"reference": patient}}
+
+    def chart(self, name):
+        """Return a bundle with her demographics and a diagnosis that has the canary of this name."""
+        bundle = chart(1)
+        person, _, condition = bundle["entry"]
+        person["resource"] = self.demographics()
+        condition["resource"] = self.diagnosis(name, person["fullUrl"])
+        return bundle
+
+
+def saved(name, value):
+    Path(name).write_text(json.dumps(value))
+    return name
+
+
+async def import_file(journey):
+    """Create the patient with a wallet that the clinic manages."""
+    file = saved("chart.json", journey.chart("file import"))
+    (imported,) = await journey.at(
+        CLINIC, "records", "import", file, "--patients", journey.folders[CLINIC] / "patients"
+    )
+    managed = journey.folders[CLINIC] / "patients" / imported["patient"]
+    journey.patient = await asyncio.to_thread(open_wallet, managed, None)
+    await asyncio.to_thread(save, journey.patient, journey.wallet_file, PASSPHRASE)
+    journey.canaries.secret("managed wallet", journey.patient.root, journey.patient.root.hex().encode())
+
+
+async def write_with_sdk(journey):
+    class_map = await class_map_from(journey.cluster.session(0, journey.patient), journey.patient)
+    payloads = prepare(parse_bundle(json.dumps(journey.chart("sdk")).encode())).payloads
+    await sdk.records.import_records(
+        journey.sessions[CLINIC], journey.patient.identity, payloads, class_map=class_map
+    )
+
+
+async def consent_to_research(journey):
+    await datasets_demo._permit(journey.cluster.session(0, journey.patient), journey.sessions[CLINIC])
+
+
+async def send_to_gateway(journey):
+    """Write by FHIR REST and MLLP, leave a message in the review queue, and read the chart back."""
+    doctor, word = Wallet.create("Kim", "practitioner"), journey.word
+    await sdk.records.enrol(journey.sessions[CLINIC], "practitioner", doctor)
+    with Reservation(1) as free:
+        (port,) = free.ports
+    person = {
+        1: "1",
+        3: f"{word('record number')}^^^KH&{NUMBERS.removeprefix('urn:oid:')}&ISO^MR",
+        5: f"{word('name')}^Ada^^^^^L",
+        7: BORN.replace("-", ""),
+        8: "F",
+    }
+    async with endpoint_of(journey.cluster, 0, doctor.identity, mllp_port=str(port)) as endpoint:
+        message = admission("A01", person=person).replace("Hives", word("mllp"))
+        assert "MSA|AA|" in await acknowledgement(port, message)
+        stranger = person | {7: "19010101", 8: "M", 11: word("review queue")}
+        await acknowledgement(port, admission("A01", person=stranger, number=2))
+        made = await send(
+            endpoint, "POST", "Condition", journey.diagnosis("fhir rest", f"Patient/{journey.id}"), 201
+        )
+        await anchored(endpoint, f"Condition/{made['id']}")
+        assert word("fhir rest") in json.dumps(await endpoint.get(f"Patient/{journey.id}/$everything"))
+        await endpoint.get(f"Patient?family={word('name')}")
+    assert await journey.at(CLINIC, "review", "list")
+
+
+async def follow_hospital(journey):
+    async with running(hospital := Hospital()):
+        source_id = journey.word("source id")
+        hospital.put(journey.demographics() | {"id": source_id})
+        hospital.put(journey.diagnosis("connector", f"Patient/{source_id}") | {"id": f"{source_id}-1"})
+        command = ("gateway", "follow", hospital.base, "--node", str(journey.folders[CLINIC]))
+        await Killed("-P", "-m", "consilium.cli.main", *command).end()
+
+
+WAYS_IN = (import_file, write_with_sdk, consent_to_research, send_to_gateway, follow_hospital)
+
+
+async def accounts(journey):
+    await journey.walk("accounts", {"Invoice 4711": journey.unreached_word("payment note")})
+    yield
+
+
+async def claims(journey):
+    await journey.walk("claims", {"Ada Example": journey.word("insured name")})
+    billed = claim(journey.unreached_word("number in a remittance"), "XRAY")
+    billed["diagnosis"][0]["diagnosisCodeableConcept"]["text"] = journey.word("claim diagnosis")
+    await journey.at(CLINIC, "claims", "submit", saved("claim.json", billed), "--card", "ada.html")
+    await journey.at(PAYER, "claims", "answer", "--all", "--by-plan")
+    await journey.at(PAYER, "claims", "pay", "--all")
+    await journey.at(
+        CLINIC, "claims", "ask-move", "ada.html", "--to", SECOND_PAYER, "--until", "30d", "--out", "move.json"
+    )
+    await journey.at(PAYER, "claims", "hand-over", "move.json", "--out", "history.sealed")
+    for file in ("ada.html", "second.html"):
+        # The nodes keep a coverage's private data, which this part of the card finds and decrypts.
+        card = Card(b"", whole_card(file))
+        journey.canaries.secret("member card", card.secret, card.look)
+    yield
+    await journey.refused(
+        CLINIC, "claims", "submit", saved("late.json", claim("3", "LAB")), "--card", "ada.html"
+    )
+    await journey.refused(PAYER, "claims", "cover", "--patient", journey.id, "--plan", "north-silver")
+
+
+async def datasets_sale(journey):
+    clinic, buyer, bank = (journey.sessions[one] for one in (CLINIC, PAYER, BANK))
+    await datasets_demo._fund(bank, buyer)
+    terms = documents.offer_of(datasets_demo.OFFERED | {"smallest": 1})
+    offer = await datasets.offer(clinic, terms, await clinic.tip_ms() + datasets_demo.MONTH_MS)
+    order = await datasets_demo._order(clinic, buyer, offer)
+    row = Row(journey.patient.identity, {"diagnosis": journey.unstored_word("dataset row"), "age": "42"})
+    parcel = await datasets.deliver(clinic, order, [row])
+    await wait_until_visible(clinic.rpc, buyer.rpc)
+    assert journey.word("dataset row").encode() in await datasets.accept(buyer, order, parcel.sealed)
+    yield
+
+
+async def devices(journey):
+    reading = {"device": "4711", "run": 1, "number": 6, "value": 87.6543219, "unit": "%"}
+    journey.canaries.secret("device reading", b"87.6543219")
+    await journey.walk("devices", {"the sensor was loose": journey.word("alert note")})
+    await journey.at(CLINIC, "devices", "gateway", saved("later.jsonl", reading))
+    yield
+    await journey.refused(CLINIC, "devices", "bind", "4712", "--patient", journey.id)
+    for command in ("watch", "flag"):
+        await journey.refused(CLINIC, "devices", command, "lungs", "--patient", journey.id)
+    await journey.at(CLINIC, "devices", "gateway", saved("late.jsonl", reading | {"number": 7}))
+
+
+def medication_request(journey, medication):
+    return {
+        "resourceType": "MedicationRequest",
+        "status": "active",
+        "intent": "order",
+        "authoredOn": datetime.now(UTC).date().isoformat(),
+        "subject": {"reference": f"Patient/{journey.id}"},
+        "medicationCodeableConcept": {"text": medication},
+        "dispenseRequest": {"quantity": {"value": 20, "unit": "capsules"}},
+    }
+
+
+async def prescription(journey):
+    await journey.walk("prescription", {"Ada Example": journey.unreached_word("name on a slip")})
+    file = saved("order.json", medication_request(journey, journey.word("medication")))
+    issue = ("prescription", "issue", file, "--doctor", "lee.wallet", "--until", "28d")
+    code, unused = [(await journey.at(CLINIC, *issue))["slips"][0]["code"] for _ in range(2)]
+    fill = ("prescription", "fill", "--amount", "5", "--slip")
+    await journey.at(PHARMACY, *fill, code)
+    # The nodes keep the prescription's private data, which the slip's view finds and decrypts.
+    for one in map(slip.read, (code, unused)):
+        journey.canaries.secret("slip", one.code.encode(), one.view.code.encode(), one.view.secret)
+    yield
+    await journey.refused(CLINIC, *issue)
+    await journey.refused(PHARMACY, *fill, unused)
+    # These commands still work, and must not save the slip again.
+    await journey.at(PHARMACY, "prescription", "release", "--slip", code)
+    await journey.at(BANK, "prescription", "show", "--slip", code)
+    await journey.at(CLINIC, "prescription", "cancel", "--slip", code)
+
+
+async def questions(journey):
+    append("patients-0", journey.id)
+    await journey.walk("questions", {})
+    yield
+    study = journey.variables["questions"]["STUDY"]
+    await journey.at(
+        CLINIC, "questions", "open", "Later", study, "--charts", "patients-0", "--until", "1y", "--leave-out"
+    )
+
+
+async def trials(journey):
+    replacements = {
+        "Ada, 020 7946 0000": journey.unreached_word("volunteer contact"),
+        "P01": journey.unreached_word("participant"),
+        "point missing": journey.unreached_word("trial entry"),
+    }
+    await journey.walk("trials", replacements)
+    yield
+
+
+async def vaccination(journey):
+    await journey.at(
+        BANK, "vaccination", "permit", CLINIC, "--called", "North Hospital", "--until", "1y", "--yes"
+    )
+    person = ("--name", journey.unstored_word("vaccinated name"), "--born", BORN)
+    await journey.at(
+        CLINIC, "vaccination", "certify", *person, "--code", "cvx|208", "--out", "ada.vaccination"
+    )
+    yield
+
+
+async def visit(journey):
+    doctor = ("--role", "practitioner")
+    lee = (await journey.type("keys", "create", *doctor, "--out", "lee.wallet"))["identity"]
+    await journey.at(CLINIC, "keys", "enrol", *doctor, "--wallet", "lee.wallet")
+    terms = ("--until", "1y", "--yes")
+    await journey.at(BANK, "credentials", "issue", "--subject", lee, "--holder-wallet", "lee.wallet", *terms)
+    await journey.at(BANK, "visit", "permit", lee, "DE", *terms)
+    append("form.txt", "I agree to a video visit.")
+    form = await journey.at(
+        CLINIC, "documents", "publish", "form.txt", "--name", "visit.form", "--version", "1"
+    )
+    await journey.at(CLINIC, "visit", "form", form["digest"])
+    await journey.at(CLINIC, "visit", "offer", "5m", "--practitioner", "lee.wallet")
+    booking = ("--name", journey.unreached_word("booking name"), "--region", "DE-BY", "--yes")
+    await journey.at(PAYER, "visit", "book", CLINIC, "next", *booking)
+    yield
+
+
+SCENARIOS = {
+    "accounts": accounts,
+    "claims": claims,
+    "datasets": datasets_sale,
+    "devices": devices,
+    "prescription": prescription,
+    "questions": questions,
+    "trials": trials,
+    "vaccination": vaccination,
+    "visit": visit,
+}

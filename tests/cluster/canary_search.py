@@ -1,0 +1,250 @@
+"""Search institutions' files for canaries, either as the files are or with every key that the institutions hold."""
+
+import sqlite3
+import zlib
+from collections import defaultdict
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import islice, product
+from pathlib import Path
+
+import msgspec
+
+from consilium.cli.demo.canaries import STEM, files_below, forms_of
+from consilium.client.crypto import boxes, records, texts
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.layout import node_config
+from consilium.database import open_database
+from consilium.database.keys import CIPHERTEXT_VERSION, HEADER_BYTES, INSTITUTION_KEY_ID, PATIENT_KEYS
+from consilium.ledger.errors import Refused
+from consilium.node.backup.keys import load_recovery_key
+from consilium.node.backup.repository import MAGIC
+from consilium.node.services.private_data.service import in_vault
+from consilium.storage import schema
+from tests.cluster.erasure_needles import windows_of
+
+SQLITE_MAGIC = b"SQLite format 3\0"
+BACKUP_HEADER_BYTES = len(MAGIC) + 1 + 64
+COMPRESSED_MAGICS = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda", b"\x1f\x8b\x08")
+REMNANT_BYTES = 4_096
+"""How much is decrypted of a ciphertext in a database file, where its length is unknown."""
+BOXED_SECRET_BYTES = (16, 32)
+"""The sizes of the secrets in the sealed boxes with which private data begins."""
+BOXES_MAX = 4
+ENCRYPTED_RECORD = "encrypted record"
+"""The canary for the ciphertext of her records, which a store's files could keep after it has deleted the rows."""
+VAULT_PREFIX = in_vault(b"")[1]
+
+
+class Canaries:
+    """Named values that must not leak. `found_in` returns the names of those that some bytes contain."""
+
+    def __init__(self):
+        self.words, self.secrets = {}, {}
+
+    def word(self, name):
+        """Return the unique word with this name."""
+        return self.words.setdefault(name, f"{STEM}{len(self.words):02}{name.replace(' ', '')}")
+
+    def secret(self, name, *forms):
+        """Add a value that the product has chosen, such as a key, in the forms in which it could be stored."""
+        self.secrets.setdefault(name, set()).update(forms)
+
+    def names(self):
+        return self.words.keys() | self.secrets.keys()
+
+    def found_in(self, raw):
+        found = {name for name, forms in self.secrets.items() if any(form in raw for form in forms)}
+        if any(form in raw for form in forms_of(STEM).values()):
+            words = self.words.items()
+            found |= {name for name, word in words if any(form in raw for form in forms_of(word).values())}
+        return found
+
+
+@dataclass(frozen=True)
+class Institution:
+    """A node's folder, its backup target and the recovery key of that target."""
+
+    name: str
+    folder: Path
+    backups: Path
+    recovery_key: Path
+
+    def has(self, path):
+        return path.is_relative_to(self.folder) or path.is_relative_to(self.backups)
+
+    def files(self):
+        """Yield the name and content of each file."""
+        for path in files_below([self.folder, self.backups]):
+            with suppress(FileNotFoundError):  # A running store replaces its files.
+                yield path, path.read_bytes()
+
+
+def readable(institutions, canaries):
+    """Return the files in which each canary can be read without a key."""
+    found = defaultdict(set)
+    for institution in institutions:
+        for path, raw in institution.files():
+            for name in set().union(*map(canaries.found_in, (raw, *_decompressed(raw), *_cells(path, raw)))):
+                found[name].add(path)
+    return dict(found)
+
+
+class Recovery:
+    """Decrypts whatever the institutions' wallets, key stores and recovery keys open, and whatever that reveals.
+
+    The backups supply the rows of the LevelDB stores, which a running node has locked. Take one before each search.
+
+    Args:
+        contexts: The encryption context of each record, by the digest of its envelope.
+    """
+
+    def __init__(self, institutions, canaries, contexts):
+        self._institutions, self._canaries, self._contexts = institutions, canaries, contexts
+        self._wallets = {one.name: open_wallet(node_config(one.folder)) for one in institutions}
+        self._wrapped_keys = {}
+
+    def recoverable(self):
+        """Return the files from which each canary can be recovered. All institutions' wallets are tried on each."""
+        found = defaultdict(set)
+        for institution in self._institutions:
+            self._seen, self._keys = set(), self._database_keys(institution)
+            self._recovery = load_recovery_key(institution.recovery_key)
+            for path, raw in institution.files():
+                if raw.startswith(MAGIC):
+                    parts = [raw[BACKUP_HEADER_BYTES:]]
+                else:
+                    parts = [*_decompressed(raw), *_cells(path, raw), *self._remnants(raw)]
+                plaintexts = [raw, *(plain for part in parts for plain in self._expand(part))]
+                for name in self._canaries.found_in(b"\n".join(plaintexts)):
+                    found[name].add(path)
+        return dict(found)
+
+    def _database_keys(self, institution):
+        """Return the database's keys by id. A key that has left the key store becomes a canary."""
+        with open_database(node_config(institution.folder), self._wallets[institution.name]) as database:
+            with database.keys.backend.connection() as connection:
+                wrapped = {row.id: row.wrapped for row in connection.execute(PATIENT_KEYS.select())}
+            for key_id, was in self._wrapped_keys.get(institution.name, {}).items():
+                if key_id not in wrapped:
+                    self._canaries.secret(f"destroyed key at {institution.name}", was)
+            self._wrapped_keys[institution.name] = wrapped
+            keys = {key_id: database.keys.by_id(key_id) for key_id in (INSTITUTION_KEY_ID, *wrapped)}
+            return {key_id: key for key_id, key in keys.items() if key is not None}
+
+    def _remnants(self, raw):
+        """Decrypt the database's ciphertexts wherever they lie in a file, which includes deleted rows."""
+        for key_id, key in self._keys.items():
+            for at in _offsets(raw, bytes((CIPHERTEXT_VERSION,)) + key_id):
+                locked = raw[at + HEADER_BYTES : at + REMNANT_BYTES]
+                if locked.count(0, 0, boxes.CIPHER_NONCE_BYTES) < 6:  # A nonce is random, and padding is not.
+                    yield _without_authentication(key.secret, locked)
+
+    def _expand(self, raw):
+        """Yield the bytes and everything that they contain, unless another file of the institution had them."""
+        if raw not in self._seen:
+            self._seen.add(raw)
+            yield raw
+            for inner in self._contents(raw):
+                yield from self._expand(inner)
+
+    def _contents(self, raw):
+        try:
+            value = msgspec.msgpack.decode(raw)
+        except (msgspec.DecodeError, UnicodeDecodeError, TypeError):
+            pass
+        else:
+            yield from _leaves(value)
+            for digest, stored in _vault_rows(value):
+                yield from self._vault_contents(digest, stored)
+            return
+        if raw.startswith(COMPRESSED_MAGICS):
+            yield from _decompressed(raw)
+        if (key := self._keys.get(raw[1:HEADER_BYTES])) is not None:
+            with suppress(Refused):
+                yield key.decrypt(raw)
+        elif len(raw) > boxes.BOX_OVERHEAD_BYTES:
+            secrets = [self._recovery.secret, *(one.encryption_secret for one in self._wallets.values())]
+            yield from islice(filter(None, (_unboxed(secret, raw) for secret in secrets)), 1)
+
+    def _vault_contents(self, digest, stored):
+        """Open a record as its author, or private data as any institution for which it has a sealed box."""
+        for wallet in self._wallets.values():
+            if (context := self._contexts.get(digest)) is None:
+                yield from _private_data(wallet.encryption_secret, stored.removeprefix(VAULT_PREFIX))
+            elif context.author == wallet.identity:
+                yield records.open_as_author(stored, context, wallet.point_secret).payload
+                self._canaries.secret(ENCRYPTED_RECORD, windows_of(stored)[-1])
+
+
+def _private_data(secret, stored):
+    """Yield the secrets in the sealed boxes with which private data begins, and the text if one of them is its key."""
+    for size, first in product(BOXED_SECRET_BYTES, (0, 1)):  # A byte that counts the boxes may precede them.
+        step = size + boxes.BOX_OVERHEAD_BYTES
+        starts = range(first, (BOXES_MAX + 1) * step, step)
+        for boxed in filter(None, (_unboxed(secret, stored[at : at + step]) for at in starts)):
+            yield boxed
+            for at in starts if size == boxes.CIPHER_KEY_BYTES else ():
+                if stored[at : at + 1] == bytes((texts.VERSION,)):
+                    yield from _decompressed(_without_authentication(boxed, stored[at + 1 :]))
+
+
+@lru_cache(maxsize=500_000)
+def _unboxed(secret, sealed):
+    with suppress(Refused):
+        return boxes.open_sealed(_box_key(secret), sealed)
+    return None
+
+
+_box_key = lru_cache(boxes.box_key_of)
+
+
+def _without_authentication(key, locked):
+    """Decrypt a nonce and a ciphertext that may be cut or overlong. A stream cipher's encryption is its own inverse."""
+    size = boxes.CIPHER_NONCE_BYTES
+    return boxes.encrypt(key, locked[:size].ljust(size), locked[size:], b"")
+
+
+def _leaves(value):
+    if isinstance(value, dict):
+        value = [*value, *value.values()]
+    if isinstance(value, list | tuple):
+        for one in value:
+            yield from _leaves(one)
+    elif isinstance(value, bytes):
+        yield value
+
+
+def _vault_rows(value):
+    for row in value if isinstance(value, list) else ():
+        match row:
+            case [bytes(name), bytes(stored)] if len(name) == 33 and name.startswith(schema.ENVELOPE):
+                yield name[1:], stored
+
+
+def _offsets(raw, needle):
+    at = raw.find(needle)
+    while at >= 0:
+        yield at
+        at = raw.find(needle, at + 1)
+
+
+def _decompressed(raw):
+    """Yield the content of each zlib or gzip stream, wherever it begins."""
+    for magic in COMPRESSED_MAGICS:
+        for at in _offsets(raw, magic):
+            with suppress(zlib.error):
+                if plain := zlib.decompressobj(zlib.MAX_WBITS | 32).decompress(memoryview(raw)[at:]):
+                    yield plain
+
+
+def _cells(path, raw):
+    """Yield the values of an SQLite database, because its file splits long values across pages."""
+    if raw.startswith(SQLITE_MAGIC):
+        with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as database:
+            for (table,) in database.execute(
+                "SELECT name FROM sqlite_master WHERE type = 'table'"
+            ).fetchall():
+                for row in database.execute(f'SELECT * FROM "{table}"').fetchall():
+                    yield from (one if isinstance(one, bytes) else str(one).encode() for one in row)

@@ -1,0 +1,176 @@
+"""The canary sweep: no personal value is readable at rest, and no institution's keys recover one after an erasure."""
+
+import asyncio
+import base64
+import gzip
+import zlib
+from contextlib import chdir
+
+import pytest
+
+from consilium import sdk
+from consilium.appkit import plugins
+from consilium.applications.claims.database.tables import ClaimsTables
+from consilium.client.crypto.envelope import Context
+from consilium.client.operations.charts import patient_data
+from consilium.client.operations.records.erasure_certificate import verify_certificate
+from consilium.config import institution_wallet
+from consilium.config.layout import node_config
+from consilium.contracts.records.records import RECORDS
+from consilium.database import open_database
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Journey
+from tests.cluster.canary_search import ENCRYPTED_RECORD, Canaries, Institution, Recovery, readable
+from tests.cluster.founded_network import command
+from tests.cluster.test_own_records import PASSPHRASE
+
+DISCLOSURES = {
+    ("claims", "HPAYMT"),
+    ("claims", "PATRQT"),
+    ("datasets", "HRESCH"),
+    ("devices", "TREAT"),
+    ("questions", "HRESCH"),
+}
+
+
+@pytest.mark.parametrize(
+    "encode",
+    [
+        str.encode,
+        lambda text: text.encode("utf-16"),
+        lambda text: text.encode().hex().encode(),
+        lambda text: base64.b64encode(b"x" + text.encode()),
+        lambda text: b"header" + zlib.compress(text.encode() * 9),
+    ],
+    ids=["utf-8", "utf-16", "hex", "base64", "zlib"],
+)
+def test_the_search_finds_a_planted_canary(tmp_path, encode):
+    canaries, file = Canaries(), tmp_path / "node.log"
+    canaries.word("absent")
+    file.write_bytes(encode(f"name={canaries.word('planted')}, and more"))
+    institution = Institution("west", tmp_path, tmp_path / "backups", tmp_path / "key")
+    assert readable([institution], canaries) == {"planted": {file}}
+
+
+def test_every_application_that_stores_personal_data_has_a_scenario():
+    manifests = {name: plugin.manifest for name, plugin in plugins.installed().items()}
+    storing = {name for name, one in manifests.items() if any(store.personal for store in one.stores)}
+    assert storing
+    assert storing <= SCENARIOS.keys() <= manifests.keys()
+
+
+async def contexts_of(session, patient):
+    """Return what the ledger says about a patient's records before an erasure blanks it."""
+    contexts = {}
+    for line in await sdk.history.records_of(session.rpc, patient):
+        known = await session.state(RECORDS, line.record)
+        contexts[known.envelope] = Context(
+            session.chain_id, line.record, known.compartment, known.epoch, known.author
+        )
+    return contexts
+
+
+async def erase(patient):
+    """Erase the patient, wait for all attestations, and return the verified certificate."""
+    ordered, _ = await sdk.erasure.request(patient, "consent-withdrawn")
+    async with asyncio.timeout(120):
+        while not (await sdk.erasure.status(patient, ordered.erasure)).complete:  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
+    return verify_certificate(await sdk.erasure.certificate(patient, ordered.erasure), patient.genesis)
+
+
+def plant(institution, canaries):
+    """Leak one canary into a compressed log, and another into a row that the institution's own key encrypts."""
+    (institution.folder / "old.log.gz").write_bytes(
+        gzip.compress(base64.b64encode(canaries.word("planted in a log").encode()))
+    )
+    config = node_config(institution.folder)
+    with (
+        open_database(config, institution_wallet.open_wallet(config)) as database,
+        database.write() as transaction,
+    ):
+        ClaimsTables(transaction).set("planted", canaries.word("planted in a row").encode("utf-16-le"))
+    return {"planted in a log", "planted in a row"}
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(900)
+async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tmp_path, monkeypatch, capfd):
+    monkeypatch.chdir(tmp_path)
+    async with LocalCluster(nodes=4) as cluster:
+        canaries = Canaries()
+        journey = Journey(cluster, tmp_path, canaries)
+        monkeypatch.setenv("CONSILIUM_NODE", str(journey.folders[CLINIC]))
+        monkeypatch.setenv("CONSILIUM_NAMES", str(tmp_path / "names"))
+        institutions = {
+            name: Institution(name, folder, tmp_path / f"{name}.backups", tmp_path / f"{name}.key")
+            for name, folder in journey.folders.items()
+        }
+        everyone = [*institutions.values()]
+        for one in everyone:
+            await command(
+                "backup", "init", one.folder, "--to", one.backups, "--recovery-key", one.recovery_key
+            )
+
+        for way_in in WAYS_IN:
+            await way_in(journey)
+        monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
+        scenarios = {name: SCENARIOS[name](journey) for name in plugins.names() if name in SCENARIOS}
+
+        async def advance_scenarios():
+            for name, scenario in scenarios.items():
+                (tmp_path / name).mkdir(exist_ok=True)
+                with chdir(tmp_path / name):
+                    await anext(scenario, None)
+
+        await advance_scenarios()
+        patient, payer = cluster.session(0, journey.patient), journey.sessions[PAYER]
+        await cluster.wait_level()
+        disclosed = (await patient_data.disclosures_of(patient)).items.values()
+        logged = {
+            (one.disclosure.application, one.disclosure.purpose)
+            for some in disclosed
+            for one in some
+            if one.logged_ms
+        }
+        assert logged >= DISCLOSURES
+        recovery = Recovery(everyone, canaries, await contexts_of(patient, patient.identity))
+
+        async def recoverable():
+            await cluster.wait_level()
+            for one in everyone:
+                await command("backup", "create", one.folder)
+            return await asyncio.to_thread(recovery.recoverable)
+
+        async def surviving():
+            found = await recoverable()
+            return {name: paths for name, paths in found.items() if name not in journey.unreached}
+
+        # The keys recover every stored canary, which shows that the search reaches each store.
+        assert (await recoverable()).keys() == canaries.names() - journey.unstored
+        assert (await asyncio.to_thread(readable, everyone, canaries)).keys() <= {ENCRYPTED_RECORD}
+
+        # A payer must retain its claims. Only its own stores keep anything, and the certificate says why.
+        until_ms = payer.clock_ms + 86_400_000
+        hold, _ = await sdk.erasure.hold(payer, patient.identity, "legal-obligation", not_after_ms=until_ms)
+        certified = await erase(patient)
+        assert [(one.holder, one.basis) for one in certified.kept] == [(payer.identity, "legal-obligation")]
+        await advance_scenarios()
+        retained = await surviving()
+        assert "claim diagnosis" in retained
+        assert all(map(institutions[PAYER].has, set().union(*retained.values()))), retained
+
+        await sdk.erasure.lift(payer, hold)
+        await cluster.wait_level()
+        assert (await erase(patient)).kept == ()
+        planted = await asyncio.to_thread(plant, institutions[CLINIC], canaries)
+        left = await surviving()
+        assert left.keys() == planted, left
+        assert (await asyncio.to_thread(readable, everyone, canaries)).keys() == {"planted in a log"}
+        answers = await patient_data.data_of(patient)
+        assert (any(answers.items.values()), answers.errors) == (False, {})
+
+    # The gateway and the connector log to this process's standard error.
+    log = capfd.readouterr().err
+    assert "mllp.held" in log
+    assert canaries.found_in(log.encode()) == set()
