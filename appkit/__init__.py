@@ -12,7 +12,16 @@ from consilium.runtime.lazy_exports import lazy_exports
 if TYPE_CHECKING:
     from consilium.appkit import demo_actors, plugins, staff_actions
     from consilium.appkit.active_items import Standing, standing as active_items_of
-    from consilium.appkit.cli import completion, idempotency_table, local_times, naming, options, output, qr
+    from consilium.appkit.cli import (
+        completion,
+        idempotency_table,
+        local_times,
+        naming,
+        options,
+        output,
+        qr,
+        tag_reports,
+    )
     from consilium.appkit.cli.commands import group, lazy_group
     from consilium.appkit.cli.help_pages import folded
     from consilium.appkit.cli.idempotency import Keep, Once, Retyped
@@ -96,6 +105,7 @@ if TYPE_CHECKING:
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.staff_actions import Act, Desk
+    from consilium.appkit.tag_policy import TagPolicy
     from consilium.config.loader import Config
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (
@@ -154,6 +164,7 @@ __all__ = [
     "Standing",
     "Store",
     "StoreLocation",
+    "TagPolicy",
     "TakeVoucher",
     "Teller",
     "Waits",
@@ -217,6 +228,7 @@ __all__ = [
     "staff_actions",
     "stopwatch_s",
     "table",
+    "tag_reports",
     "time_from_now",
     "unsigned",
     "utc_now",
@@ -237,5 +249,6 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "plugins": ("all_offered", "offered"),
     "qr": ("PICTURES", "draw", "inline", "shown"),
     "staff_actions": ("Act",),
+    "tag_reports": ("lookups", "unlinked"),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

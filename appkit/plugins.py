@@ -17,6 +17,7 @@ from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:  # A caller that only needs names does not wait for the contracts to load.
     from consilium.appkit.staff_actions import StaffActionsByApplication
+    from consilium.appkit.tag_policy import TagPolicy
     from consilium.contracts.kernel.operation import Contract, Refusal
     from consilium.contracts.registry import Registry, Rulebook
     from consilium.database import StoreSchema
@@ -170,6 +171,15 @@ def offered(what: str) -> Any:
     for found in all_offered(what):
         return found
     raise Refused("application.not_offered", what)
+
+
+def tag_policy(name: str) -> TagPolicy | None:
+    """Return an application's rules for enrolment tags, or None if it has none or is not installed."""
+    plugin = installed().get(name)
+    if plugin is None or not plugin.manifest.hooks:
+        return None
+    hook = getattr(plugin.module(plugin.manifest.hooks), "tag_policy", None)
+    return None if hook is None else hook()
 
 
 def staff_actions() -> StaffActionsByApplication:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
     from consilium.client.operations.consent import consent
     from consilium.client.operations.consent.representation import new_key_proof
-    from consilium.client.operations.identity import carried, patients
+    from consilium.client.operations.identity import carried, enrolment_tags, patients
     from consilium.client.operations.identity.carried import Carried
     from consilium.client.operations.identity.carrying import carry
     from consilium.client.operations.identity.keys import former_keys
@@ -120,6 +120,7 @@ __all__ = [
     "deliver",
     "did_of_identity",
     "encode_json",
+    "enrolment_tags",
     "events_of",
     "first_position",
     "former_keys",
@@ -185,6 +186,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "consent": ("FOREVER", "grant", "revoke"),
     "corrections": ("can_correct", "correct"),
     "credentials": ("issue", "licence_of"),
+    "enrolment_tags": ("Scope", "TagReport", "institution_of", "lookups", "obtain", "unlink"),
     "group": (
         "hash_to_point",
         "hash_to_scalar",

@@ -32,6 +32,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.new_staff",
     # The node
     "consilium.node.services.patient_index.directory",
+    "consilium.node.services.patient_index.tag_table",
     "consilium.node.services.patient_data.tables",
     "consilium.node.membership.keys.renewal_store",
     # Backups

@@ -1549,6 +1549,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The institution is not allowed to contribute shares to this tag key.",
             "Only members of the key can generate it or reshare it.",
         ),
+        "patients.no_tag_store": _entry(
+            "No validator can store the link from the national identifier to the enrolment tag.",
+            "The enrolling institution, the trial's ethics committee or sponsor, or the programme's owner must "
+            "run a validator.",
+        ),
         "patients.not_a_member": _entry(
             "Patients cannot look up national identifiers.",
             "Send the request as a member institution or one of its staff.",
@@ -1570,6 +1575,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "patients.stale_question": _entry(
             "The lookup request has expired according to the node's clock.",
             "Retry. If that fails, compare the clocks of both computers.",
+        ),
+        "patients.still_enrolled": _entry(
+            "The link to your national identifier prevents a second enrolment, and you are still enrolled.",
+            "Leave the trial first, or wait until the trial or programme has ended.",
+        ),
+        "patients.tag_not_needed": _entry(
+            "The institution does not enrol people in this trial or programme, so it cannot look them up.",
+            "Ask as an open site of the trial or of an approved trial that excludes it, or as an admitting "
+            "institution of a running programme.",
         ),
         "patients.too_few_deals": _entry(
             "The tag key cannot be assembled, because some members' deal files are missing.",

@@ -39,6 +39,9 @@ from consilium.client import (
     as_one,
     carried,
     carry,
+    enrolment_tags,
+    events_of,
+    first_position,
     patients,
     registry,
     rehearse,
@@ -116,20 +119,25 @@ async def open(session: Session, rules: contract.Open, places: Places | None = N
 
 
 async def mark(
-    session: Session, programme: bytes, number: OfficialNumber, members: Sequence[patients.Member]
+    session: Session,
+    programme: bytes,
+    number: OfficialNumber,
+    members: Sequence[patients.Member],
+    *,
+    partial: bool = False,
 ) -> bytes:
-    """Return the 16-byte keyed hash of a national identifier, which is the same at every clinic but differs per
-    programme.
+    """Return a person's 16-byte enrolment tag, which is the same at every clinic but differs per programme.
 
-    Several institutions compute it jointly, and none of them learns the identifier.
+    Only an admitting institution can obtain it, and the member sees that it did. Use a new tag within a week.
 
     Args:
         programme: The programme's id.
         number: The national identifier.
-        members: The institutions that compute the hash, as from `patients.all_members`.
+        members: The institutions that evaluate the OPRF, as from `patients.all_members`.
+        partial: Whether to skip a clinic that does not respond. Its members are then not detected.
 
     Returns:
-        The hash, for `admit`.
+        The tag, for `admit`.
 
     Raises:
         Refused: `rewards.unknown`, `rewards.wrong_number` or `patients.*`.
@@ -139,8 +147,51 @@ async def mark(
         raise contract.UNKNOWN(programme.hex())
     if rules.scheme != number.scheme:
         raise WRONG_NUMBER(f"it asks for {rules.scheme or 'none'}, and this is {number.scheme}")
-    made, _ = await patients.tag(session, number, members, f"rewards/{programme.hex()}")
+
+    async def is_enrolled(tag: bytes) -> bool:
+        return await session.state(contract.MARKS, programme, tag[:ID_BYTES]) is not None
+
+    scope = await _scope(session, programme)
+    made = await enrolment_tags.obtain(
+        session, scope, number, members, via=programme, is_enrolled=is_enrolled, partial=partial
+    )
     return made[:ID_BYTES]
+
+
+async def lookups(
+    session: Session, member: Member, members: Sequence[patients.Member] = ()
+) -> enrolment_tags.TagReport:
+    """Return who looked up a member by their national identifier.
+
+    Args:
+        member: The member's secret.
+        members: Institutions to contact directly. The others are reached through the session's node.
+
+    Returns:
+        The lookups, and the institutions that did not respond.
+
+    Raises:
+        Refused: `rewards.no_member`.
+    """
+    scope = await _scope(session, (await membership(session, member.id)).programme)
+    return await enrolment_tags.lookups(session, scope, member.id, member.signing, members)
+
+
+async def unlink(session: Session, member: Member, members: Sequence[patients.Member] = ()) -> int:
+    """Destroy the link from a member's national identifier to their membership, after the programme has ended.
+
+    Args:
+        member: The member's secret.
+        members: As for `lookups`.
+
+    Returns:
+        The number of links that were destroyed.
+
+    Raises:
+        Refused: `rewards.no_member`, `patients.still_enrolled`, or the error of a clinic that does not respond.
+    """
+    scope = await _scope(session, (await membership(session, member.id)).programme)
+    return await enrolment_tags.unlink(session, scope, member.id, member.signing, members)
 
 
 async def admit(
@@ -282,6 +333,18 @@ async def clear(session: Session, members: Sequence[bytes]) -> Committed:
     """
     require_at_most(members, contract.CLEARED_MAX, "members", "clear the others after them")
     return await _submit(session, [("rewards.clear", contract.Clear(list(members)))])
+
+
+async def _scope(session: Session, programme: bytes) -> enrolment_tags.Scope:
+    """Return the programme with its clinics, including former ones, which still store their members' tags."""
+    rules = await session.state(contract.PROGRAMMES, programme)
+    if rules is None:
+        raise contract.UNKNOWN(programme.hex())
+    admissions = events_of(
+        session.rpc, (contract.ADMITTED.name,), programme, await first_position(session.rpc)
+    )
+    clinics = {*rules.admitters, *{item.event.subjects[2] async for item in admissions}}
+    return enrolment_tags.Scope("rewards", programme, sorted(clinics), (rules.owner,))
 
 
 async def _submit(

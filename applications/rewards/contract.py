@@ -10,8 +10,8 @@ reward for each kind of fact, the institutions whose facts count, and those that
 An activity is normally another application's fact, such as `visit.attended`. For an attendance that no application
 records, the institution confirms it here and hands out the key.
 
-A programme can require a national identifier. The ledger stores only its keyed hash (`Mark`), which several
-institutions compute jointly, so a person has one membership however many clinics admit them. A lost member key can
+A programme can require a national identifier. The ledger stores only a random tag (`Mark`), which the clinics
+share off the chain, so a person has one membership however many clinics admit them. A lost member key can
 be replaced. Limits apply per calendar year (UTC).
 """
 
@@ -71,7 +71,7 @@ OFTEN: Final = fields.Why(
     "a member's number of rewards in the year, so that every node can enforce the limit"
 )
 MARK: Final = fields.Why(
-    "a hash of a national identifier, computed jointly so that no single institution can tell whose it is"
+    "a random tag that the clinic links to a national identifier off the chain, to prevent duplicate membership"
 )
 MEMBER: Final = fields.Why("a pseudonym for this programme only, needed to enforce the limits per person")
 
@@ -124,7 +124,7 @@ class Open(codec.Wire, frozen=True):
 class Admit(codec.Wire, frozen=True):
     """`rewards.admit`: an admitting institution adds a member.
 
-    `mark` is the keyed hash of their national identifier, if one is required, and must be unique. With `instead`,
+    `mark` is the enrolment tag of their national identifier, if one is required, and must be unique. With `instead`,
     this key replaces the person's lost one, and their earlier rewards still count towards the limits.
     """
 
@@ -218,7 +218,7 @@ class Membership(codec.Wire, frozen=True):
 
 
 class Marked(codec.Wire, frozen=True):
-    """The member that a national identifier's keyed hash belongs to."""
+    """The member that a national identifier's tag belongs to."""
 
     member: Member
 
@@ -322,7 +322,7 @@ PROGRAMMES: Final = application_slot("rewards", "programmes", (ID_BYTES,), Rewar
 LISTED: Final = application_slot("rewards", "listed", (), Programmes, 16 * 1024)
 MEMBERS: Final = application_slot("rewards", "members", (ID_BYTES,), Membership, 3 * 1024)
 MARKS: Final = application_slot("rewards", "marks", (ID_BYTES, ID_BYTES), Marked, 24)
-"""Keyed by programme and the national identifier's keyed hash."""
+"""Keyed by programme and the national identifier's tag."""
 OPENED: Final = EventKind("rewards.opened", ProgrammeOpened)
 ADMITTED: Final = EventKind("rewards.admitted", Admitted)
 PAID: Final = EventKind("rewards.earned", Earned)

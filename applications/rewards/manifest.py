@@ -14,6 +14,7 @@ APPLICATION = Application(
             "rewards", "Pending transactions of reward programmes.", schema="database.schema", personal=False
         ),
     ),
+    hooks="hooks",
     portal="portal",
     demo="demo",
 )

@@ -73,6 +73,9 @@ DAYS_IF_FATAL: Final = 7
 DAYS: Final = 15
 TEXT: Final[MediaType] = "text/plain"
 
+numbers: Final = national_identifiers
+"""The module's name in release ef180154."""
+
 _RULES: Final = Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 
@@ -445,13 +448,16 @@ async def enrol(
     """
     one = await queries.participant(session, participant)
     known = await queries.look(session, one.trial)
+    newest = max(1, known.course.protocols)  # if none is approved, the ledger reports that
+    version = protocol or known.course.protocol or newest
     made, others = None, []
     if tag is not None:
+        # Look up nobody who cannot be enrolled anyway.
+        await _dry_run(session, "enrol", participants.Enrol(participant, version, new_id() + new_id()))
         others = await national_identifiers.excluding(session, one.trial, known.trial)
         await national_identifiers.require_apart(session, others, tag, await session.tip_ms())
         made = await tag(one.trial)
-    newest = max(1, known.course.protocols)  # if none is approved, the ledger reports that
-    body = participants.Enrol(participant, protocol or known.course.protocol or newest, made)
+    body = participants.Enrol(participant, version, made)
     await _dry_run(session, "enrol", body)
     done = await _act(session, "enrol", body)
     if tag is not None and others:

@@ -11,6 +11,7 @@ APPLICATION = Application(
     errors="errors",
     stores=(Store("trials", "A site's participants and trial data.", schema="database.schema"),),
     privacy="privacy",
+    hooks="hooks",
     portal="portal",
     demo="demo",
 )

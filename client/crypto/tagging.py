@@ -5,7 +5,8 @@ identifier to a point `P` and blinds it as `B = r · P`. Each key member returns
 a proof that it used its share. k of them combine to `c · B`; unblinding gives `c · P`, whose hash is the tag.
 Members see only a random point, the requester learns one tag, and guesses cannot be tested without k members.
 
-Each tag is specific to a *use*, so tags of different uses are unlinkable. Members do not learn the use.
+Each tag is specific to a *use*, so tags of different uses are unlinkable. Members do not learn the use, so they
+cannot restrict it: a requester can derive an identifier's tag for every use from one evaluation.
 
 Sources: RFC 9497 (verifiable 2HashDH); Jarecki, Kiayias, Krawczyk and Xu, "TOPPSS", ACNS 2017 (k of n).
 """

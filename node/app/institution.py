@@ -222,7 +222,7 @@ class Institution:
         """Remove erased patients' emergency summaries, and expired entries of the lookup log."""
         if self._summaries is not None:
             self._summaries.forget()
-        self.patients.expire()
+        self.patients.expire(self._chain.tip.time_ms)
 
 
 def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:

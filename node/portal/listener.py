@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final, get_args
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.rpc import enrolment_tags
 from consilium.config.sections import RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
@@ -45,6 +46,7 @@ SELF_AUTHENTICATED: Final = (
         "patients.leave",
         "patients.take",
     ),
+    *enrolment_tags.METHODS,
     *("rooms.say", "rooms.hear", "rooms.relays"),
 )
 """Methods whose parameters carry a signature, or a secret such as the id of the caller's transaction."""

@@ -21,7 +21,15 @@ from consilium.client.rpc.values import (
 )
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.rpc import emergency, local_reads, patient_data, patients, private_data, signaling
+from consilium.node.rpc import (
+    emergency,
+    enrolment_tags,
+    local_reads,
+    patient_data,
+    patients,
+    private_data,
+    signaling,
+)
 from consilium.node.rpc.api import SubmitOutcome
 from consilium.node.rpc.dependencies import DEPENDENCIES
 from consilium.node.rpc.dispatch import (
@@ -361,6 +369,7 @@ _ROWS: Final = (
     EXPOSED,
     *emergency.ROWS,
     *patients.ROWS,
+    *enrolment_tags.ROWS,
     *local_reads.ROWS,
     *patient_data.ROWS,
     *private_data.ROWS,

@@ -9,7 +9,7 @@ import msgspec
 from consilium.client.rpc import patients as values
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
 from consilium.node.rpc.dispatch import Context, Empty, Method
-from consilium.node.services.patient_index.api import SignedLookup
+from consilium.node.services.patient_index.api import LookupLogEntry, SignedLookup
 
 
 class InstallParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -69,8 +69,14 @@ class TakeParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     place: Hex32
 
 
-def _question(value: values.QuestionValue) -> SignedLookup:
+def signed_lookup(value: values.QuestionValue) -> SignedLookup:
+    """Convert a request's authentication for the service."""
     return SignedLookup(bytes(value.asker), bytes(value.key), value.time_ms, bytes(value.signature))
+
+
+def line_values(lines: list[LookupLogEntry]) -> list[values.LineValue]:
+    """Convert log entries for a response."""
+    return [values.LineValue(one.at_ms, Hex16(one.institution), Hex16(one.asker)) for one in lines]
 
 
 async def key(context: Context, _: Empty) -> Any:
@@ -83,13 +89,15 @@ async def install_key(context: Context, params: InstallParams) -> Any:
 
 
 async def part(context: Context, params: PartParams) -> Any:
-    made = await context.api.patients.part(_question(params.question), bytes(params.key), bytes(params.point))
+    made = await context.api.patients.part(
+        signed_lookup(params.question), bytes(params.key), bytes(params.point)
+    )
     return values.PartValue(made.index, Hex32(made.point), Hex64(made.proof))
 
 
 async def look(context: Context, params: LookParams) -> Any:
     return values.FoundValue(
-        await context.api.patients.look(_question(params.question), bytes(params.locator))
+        await context.api.patients.look(signed_lookup(params.question), bytes(params.locator))
     )
 
 
@@ -105,13 +113,12 @@ async def forget(context: Context, params: ForgetParams) -> Any:
 
 
 async def seen(context: Context, params: OwnParams) -> Any:
-    numbers, lines = await context.api.patients.seen(_question(params.question))
-    shown = [values.LineValue(one.at_ms, Hex16(one.institution), Hex16(one.asker)) for one in lines]
-    return values.SeenValue(numbers, shown)
+    numbers, lines = await context.api.patients.seen(signed_lookup(params.question))
+    return values.SeenValue(numbers, line_values(lines))
 
 
 async def withdraw(context: Context, params: OwnParams) -> Any:
-    return values.CountValue(await context.api.patients.withdraw(_question(params.question)))
+    return values.CountValue(await context.api.patients.withdraw(signed_lookup(params.question)))
 
 
 async def leave_card(context: Context, params: LeaveParams) -> Any:
@@ -121,7 +128,7 @@ async def leave_card(context: Context, params: LeaveParams) -> Any:
 
 async def take_card(context: Context, params: TakeParams) -> Any:
     return values.CardValue(
-        await context.api.patients.take_card(_question(params.question), bytes(params.place))
+        await context.api.patients.take_card(signed_lookup(params.question), bytes(params.place))
     )
 
 

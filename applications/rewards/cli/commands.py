@@ -29,6 +29,7 @@ from consilium.appkit import (
     plugins,
     reported,
     signed,
+    tag_reports,
     unsigned,
     variant,
 )
@@ -232,13 +233,16 @@ async def admit(
         list[str] | None,
         option(
             "--institution DIR|URL",
-            "The node of another institution that helps to compute the identifier's keyed hash. Repeatable.",
+            "The node of another institution that helps to look up the identifier. Repeatable.",
             callback=parsers.nodes,
             show_default="all, through --node",
         ),
     ] = None,
     instead: Annotated[
         bool, option("--instead", "Replace the membership of a person who has lost their code.")
+    ] = False,
+    partial: Annotated[
+        bool, option("--partial", "Continue if another clinic does not respond. Its members are not checked.")
     ] = False,
     print_to: Print = None,
 ) -> Answer:
@@ -252,7 +256,7 @@ async def admit(
     mark = None
     if number is not None:
         async with parsers.institutions(session, cast(Sequence[Node], institution or ())) as members:
-            mark = await client.mark(session, found.id, number, members)
+            mark = await client.mark(session, found.id, number, members, partial=partial)
 
     async def perform(keep: Keep) -> Committed:
         member = card if made is None else made.id
@@ -384,3 +388,17 @@ async def mine(session: Session, member: MemberArgument) -> Answer:
     if there is None:
         raise contract.UNKNOWN(known.programme.hex())
     return output.earned([one async for one in client.earned(session, member)], known, there)
+
+
+@app.command("lookups", epilog=example("consilium rewards lookups my.member --node demo/node-1"))
+@unsigned
+async def lookups(session: Session, member: MemberArgument) -> Answer:
+    """List the clinics that learned from your national identifier that you are a member."""
+    return tag_reports.lookups(await client.lookups(session, member))
+
+
+@app.command("unlink", epilog=example("consilium rewards unlink my.member --node demo/node-1"))
+@unsigned
+async def unlink(session: Session, member: MemberArgument) -> Answer:
+    """Destroy the link from your national identifier to your membership, after the programme has ended."""
+    return tag_reports.unlinked(await client.unlink(session, member))

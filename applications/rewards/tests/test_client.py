@@ -16,6 +16,7 @@ from consilium.applications.rewards.tests.fund import fund
 from consilium.applications.vaccination import client as vaccination
 from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.tests.clinic import ada
+from consilium.client.operations.identity import patients
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
 from consilium.formats.national_identifiers import official_number
@@ -107,6 +108,32 @@ async def test_one_person_is_one_member_at_all_clinics(tmp_path: Path) -> None:
         await client.open(care.north, here.rules(name="Others", admitters=both, scheme="us-ssn"))
         other_programme = programme_of(care.north.identity, "Others")
         assert await client.mark(south, other_programme, NUMBER, three.members) != marked
+
+
+@pytest.mark.integration
+async def test_only_a_clinic_can_look_up_a_member_who_sees_it_and_can_unlink(tmp_path: Path) -> None:
+    async with fund(scheme="us-ssn") as here, founders(here.care, tmp_path) as three:
+        await three.found_key()
+        care, programme, ada = here.care, here.programme, codes.new_member()
+        owner, south, west = three.sessions
+        mark = await client.mark(south, programme, NUMBER, three.members)
+        await client.admit(care.south, programme, ada.id, mark)
+        assert (
+            await code_of(client.mark(owner, programme, NUMBER, three.members)) == "patients.tag_not_needed"
+        )
+        output, _ = await patients.tag(owner, NUMBER, three.members, f"rewards/{programme.hex()}")
+        assert await owner.state(contract.MARKS, programme, output[:16]) is None
+
+        # The clinic that admitted her still answers after the fund has replaced it.
+        rules = here.rules(admitters=[west.identity], scheme="us-ssn", until_ms=later(care, 60_000))
+        await client.open(care.north, rules)
+        assert await client.mark(west, programme, NUMBER, three.members) == mark
+        report = await client.lookups(owner, ada, three.members)
+        assert [one.institution for one in report.lookups] == [west.identity]
+        assert await code_of(client.unlink(owner, ada, three.members)) == "patients.still_enrolled"
+        await care.pass_time(120_000)
+        assert await client.unlink(owner, ada, three.members) == 1
+        assert (await client.lookups(owner, ada, three.members)).links == 0
 
 
 @pytest.mark.parametrize("wrong", ["", "MEMBER", "KEPT-{}", "MEMBER-{}A", "VISIT-{}", "{}"])

@@ -17,7 +17,19 @@ MODULES: Final = {
     ),
     "randomisation": (*("commit", "draw", "assign", "interim", "reveal", "arm", "stock", "open", "unblind"),),
     "recruitment": ("call", "count", "counts", "invite", "invitations", "answer", "volunteers"),
-    "queries": ("show", "data", "results", "safety", "check", "lots", "mine", "renew", "leave"),
+    "queries": (
+        "show",
+        "data",
+        "results",
+        "safety",
+        "check",
+        "lots",
+        "mine",
+        "renew",
+        "leave",
+        "lookups",
+        "unlink",
+    ),
 }
 """The commands of each module."""
 

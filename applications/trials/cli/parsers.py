@@ -78,11 +78,11 @@ def number_in(path: Path) -> OfficialNumber:
 
 @asynccontextmanager
 async def tagging(
-    session: Session, number: OfficialNumber | None, nodes: Sequence[Node]
+    session: Session, number: OfficialNumber | None, nodes: Sequence[Node], *, partial: bool = False
 ) -> AsyncIterator[Tagger | None]:
-    """Yield a function that computes a national identifier's OPRF tags, or None without an identifier.
+    """Yield a function that obtains a national identifier's tags, or None without an identifier.
 
-    The given nodes compute the tags, or else all institutions through the session's node.
+    The given nodes evaluate the OPRF, or else all institutions through the session's node.
     """
     if number is None:
         yield None
@@ -90,4 +90,4 @@ async def tagging(
     async with AsyncExitStack() as stack:
         clients = [(await stack.enter_async_context(one.connect()))[0] for one in nodes]
         members = [await patients.member_of(one) for one in clients] or await patients.all_members(session)
-        yield national_identifiers.tagger(session, number, members)
+        yield national_identifiers.tagger(session, number, members, partial=partial)

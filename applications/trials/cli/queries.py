@@ -17,6 +17,7 @@ from consilium.appkit import (
     options,
     signed,
     table,
+    tag_reports,
     unsigned,
     variant,
     when,
@@ -27,7 +28,14 @@ from consilium.applications.trials.contract import documents
 from consilium.applications.trials.contract.trial import drawing_of
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import audit_trail, participant_key, random_draw
-from consilium.applications.trials.operations import data_entry, queries, results, safety, unblinded
+from consilium.applications.trials.operations import (
+    data_entry,
+    national_identifiers,
+    queries,
+    results,
+    safety,
+    unblinded,
+)
 from consilium.client import Session, carry, write_new
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
@@ -223,3 +231,20 @@ async def leave(session: Session, code: CodeArgument) -> Answer:
     act = own.leave(session.chain_id, until_ms=await session.tip_ms() + DAY_MS, participant=who)
     done = await carry(session.rpc, [act])
     return Answer(committed(done), "you have left the trial")
+
+
+@app.command("lookups", epilog=example("consilium trials lookups TRIAL-… --node https://node.example"))
+@unsigned
+async def lookups(session: Session, code: CodeArgument) -> Answer:
+    """List the sites that learned from your national identifier that you are or were in the trial."""
+    return tag_reports.lookups(await national_identifiers.lookups(session, participant_key.read(code)))
+
+
+@app.command("unlink", epilog=example("consilium trials unlink TRIAL-… --node https://node.example"))
+@unsigned
+async def unlink(session: Session, code: CodeArgument) -> Answer:
+    """Destroy the link from your national identifier to the trial, after you have left or the trial has ended.
+
+    The list of lookups is deleted with it.
+    """
+    return tag_reports.unlinked(await national_identifiers.unlink(session, participant_key.read(code)))

@@ -151,17 +151,23 @@ async def enrol(
     who: PersonArgument,
     number: Annotated[OfficialNumber | None, Made(_number)] = None,
     custodian: Custodians = None,
+    partial: Annotated[
+        bool,
+        option("--partial", "Continue if another site does not respond. Its participants are not checked."),
+    ] = False,
     book_file: BookOption = None,
 ) -> Answer:
     """Enrol a participant who has consented.
 
-    Custodians jointly compute a tag of the national identifier, which detects a duplicate enrolment in this or an
+    The sites are asked for the tag of the national identifier, which detects a duplicate enrolment in this or an
     excluding trial. No match means only *not known to be enrolled*.
     """
     async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
-    async with parsers.tagging(session, number, [find(one) for one in custodian or ()]) as tag:
+    async with parsers.tagging(
+        session, number, [find(one) for one in custodian or ()], partial=partial
+    ) as tag:
         done = await client.enrol(session, participant, tag)
     value = {"participant": participant.hex(), **committed(done)}
     return Answer(

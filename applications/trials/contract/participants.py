@@ -1,7 +1,7 @@
 """Trial participants. Each is a one-time key with which they, or a parent, consent and can withdraw at any time.
 
-Only the site knows whose key it is. The tag of a national identifier is computed jointly by several custodians for
-this trial only, so no single party can match it. A participant who comes of age consents in the site's own log, so
+Only the site knows whose key it is. The tag of a national identifier is random, and only the database of the
+enrolling site links the two. A participant who comes of age consents in the site's own log, so
 that no date on the ledger reveals a birthday.
 """
 
@@ -43,7 +43,7 @@ from consilium.ledger.api import OperationContext, StateReader, Tag, codec
 _PARTICIPANT: Final = Tag("consilium/trials/participant/1")
 
 NUMBER_TAG: Final = fields.Why(
-    "computed jointly from a national identifier for this trial only, to prevent duplicate enrolment"
+    "a random tag that the site links to a national identifier off the chain, to prevent duplicate enrolment"
 )
 PARTICIPATION: Final = fields.Why(
     "a pseudorandom id for this trial only, which links to nothing else about the person"

@@ -1,8 +1,8 @@
-"""Detect duplicate enrolment with a per-trial OPRF tag of a national identifier, computed jointly by custodians.
+"""Detect duplicate enrolment with the tag that a trial's sites store for a national identifier.
 
-The identifier never leaves this computer, and custodians log and rate-limit each request. A tag matches only the
-same identifier, so the result is *enrolled* or *not known to be enrolled*: a person may have used another
-identifier, or none.
+The identifier never leaves this computer. A site returns a tag only to an institution that needs it, and logs the
+request for the participant. A tag matches only the same identifier, so the result is *enrolled* or *not known to be
+enrolled*: a person may have used another identifier, or none.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 
 from consilium.applications.trials.contract.participants import PARTICIPANTS, TAGS, Participant
-from consilium.applications.trials.contract.trial import BEGUN, TRIALS, Apart, Trial
+from consilium.applications.trials.contract.trial import BEGUN, SITES, TRIALS, Apart, Trial
 from consilium.applications.trials.errors import ELSEWHERE
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.operations import queries
-from consilium.client import Member, Session, patients
+from consilium.client import Member, Session, enrolment_tags
 from consilium.contracts.api import DAY_MS
 from consilium.formats import OfficialNumber
 
@@ -21,14 +22,41 @@ Tagger = Callable[[bytes], Awaitable[bytes]]
 """Returns a person's 32-byte tag for a trial."""
 
 
-def tagger(session: Session, number: OfficialNumber, members: Sequence[Member]) -> Tagger:
-    """Return a function that has `members` compute an identifier's tags. It raises the errors of `patients.tag`."""
+def tagger(
+    session: Session, number: OfficialNumber, members: Sequence[Member], *, partial: bool = False
+) -> Tagger:
+    """Return a function that obtains a person's tags. It raises the errors of `enrolment_tags.obtain`.
+
+    `members` evaluate the OPRF. With `partial`, a site that does not respond is skipped.
+    """
 
     async def tag(trial: bytes) -> bytes:
-        made, _ = await patients.tag(session, number, members, f"trials/{trial.hex()}")
-        return made
+        async def is_enrolled(found: bytes) -> bool:
+            return await session.state(TAGS, trial, found) is not None
+
+        known = await queries.look(session, trial)
+        via = await _enrolling_in(session, known)
+        return await enrolment_tags.obtain(
+            session, _scope(known), number, members, via=via, is_enrolled=is_enrolled, partial=partial
+        )
 
     return tag
+
+
+async def lookups(
+    session: Session, own: ParticipantKey, members: Sequence[Member] = ()
+) -> enrolment_tags.TagReport:
+    """Return who looked up a participant by their national identifier. Raises `trials.no_consent`."""
+    who, one = await queries.participant_for_key(session, own)
+    scope = _scope(await queries.look(session, one.trial))
+    return await enrolment_tags.lookups(session, scope, who, own.signing, members)
+
+
+async def unlink(session: Session, own: ParticipantKey, members: Sequence[Member] = ()) -> int:
+    """Destroy the link from a former participant's national identifier, as `enrolment_tags.unlink` does."""
+    who, one = await queries.participant_for_key(session, own)
+    scope = _scope(await queries.look(session, one.trial))
+    return await enrolment_tags.unlink(session, scope, who, own.signing, members)
 
 
 async def enrolled(session: Session, trial: bytes, tag: Tagger) -> Participant | None:
@@ -73,3 +101,28 @@ async def require_apart(
         days = time_ms // DAY_MS - ended_ms // DAY_MS
         if days < apart.days:
             raise ELSEWHERE(f"they left {apart.trial.hex()} {days} days ago; {apart.days} are required")
+
+
+def _scope(known: queries.TrialOverview) -> enrolment_tags.Scope:
+    return enrolment_tags.Scope(
+        "trials", known.id, list(known.sites), (known.trial.committee, known.trial.owner)
+    )
+
+
+async def _enrolling_in(session: Session, known: queries.TrialOverview) -> bytes:
+    """Return the trial that entitles the session's institution to ask for this trial's tags.
+
+    If there is none, return this trial, for which the sites will refuse the request.
+    """
+    own = await enrolment_tags.institution_of(session)
+    site = known.sites.get(own)
+    if site is not None and site.ended_ms is None and known.course.locked_ms is None:
+        return known.id
+    for other in await excluding(session, known.id, known.trial):
+        site, course = (
+            await session.state(SITES, other.trial, own),
+            await queries.course(session, other.trial),
+        )
+        if site is not None and site.ended_ms is None and course.locked_ms is None and course.protocol:
+            return other.trial
+    return known.id

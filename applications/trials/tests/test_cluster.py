@@ -54,14 +54,22 @@ async def once_by_number(desk: Desk, folder: Path) -> None:
     await wait_until_visible(*desk.cluster.clients)
     (folder / "number.txt").write_text("gb-nhs: 943 476 5919\n")
     asked = ("--number", "number.txt", "--custodian", "study/node-0", "--custodian", "study/node-2")
+    codes = []
     for node in ("study/node-1", "study/node-3"):
-        await desk.run("trials", "consent", trial.hex(), "P01", "--node", node)
+        codes.append((await desk.run("trials", "consent", trial.hex(), "P01", "--node", node))["code"])
         typed = ("trials", "enrol", trial.hex(), "P01", *asked, "--node", node)
         if node == "study/node-1":
             await desk.run(*typed)
             await wait_until_visible(*desk.cluster.clients)
         else:
             await desk.refused("trials.enrolled_already", *typed)
+    at_home = (codes[0], "--node", "study/node-0")
+    seen = await desk.run("trials", "lookups", *at_home)
+    assert [one["institution"] for one in seen["lookups"]] == [sites[2].identity.hex()]
+    await desk.run("trials", "leave", *at_home)
+    await desk.cluster.wait_level()
+    assert (await desk.run("trials", "unlink", *at_home))["destroyed"] == 1
+    assert not (await desk.run("trials", "lookups", *at_home))["linked"]
 
 
 async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

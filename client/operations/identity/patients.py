@@ -184,7 +184,8 @@ async def tag(
 ) -> tuple[bytes, tuple[Fault, ...]]:
     """Compute a national identifier's tag for one use.
 
-    Only as many members as needed are asked; others are added if one fails or is slow.
+    Any member can compute the tag for any use, so never publish one: see `enrolment_tags`. Only as many members as
+    needed are asked; others are added if one fails or is slow.
 
     Args:
         number: The national identifier.
@@ -197,6 +198,14 @@ async def tag(
     Raises:
         Refused: `patients.no_key`, or `patients.too_few_parts` with the reasons.
     """
+    tag_for, faults = await evaluate(session, number, members)
+    return tag_for(use), faults
+
+
+async def evaluate(
+    session: Session, number: OfficialNumber, members: Sequence[Member]
+) -> tuple[Callable[[str], bytes], tuple[Fault, ...]]:
+    """Evaluate the OPRF once, and return a function from a use to its tag. See `tag`."""
     key = await tag_key(session)
     asked = tagging.blind(number.encoded)
     left = [one for one in members if one.institution in key.members]
@@ -229,7 +238,12 @@ async def tag(
         why = "; ".join(f"{one.institution.hex()}: {one.refusal.words}" for one in faults)
         missing = f"{len(parts)} of {key.threshold} institutions answered"
         raise Refused("patients.too_few_parts", f"{missing}; {why}" if why else missing)
-    return tagging.finish(asked, key, parts.values(), use), tuple(faults)
+    return lambda use: tagging.finish(asked, key, parts.values(), use), tuple(faults)
+
+
+def locator(institution: bytes, known: bytes) -> bytes:
+    """Return the key under which an institution's directory stores the patient with the tag `known`."""
+    return _LOCATOR.digest(institution, known)
 
 
 async def find(
@@ -252,7 +266,7 @@ async def find(
     known, faults = await tag(session, number, members, FINDING)
     matches: dict[bytes, list[bytes]] = {}
     missing = {one.institution: one for one in faults}
-    answers = await _all(members, lambda one: _look(session, one, known))
+    answers = await ask_all(members, lambda one: _look(session, one, known))
     if not partial:
         _require_all(answers)
     for member, answer in answers:
@@ -288,7 +302,7 @@ async def register(
     institution = session.identity
     nonce = random(boxes.CIPHER_NONCE_BYTES)
     sealed = nonce + boxes.encrypt(_SEAL.digest(institution, known), nonce, patient, institution)
-    await rpc.register(session.rpc, patient, _LOCATOR.digest(institution, known), sealed, agreed)
+    await rpc.register(session.rpc, patient, locator(institution, known), sealed, agreed)
 
 
 async def forget(session: Session, patient: bytes) -> int:
@@ -315,7 +329,7 @@ async def seen(session: Session, member: Member) -> rpc.SeenValue:
     Returns:
         The institution's own report.
     """
-    return await rpc.seen(member.rpc, _asker(session), member.institution, session.clock_ms)
+    return await rpc.seen(member.rpc, asker_of(session), member.institution, session.clock_ms)
 
 
 async def withdraw(session: Session, member: Member) -> int:
@@ -327,7 +341,7 @@ async def withdraw(session: Session, member: Member) -> int:
     Returns:
         The number of identifiers removed.
     """
-    return await rpc.withdraw(member.rpc, _asker(session), member.institution, session.clock_ms)
+    return await rpc.withdraw(member.rpc, asker_of(session), member.institution, session.clock_ms)
 
 
 def card(
@@ -421,9 +435,9 @@ async def take_card(session: Session, one_time_key: str, members: Sequence[Membe
     place = cards.one_time_key_hash(one_time_key)
 
     async def take(member: Member) -> str | None:
-        return await rpc.take_card(member.rpc, _asker(session), member.institution, place, session.clock_ms)
+        return await rpc.take_card(member.rpc, asker_of(session), member.institution, place, session.clock_ms)
 
-    answers = await _all(members, take, is_enough=lambda said: isinstance(said, str))
+    answers = await ask_all(members, take, is_enough=lambda said: isinstance(said, str))
     for _, answer in answers:
         if isinstance(answer, str):
             return await read_card(session, answer)
@@ -441,7 +455,7 @@ async def _deals(session: Session) -> tuple[Deal, ...]:
     return deals
 
 
-async def _all(
+async def ask_all(
     members: Sequence[Member],
     ask: Callable[[Member], Coroutine[Any, Any, _T]],
     is_enough: Callable[[_T | Refused], bool] = lambda said: False,
@@ -479,7 +493,7 @@ def _require_all(answers: Sequence[tuple[Member, bytes | Refused | None]]) -> No
 
 
 async def _part(session: Session, member: Member, key: TagKey, point: bytes) -> Partial:
-    asker = _asker(session)
+    asker = asker_of(session)
     part = await rpc.part(member.rpc, asker, member.institution, key.digest(), point, session.clock_ms)
     index = key.members.index(member.institution) + 1
     if part.index != index or not tagging.part_is_valid(part, key, point):
@@ -489,8 +503,9 @@ async def _part(session: Session, member: Member, key: TagKey, point: bytes) -> 
 
 async def _look(session: Session, member: Member, known: bytes) -> bytes | None:
     institution = member.institution
-    locator = _LOCATOR.digest(institution, known)
-    sealed = await rpc.look(member.rpc, _asker(session), institution, locator, session.clock_ms)
+    sealed = await rpc.look(
+        member.rpc, asker_of(session), institution, locator(institution, known), session.clock_ms
+    )
     if sealed is None:
         return None
     nonce, rest = sealed[: boxes.CIPHER_NONCE_BYTES], sealed[boxes.CIPHER_NONCE_BYTES :]
@@ -498,5 +513,6 @@ async def _look(session: Session, member: Member, known: bytes) -> bytes | None:
     return boxes.decrypt(_SEAL.digest(institution, known), nonce, rest, institution)
 
 
-def _asker(session: Session) -> rpc.Asker:
+def asker_of(session: Session) -> rpc.Asker:
+    """Return the signer of the session's discovery requests."""
     return rpc.Asker(session.chain_id, session.identity, session.wallet.signing)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 from consilium.client.crypto.release import Partial
+from consilium.client.rpc.enrolment_tags import ScopeValue
 from consilium.client.rpc.patients import Agreed
 
 
@@ -30,8 +31,42 @@ class SignedLookup(NamedTuple):
     signature: bytes
 
 
+class EnrolmentTags(Protocol):
+    """The links from national identifiers to the tags with which people are enrolled in trials and programmes."""
+
+    async def find(
+        self, question: SignedLookup, scope: ScopeValue, via: bytes, locator: bytes
+    ) -> tuple[bytes | None, bytes]:
+        """Return the tag under a locator, if any, and a nonce for a new tag. The requester must enrol in `via`."""
+        ...
+
+    async def store(
+        self,
+        question: SignedLookup,
+        scope: ScopeValue,
+        locator: bytes,
+        tag: bytes,
+        directory_locator: bytes | None,
+    ) -> None:
+        """Store a new tag under a locator. A tag that the ledger uses is never replaced."""
+        ...
+
+    async def lookups(self, question: SignedLookup, scope: ScopeValue) -> tuple[int, list[LookupLogEntry]]:
+        """Return the number of links to the requester's tag, and who obtained it."""
+        ...
+
+    async def unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
+        """Destroy the links to the requester's tag, and return their number."""
+        ...
+
+
 class PatientDiscovery(Protocol):
     """The patient discovery service."""
+
+    @property
+    def tags(self) -> EnrolmentTags:
+        """The service for enrolment tags."""
+        ...
 
     async def key(self) -> list[bytes]:
         """Return the deals (key generation contributions) that define the tag key, or none if there is no key."""

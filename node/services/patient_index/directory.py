@@ -73,7 +73,7 @@ class Directory:
         Raises Refused `patients.number_taken` if it belongs to another patient, or `patients.too_many_numbers`.
         """
         with self._database.write() as transaction:
-            found = _find(transaction, locator)
+            found = find(transaction, locator)
             if found is not None and found.patient != patient:
                 raise Refused("patients.number_taken", found.patient.hex())
             if found is None and self.numbers(patient) >= NUMBERS_PER_PATIENT_MAX:
@@ -102,7 +102,7 @@ class Directory:
     def look(self, digest: bytes, locator: bytes) -> tuple[bytes, bytes] | None:
         """Return the patient and encrypted id for a locator, and durably log the match of a logged request."""
         with self._database.write() as transaction:
-            if (found := _find(transaction, locator)) is None:
+            if (found := find(transaction, locator)) is None:
                 return None
             request = transaction.execute(REQUESTS.select().where(REQUESTS.c.request == digest)).one()
             entry = LookupLogEntry(request.at_ms, request.institution, transaction.decrypt(request.asker))
@@ -167,7 +167,8 @@ def add_match(transaction: DatabaseTransaction, patient: bytes, digest: bytes, e
     transaction.insert_new(MATCHES, row)
 
 
-def _find(transaction: DatabaseTransaction, locator: bytes) -> IndexEntry | None:
+def find(transaction: DatabaseTransaction, locator: bytes) -> IndexEntry | None:
+    """Return the registration under a locator, or None."""
     row = transaction.execute(
         ENTRIES.select().where(ENTRIES.c.locator == _key_of(transaction, locator))
     ).first()

@@ -12,37 +12,31 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-import structlog
-
 from consilium.client.crypto import tagging
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import Share
 from consilium.client.crypto.tag_keys import DEAL_BYTES_MAX, Deal, TagKey, combine, share_of
-from consilium.client.rpc.patients import SEALED_PATIENT_BYTES, Agreed, question_digest
+from consilium.client.rpc.patients import SEALED_PATIENT_BYTES, Agreed
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.cards import CARD_TTL_MS, CLOCK_MS_MAX, read_card
 from consilium.contracts.people import identity
-from consilium.contracts.people.attestation import institution_of
 from consilium.contracts.records.tombstones import patient_erased
-from consilium.database import errors as database_errors
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger import codec
-from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.services.patient_index.api import LookupLogEntry, SignedLookup
 from consilium.node.services.patient_index.key_file import LEGACY_INDEX_FILE, read_deals, write_deals
+from consilium.node.services.patient_index.requests import Requests
+from consilium.node.services.patient_index.tag_service import EnrolmentTagService
 from consilium.runtime.clock import NodeClock
 
 if TYPE_CHECKING:
     from consilium.node.services.patient_index.directory import Directory
 
-QUESTION_AGE_MS_MAX: Final = 5 * 60 * 1000
-"""The maximum clock difference between the requester and the node."""
 CARDS_MAX: Final = 4_096
 
 _T = TypeVar("_T")
-_log = structlog.get_logger("consilium.node")
 
 
 class _Installed(NamedTuple):
@@ -82,7 +76,15 @@ class PatientIndexService:
         self._chain_id = chain_id
         self._state = state
         self._clock = clock
-        self._questions_per_day = questions_per_day
+        self._requests = Requests(
+            wallet=wallet,
+            database=database,
+            chain_id=chain_id,
+            state=state,
+            clock=clock,
+            questions_per_day=questions_per_day,
+        )
+        self.tags = EnrolmentTagService(self._requests)
         self._lock = threading.Lock()
         self._installed: _Installed | None = None
         self._cards: dict[bytes, _Left] = {}
@@ -111,28 +113,30 @@ class PatientIndexService:
 
     async def forget(self, patient: bytes) -> int:
         """See `PatientDiscovery`."""
-        self._own()
+        self._requests.own()
         return await asyncio.to_thread(self._use, lambda index: index.forget(patient))
 
     async def seen(self, question: SignedLookup) -> tuple[int, list[LookupLogEntry]]:
         """See `PatientDiscovery`."""
-        self._require(question, "patients.seen", b"")
+        self._requests.from_identity(question, "patients.seen", b"")
         return await asyncio.to_thread(self._seen, question.asker)
 
     async def withdraw(self, question: SignedLookup) -> int:
         """See `PatientDiscovery`."""
-        self._require(question, "patients.withdraw", b"")
+        self._requests.from_identity(question, "patients.withdraw", b"")
         return await asyncio.to_thread(self._use, lambda index: index.forget(question.asker))
 
     async def leave_card(self, place: bytes, card: str) -> None:
         """See `PatientDiscovery`. A patient has one card here at a time."""
-        self._own()
+        self._requests.own()
         read, state, now_ms = read_card(card), self._state(), self._clock()
         known = identity.require(state, read.patient)
         # Only the card's reader can tell whom it was made for. Any other holder learns only the id.
         if not now_ms < read.not_after_ms <= now_ms + CARD_TTL_MS + CLOCK_MS_MAX or known.kind != "patient":
             raise Refused("patients.bad_card", "the card has expired, or is valid for too long")
-        if not any(read.is_signed_by(key, self._chain_id, self._own().identity) for key in known.keys):
+        if not any(
+            read.is_signed_by(key, self._chain_id, self._requests.own().identity) for key in known.keys
+        ):
             raise Refused("patients.bad_card", "no key of this patient signed it for this institution")
         kept = {at: one for at, one in self._cards.items() if one.not_after_ms > now_ms}
         self._cards = {at: one for at, one in kept.items() if one.patient != read.patient}
@@ -142,7 +146,7 @@ class PatientIndexService:
 
     async def take_card(self, question: SignedLookup, place: bytes) -> str | None:
         """See `PatientDiscovery`. Repeating the same request returns the same card, in case a response was lost."""
-        digest, _ = await asyncio.to_thread(self._ask, question, "patients.take", place)
+        digest, _ = await asyncio.to_thread(self._requests.from_member, question, "patients.take", place)
         found = self._cards.get(place)
         if found is None or found.not_after_ms <= self._clock() or found.taken_by not in (None, digest):
             return None
@@ -150,14 +154,16 @@ class PatientIndexService:
         return found.card
 
     def erase(self, patient: bytes) -> None:
-        """Remove an erased patient from the index and its log. This blocks."""
+        """Remove an erased patient from the index, its log and the links to enrolment tags. This blocks."""
         if self._has_index:
             self._use(lambda index: index.erase(patient))
+            self.tags.erase(patient)
 
-    def expire(self) -> None:
-        """Delete expired log entries. This blocks."""
+    def expire(self, block_ms: int = 0) -> None:
+        """Delete expired log entries, and the links that are unused at the newest block's time. This blocks."""
         if self._has_index:
             self._use(lambda index: index.expire(self._clock()))
+            self.tags.expire(block_ms)
 
     # Blocking helpers
 
@@ -168,26 +174,12 @@ class PatientIndexService:
         return self._database.was_created or (self._folder / LEGACY_INDEX_FILE).exists()
 
     def _use(self, work: Callable[[Directory], _T]) -> _T:
-        """Call a function with the index. Other institutions learn only the code of a database failure."""
         from consilium.node.services.patient_index.directory import Directory
 
-        if self._database is None:
-            raise Refused("patients.disabled")
-        try:
-            return work(Directory(self._database()))
-        except Refused as refusal:
-            if refusal.code not in database_errors.CODES:
-                raise
-            _log.warning(refusal.code, reason=refusal.detail)
-            raise Refused("patients.directory_unusable", refusal.code) from None
-
-    def _own(self) -> Wallet:
-        if self._wallet is None:
-            raise Refused("patients.disabled")
-        return self._wallet
+        return self._requests.with_database(lambda database: work(Directory(database)))
 
     def _install(self, deals: Sequence[Deal], replace: bool) -> None:
-        wallet, state, now_ms = self._own(), self._state(), self._clock()
+        wallet, state, now_ms = self._requests.own(), self._state(), self._clock()
         with self._lock:
             key = combine(deals, lambda who, key: identity.key_standing(state, who, key, now_ms) is None)
             if key.chain_id != self._chain_id:
@@ -228,18 +220,18 @@ class PatientIndexService:
             raise Refused("patients.no_share")
         if installed.key.digest() != key:
             raise Refused("patients.other_key", f"this node has {installed.key.digest().hex()[:16]}…")
-        self._ask(question, "patients.part", key + point)
+        self._requests.from_member(question, "patients.part", key + point)
         return tagging.make_part(installed.share, installed.key, point)
 
     def _look(self, question: SignedLookup, locator: bytes) -> bytes | None:
-        digest, _ = self._ask(question, "patients.look", locator)
+        digest, _ = self._requests.from_member(question, "patients.look", locator)
         found = self._use(lambda index: index.look(digest, locator))
         if found is None or identity.standing(self._state(), found[0]) is not None:
             return None
         return None if patient_erased(self._state(), found[0]) else found[1]
 
     def _register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
-        wallet, state = self._own(), self._state()
+        wallet, state = self._requests.own(), self._state()
         known = identity.require(state, patient)
         if known.kind != identity.PATIENT or known.sponsor != wallet.identity:
             raise Refused("patients.not_enrolled_here", patient.hex())
@@ -253,28 +245,3 @@ class PatientIndexService:
 
     def _seen(self, patient: bytes) -> tuple[int, list[LookupLogEntry]]:
         return self._use(lambda index: (index.numbers(patient), index.lines(patient)))
-
-    def _ask(self, question: SignedLookup, method: str, payload: bytes) -> tuple[bytes, bytes]:
-        """Verify and log a member's request. Return its digest and the responsible institution."""
-        digest = self._require(question, method, payload)
-        institution = institution_of(self._state(), question.asker)
-        if institution is None:
-            raise Refused("patients.not_a_member", question.asker.hex())
-        now_ms, limit = self._clock(), self._questions_per_day
-        self._use(lambda index: index.note(digest, method, institution, question.asker, now_ms, limit))
-        return digest, institution
-
-    def _require(self, question: SignedLookup, method: str, payload: bytes) -> bytes:
-        """Verify a request's time, key and signature, and return its digest."""
-        wallet, state, now_ms = self._own(), self._state(), self._clock()
-        if self._clock.apart_ms(question.time_ms) > QUESTION_AGE_MS_MAX:
-            raise Refused("patients.stale_question", f"asked at {question.time_ms} ms; it is {now_ms} ms")
-        problem = identity.key_standing(state, question.asker, question.key, now_ms)
-        if problem is not None:
-            raise Refused(problem, question.asker.hex())
-        digest = question_digest(
-            self._chain_id, wallet.identity, method, question.asker, question.key, question.time_ms, payload
-        )
-        if not verify(question.key, digest, question.signature):
-            raise Refused("patients.bad_signature", question.asker.hex())
-        return digest

@@ -27,9 +27,14 @@ QUESTIONS_PER_DAY = 20
 class OwnNode(MemoryRpcClient):
     """The ward's node to a session, and the desk of the session's institution."""
 
-    def __init__(self, ward: MemoryNetwork, desk: RpcClient) -> None:
+    def __init__(self, ward: MemoryNetwork, desk: RpcClient, validators: list[bytes]) -> None:
         super().__init__(ward.service, ward.rpc.view)
         self.ask = desk.ask
+        self._validators = validators
+
+    async def status(self) -> dict[str, Any]:
+        validators = [{"institution": one.hex()} for one in self._validators]
+        return {**await super().status(), "institution": None, "validators": validators}
 
 
 @dataclass
@@ -41,6 +46,8 @@ class Founders:
     desks: list[PatientIndexService]
     members: list[Member]
     sessions: list[Session]
+    validators: list[bytes]
+    """The institutions that the sessions' nodes report as validators."""
 
     def desk(self, index: int) -> PatientIndexService:
         """The desk of an institution, as after a start."""
@@ -76,13 +83,15 @@ def desk_of(ward: MemoryNetwork, folder: Path, index: int) -> PatientIndexServic
 @asynccontextmanager
 async def founders(ward: MemoryNetwork, folder: Path) -> AsyncIterator[Founders]:
     async with AsyncExitStack() as stack:
-        found = Founders(ward, folder, [], [], [])
+        found = Founders(ward, folder, [], [], [], [one.identity for one in ward.harness.wallets[:3]])
         for index, wallet in enumerate(ward.harness.wallets[:3]):
             desk = desk_of(ward, folder, index)
             stack.callback(desk._database.close)
-            running = await stack.enter_async_context(served(FakeNode(patients=desk)))
+            node = FakeNode(patients=desk)
+            node.status = lambda: {"height": ward.node.height}
+            running = await stack.enter_async_context(served(node))
             client = await stack.enter_async_context(RpcClient(running.url, TOKEN, timeout_s=5))
-            rpc: Any = OwnNode(ward, client)
+            rpc: Any = OwnNode(ward, client, found.validators)
             clock = ward.node.clock.now_ms
             found.desks.append(desk)
             found.members.append(Member(wallet.identity, client))

@@ -18,7 +18,8 @@ from consilium.formats.national_identifiers import official_number
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index import service as desks
 from consilium.node.services.patient_index.api import SignedLookup
-from consilium.node.services.patient_index.service import QUESTION_AGE_MS_MAX, PatientIndexService
+from consilium.node.services.patient_index.requests import QUESTION_AGE_MS_MAX
+from consilium.node.services.patient_index.service import PatientIndexService
 from consilium.runtime.clock import NodeClock
 from consilium.testkit.memory import network as acting
 from consilium.testkit.memory.network import code_of, network, staff

@@ -1,0 +1,97 @@
+"""RPC types and calls for enrolment tags. Requests are signed as for patient discovery (`patients`)."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Literal
+
+import msgspec
+
+from consilium.client.rpc.client import RpcClient
+from consilium.client.rpc.disclosure_log import Name
+from consilium.client.rpc.patients import Asker, LineValue
+from consilium.client.rpc.values import Hex16, Hex32
+from consilium.ledger import codec
+
+FIND: Final = "patients.find_tag"
+STORE: Final = "patients.store_tag"
+LOOKUPS: Final = "patients.tag_lookups"
+UNLINK: Final = "patients.unlink_tag"
+METHODS: Final = (FIND, STORE, LOOKUPS, UNLINK)
+
+PersonMethod = Literal["patients.tag_lookups", "patients.unlink_tag"]
+
+
+class ScopeValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An application's trial or programme, in which each person may enrol once."""
+
+    application: Name
+    id: Hex16
+
+    def payload(self, *fields: bytes | None) -> bytes:
+        """Return what a request about this scope signs, given the request's other parameters."""
+        parts = [None if one is None else bytes(one) for one in fields]
+        return codec.encode((self.application, bytes(self.id), parts))
+
+
+class TagValue(msgspec.Struct, frozen=True):
+    """The result of `patients.find_tag`: the stored tag, if any, and the node's random contribution to a new one."""
+
+    tag: Hex32 | None
+    nonce: Hex32
+
+
+class LinksValue(msgspec.Struct, frozen=True):
+    """The number of links that a node stored for a person, and the lookups that matched them, newest first."""
+
+    links: int
+    lines: list[LineValue]
+
+
+async def find(
+    rpc: RpcClient,
+    asker: Asker,
+    institution: bytes,
+    scope: ScopeValue,
+    via: bytes,
+    locator: bytes,
+    time_ms: int,
+) -> TagValue:
+    """Ask an institution for the tag that it stores under a locator, in order to enrol somebody in `via`."""
+    question = asker.question(institution, FIND, scope.payload(via, locator), time_ms)
+    params = {"question": question, "scope": _json(scope), "via": via.hex(), "locator": locator.hex()}
+    return await rpc.ask(FIND, params, TagValue)
+
+
+async def store(
+    rpc: RpcClient,
+    asker: Asker,
+    institution: bytes,
+    scope: ScopeValue,
+    *,
+    locator: bytes,
+    tag: bytes,
+    directory_locator: bytes | None,
+    time_ms: int,
+) -> None:
+    """Store a tag under a locator. `directory_locator` finds the person in that institution's patient directory."""
+    question = asker.question(institution, STORE, scope.payload(locator, tag, directory_locator), time_ms)
+    params: dict[str, Any] = {
+        "question": question,
+        "scope": _json(scope),
+        "locator": locator.hex(),
+        "tag": tag.hex(),
+    }
+    params["directory_locator"] = None if directory_locator is None else directory_locator.hex()
+    await rpc.ask(STORE, params, dict[str, Any])
+
+
+async def as_person(
+    rpc: RpcClient, method: PersonMethod, asker: Asker, institution: bytes, scope: ScopeValue, time_ms: int
+) -> LinksValue:
+    """List the lookups of the signer's tag at an institution, or destroy the link to it."""
+    question = asker.question(institution, method, scope.payload(), time_ms)
+    return await rpc.ask(method, {"question": question, "scope": _json(scope)}, LinksValue)
+
+
+def _json(scope: ScopeValue) -> dict[str, str]:
+    return {"application": scope.application, "id": scope.id.hex()}

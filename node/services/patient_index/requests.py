@@ -1,0 +1,100 @@
+"""Authenticate and log the signed requests of patient discovery, and give their handlers the database."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import structlog
+
+from consilium.client.rpc.patients import question_digest
+from consilium.client.wallet import Wallet
+from consilium.contracts.people import identity
+from consilium.contracts.people.attestation import institution_of
+from consilium.database import errors as database_errors
+from consilium.database.lazy import LazyDatabase
+from consilium.ledger.crypto import verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.node.services.patient_index.api import SignedLookup
+from consilium.runtime.clock import NodeClock
+
+if TYPE_CHECKING:
+    from consilium.database import Database
+
+QUESTION_AGE_MS_MAX: Final = 5 * 60 * 1000
+"""The maximum clock difference between the requester and the node."""
+
+_T = TypeVar("_T")
+_log = structlog.get_logger("consilium.node")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Requests:
+    """The checks that all requests share. `questions_per_day` limits each institution's requests of each kind."""
+
+    wallet: Wallet | None
+    database: LazyDatabase | None
+    chain_id: bytes
+    state: Callable[[], StateReader]
+    clock: NodeClock
+    questions_per_day: int
+
+    def own(self) -> Wallet:
+        """Return the institution's wallet. Raises Refused `patients.disabled` if the node has none."""
+        if self.wallet is None:
+            raise Refused("patients.disabled")
+        return self.wallet
+
+    def with_database(self, work: Callable[[Database], _T]) -> _T:
+        """Call a function with the database. Other institutions learn only the code of a failure. This blocks."""
+        if self.database is None:
+            raise Refused("patients.disabled")
+        try:
+            return work(self.database())
+        except Refused as refusal:
+            if refusal.code not in database_errors.CODES:
+                raise
+            _log.warning(refusal.code, reason=refusal.detail)
+            raise Refused("patients.directory_unusable", refusal.code) from None
+
+    def from_member(self, question: SignedLookup, method: str, payload: bytes) -> tuple[bytes, bytes]:
+        """Verify and log a member's request. Return its digest and the responsible institution. This blocks."""
+        from consilium.node.services.patient_index.directory import Directory
+
+        digest = self.from_identity(question, method, payload)
+        institution = institution_of(self.state(), question.asker)
+        if institution is None:
+            raise Refused("patients.not_a_member", question.asker.hex())
+        now_ms, limit = self.clock(), self.questions_per_day
+        self.with_database(
+            lambda database: Directory(database).note(
+                digest, method, institution, question.asker, now_ms, limit
+            )
+        )
+        return digest, institution
+
+    def from_identity(self, question: SignedLookup, method: str, payload: bytes) -> bytes:
+        """Verify the request of an identity on the ledger, and return its digest."""
+        problem = identity.key_standing(self.state(), question.asker, question.key, self.clock())
+        return self.signed(question, method, payload, problem)
+
+    def signed(self, question: SignedLookup, method: str, payload: bytes, key_problem: str | None) -> bytes:
+        """Verify a request's time and signature, and return its digest.
+
+        `key_problem` is the error code if the key may not sign for the requester.
+        """
+        wallet = self.own()
+        if self.clock.apart_ms(question.time_ms) > QUESTION_AGE_MS_MAX:
+            raise Refused(
+                "patients.stale_question", f"asked at {question.time_ms} ms; it is {self.clock()} ms"
+            )
+        if key_problem is not None:
+            raise Refused(key_problem, question.asker.hex())
+        digest = question_digest(
+            self.chain_id, wallet.identity, method, question.asker, question.key, question.time_ms, payload
+        )
+        if not verify(question.key, digest, question.signature):
+            raise Refused("patients.bad_signature", question.asker.hex())
+        return digest

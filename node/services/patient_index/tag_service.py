@@ -1,0 +1,178 @@
+"""The node's service for enrolment tags. The application's `TagPolicy` decides who may obtain or unlink one."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from nacl.utils import random
+
+from consilium.appkit import plugins
+from consilium.appkit.tag_policy import TagPolicy
+from consilium.client.rpc.enrolment_tags import FIND, LOOKUPS, STORE, UNLINK, ScopeValue
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
+from consilium.node.services.patient_index.api import LookupLogEntry, SignedLookup
+from consilium.node.services.patient_index.requests import Requests
+
+if TYPE_CHECKING:
+    from consilium.node.services.patient_index.tag_table import Link, TagTable
+
+NONCE_BYTES: Final = 32
+NONCE_KEPT_MS: Final = 10 * 60 * 1000
+"""How long after its last use a nonce stays in memory, so that concurrent enrolments derive the same tag."""
+NONCES_MAX: Final = 16_384
+UNUSED_KEPT_MS: Final = 7 * DAY_MS
+"""The age at which a link is deleted if the ledger has no enrolment with its tag."""
+SWEEP_INTERVAL_MS: Final = 60 * 60 * 1000
+
+_T = TypeVar("_T")
+
+
+class EnrolmentTagService:
+    """Implements `EnrolmentTags`."""
+
+    def __init__(self, requests: Requests) -> None:
+        self._requests = requests
+        self._lock = threading.Lock()
+        self._nonces: dict[bytes, tuple[bytes, int]] = {}
+        self._swept_ms = 0
+
+    async def find(
+        self, question: SignedLookup, scope: ScopeValue, via: bytes, locator: bytes
+    ) -> tuple[bytes | None, bytes]:
+        """See `EnrolmentTags`."""
+        return await asyncio.to_thread(self._find, question, scope, via, locator)
+
+    async def store(
+        self,
+        question: SignedLookup,
+        scope: ScopeValue,
+        locator: bytes,
+        tag: bytes,
+        directory_locator: bytes | None,
+    ) -> None:
+        """See `EnrolmentTags`."""
+        await asyncio.to_thread(self._store, question, scope, locator, tag, directory_locator)
+
+    async def lookups(self, question: SignedLookup, scope: ScopeValue) -> tuple[int, list[LookupLogEntry]]:
+        """See `EnrolmentTags`."""
+        keys = await asyncio.to_thread(self._links_of, question, LOOKUPS, scope)
+        return len(keys), await asyncio.to_thread(self._use, lambda table: table.lookups(keys))
+
+    async def unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
+        """See `EnrolmentTags`."""
+        return await asyncio.to_thread(self._unlink, question, scope)
+
+    def erase(self, patient: bytes) -> None:
+        """Delete an erased patient's links. This blocks."""
+        self._use(lambda table: table.erase(patient))
+
+    def expire(self, block_ms: int) -> None:
+        """Delete the links whose tags the ledger does not use. This blocks.
+
+        Ages are measured in block time, so that a node that is catching up deletes no link of a later enrolment.
+        """
+        if block_ms < self._swept_ms + SWEEP_INTERVAL_MS:
+            return
+
+        def is_stale(link: Link) -> bool:
+            is_old = link.since_ms + UNUSED_KEPT_MS < block_ms
+            return (
+                is_old and plugins.tag_policy(link.application) is not None and self._person_of(link) is None
+            )
+
+        self._use(lambda table: table.delete(table.keys_where(is_stale)))
+        self._swept_ms = block_ms
+
+    # Blocking helpers
+
+    def _use(self, work: Callable[[TagTable], _T]) -> _T:
+        from consilium.node.services.patient_index.tag_table import TagTable
+
+        return self._requests.with_database(lambda database: work(TagTable(database)))
+
+    def _find(
+        self, question: SignedLookup, scope: ScopeValue, via: bytes, locator: bytes
+    ) -> tuple[bytes | None, bytes]:
+        digest, institution = self._requests.from_member(question, FIND, scope.payload(via, locator))
+        self._require_need(scope, via, institution)
+        key, now_ms = self._key(scope, locator), self._requests.clock()
+        lookup = LookupLogEntry(now_ms, institution, question.asker)
+        return self._use(lambda table: table.find(key, digest, lookup)), self._nonce(key, now_ms)
+
+    def _store(
+        self,
+        question: SignedLookup,
+        scope: ScopeValue,
+        locator: bytes,
+        tag: bytes,
+        directory_locator: bytes | None,
+    ) -> None:
+        from consilium.node.services.patient_index.tag_table import Link
+
+        requests, scope_id = self._requests, bytes(scope.id)
+        _, institution = requests.from_member(question, STORE, scope.payload(locator, tag, directory_locator))
+        self._require_need(scope, scope_id, institution)
+        own = requests.own().identity
+        if institution != own and own not in _policy(scope.application).hosts(requests.state(), scope_id):
+            raise Refused("patients.no_tag_store", f"{own.hex()} does not store tags for {institution.hex()}")
+        key, link = self._key(scope, locator), Link(scope.application, scope_id, tag, None, requests.clock())
+        patient_at = directory_locator if institution == own else None
+        self._use(
+            lambda table: table.store(key, link, patient_at, lambda old: self._person_of(old) is not None)
+        )
+
+    def _unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
+        keys, requests = self._links_of(question, UNLINK, scope), self._requests
+        if not _policy(scope.application).may_unlink(
+            requests.state(), bytes(scope.id), question.asker, requests.clock()
+        ):
+            raise Refused("patients.still_enrolled")
+        self._use(lambda table: table.delete(keys))
+        with self._lock:
+            for key in keys:
+                self._nonces.pop(key, None)
+        return len(keys)
+
+    def _links_of(self, question: SignedLookup, method: str, scope: ScopeValue) -> list[bytes]:
+        """Verify a request that a person signed under their pseudonym, and return the keys of their links."""
+        person, scope_id = question.asker, bytes(scope.id)
+        is_theirs = _policy(scope.application).signs_for(
+            self._requests.state(), scope_id, person, question.key
+        )
+        self._requests.signed(
+            question, method, scope.payload(), None if is_theirs else "patients.bad_signature"
+        )
+        within = (scope.application, scope_id)
+        return self._use(lambda table: table.keys_where(lambda link: self._person_of(link) == person, within))
+
+    def _require_need(self, scope: ScopeValue, via: bytes, institution: bytes) -> None:
+        state, now_ms = self._requests.state(), self._requests.clock()
+        if not _policy(scope.application).may_find(state, bytes(scope.id), via, institution, now_ms):
+            raise Refused("patients.tag_not_needed", institution.hex())
+
+    def _person_of(self, link: Link) -> bytes | None:
+        return _policy(link.application).person_of(self._requests.state(), link.scope, link.tag)
+
+    def _key(self, scope: ScopeValue, locator: bytes) -> bytes:
+        return self._use(lambda table: table.row_key(scope.application, bytes(scope.id), locator))
+
+    def _nonce(self, key: bytes, now_ms: int) -> bytes:
+        """Return the random value for a key. The dictionary is in order of last use."""
+        with self._lock:
+            nonces = self._nonces
+            while nonces and (len(nonces) >= NONCES_MAX or next(iter(nonces.values()))[1] <= now_ms):
+                del nonces[next(iter(nonces))]
+            nonce, _ = nonces.pop(key, (random(NONCE_BYTES), 0))
+            nonces[key] = (nonce, now_ms + NONCE_KEPT_MS)
+        return nonce
+
+
+def _policy(application: str) -> TagPolicy:
+    found = plugins.tag_policy(application)
+    if found is None:
+        raise Refused("application.not_offered", f"enrolment tags of {application}")
+    return found
