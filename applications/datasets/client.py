@@ -23,7 +23,7 @@ from consilium.appkit import Waits, plugins
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
 from consilium.applications.datasets.contract.duo import Asked, Condition, RequestDecision
-from consilium.applications.datasets.errors import BAD_OFFER, WITHDRAWN
+from consilium.applications.datasets.errors import BAD_OFFER, BAD_POOL, WITHDRAWN
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.model.delivery import Row
@@ -68,6 +68,8 @@ JSON: Final[MediaType] = "application/json"
 PROGRAMME: Final = "Patients' share"
 VOUCHERS_MAX: Final = 200
 """The maximum number of vouchers in one transaction."""
+POOLED_MAX: Final = 16
+"""The maximum number of orders that are collected together. Their operations share a transaction with the vouchers."""
 VOUCHER_MS: Final = 366 * DAY_MS
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
@@ -457,15 +459,22 @@ async def dispute(session: Session, identifier: bytes) -> Committed:
 
 
 async def earn(
-    session: Session, identifier: bytes, *, keep: Callable[[Sequence[str]], None] = lambda codes: None
+    session: Session,
+    identifier: bytes,
+    *,
+    pooled_with: Sequence[bytes] = (),
+    keep: Callable[[Sequence[str]], None] = lambda codes: None,
 ) -> Earned:
-    """Collect payment for an order and issue the patients' share as vouchers that are not linked to any record.
+    """Collect payment for orders and issue the patients' share as equal vouchers.
 
     The buyer must have accepted every delivery or let the dispute period pass. Up to VOUCHERS_MAX patients are paid
-    in the same transaction.
+    in the same transaction. Anyone who sees a voucher can tell from the ledger which orders funded it, so pool
+    orders about different diseases.
 
     Args:
         identifier: The order's id.
+        pooled_with: Further orders to collect. The shares of all are divided equally among all their patients, so
+            that no voucher identifies its order.
         keep: Called with the voucher codes before they are submitted. If they are lost, the money is locked until
             the vouchers expire.
 
@@ -473,33 +482,35 @@ async def earn(
         The provider's part and each voucher's value in minor units, and the voucher codes.
 
     Raises:
-        Refused: `datasets.not_paid`, `datasets.unknown`, `datasets.not_possible`, and as `Session.submit`.
+        Refused: `datasets.not_paid`, `datasets.unknown`, `datasets.not_possible`, `datasets.bad_pool`, and as
+            `Session.submit`.
     """
-    known, body = await look_order(session, identifier), contract.Earn(identifier)
-    await _dry_run(session, "datasets.earn", body)
-    offer, fund = known.offer, known.offer.fund
-    acts: list[Act] = [partial(_send_operation, name="datasets.earn", body=body)]
-    for part in contract.parts_of(identifier, known.owner, offer):
-        programme = None if part.to == session.identity else part.to
-        acts.append(partial(_collect, subject=part.subject, programme=programme))
-    each = offer.share // known.people
-    if not each or fund is None or offer.currency is None:
+    ids = sorted({identifier, *pooled_with})
+    if len(ids) > POOLED_MAX:
+        raise BAD_POOL(f"there are {len(ids)} orders; the limit is {POOLED_MAX}")
+    known = {one: await look_order(session, one) for one in ids}
+    offers = [one.offer for one in known.values()]
+    if len(ids) > 1 and (
+        len({(one.currency, one.fund) for one in offers}) > 1 or not all(one.share for one in offers)
+    ):
+        raise BAD_POOL("the orders differ in currency, or one has no patients' share")
+    acts = [act for one, ordered in known.items() for act in await _collecting(session, one, ordered)]
+    share, people = sum(one.share for one in offers), sum(one.people for one in known.values())
+    own, each = sum(one.price for one in offers) - share, share // people
+    currency, fund = offers[0].currency, offers[0].fund
+    if not each or fund is None or currency is None:
         await as_one(session, *acts)
-        return Earned(offer.price - offer.share, 0, ())
+        return Earned(own, 0, ())
     until_ms = await session.tip_ms() + VOUCHER_MS
     until_ms -= until_ms % DAY_MS  # an exact expiry time would link vouchers of the same batch
     give = partial(
-        plugins.offered("vouchers"),
-        currency=offer.currency,
-        until_ms=until_ms,
-        programme=fund,
-        keep=keep,
+        plugins.offered("vouchers"), currency=currency, until_ms=until_ms, programme=fund, keep=keep
     )
-    amounts = [each] * known.people
+    amounts = [each] * people
     *_, codes = await as_one(session, *acts, partial(give, amounts=amounts[:VOUCHERS_MAX]))
     for start in range(VOUCHERS_MAX, len(amounts), VOUCHERS_MAX):
         codes = [*codes, *await give(session, amounts=amounts[start : start + VOUCHERS_MAX])]
-    return Earned(offer.price - offer.share, each, codes)
+    return Earned(own, each, codes)
 
 
 async def rate(session: Session, offered: bytes, stars: int) -> Committed:
@@ -550,6 +561,17 @@ def _state_with_escrow(
         about = pledge(currency, one.to, one.amount, one.fact, one.subject, one.until_ms)
         known[facts.FACTS.key(PLEDGED.code, session.identity, about)] = codec.encode(facts.Fact(one.until_ms))
     return known
+
+
+async def _collecting(session: Session, identifier: bytes, known: Ordered) -> list[Act]:
+    """Dry-run the end of an order, and return the steps that end it and collect its escrow."""
+    body = contract.Earn(identifier)
+    await _dry_run(session, "datasets.earn", body)
+    acts: list[Act] = [partial(_send_operation, name="datasets.earn", body=body)]
+    for part in contract.parts_of(identifier, known.owner, known.offer):
+        programme = None if part.to == session.identity else part.to
+        acts.append(partial(_collect, subject=part.subject, programme=programme))
+    return acts
 
 
 async def _collect(session: Session, subject: bytes, programme: bytes | None) -> None:

@@ -85,7 +85,7 @@ async def tell(stage: Stage) -> None:
     own, each = [await queries.written(hospital, currency, units) for units in (earned.own, earned.each)]
     teller.tell(
         f"The university has accepted the data, so the hospital receives {own}. The rest is paid as "
-        f"{len(earned.vouchers)} vouchers of {each}, which cannot be linked to individual patients:"
+        f"{len(earned.vouchers)} vouchers of {each}, which name the order but no patient:"
     )
     for code in earned.vouchers:
         teller.row(code)

@@ -29,6 +29,11 @@ BAD_PASSPORT: Final = Refusal(
     "Provide a GA4GH passport: either the broker's response with `ga4gh_passport_v1`, or the visas, one per "
     "line.",
 )
+BAD_POOL: Final = Refusal(
+    "datasets.bad_pool",
+    "These orders cannot be collected together.",
+    "Pool at most 16 orders that have the same currency and each include a patients' share.",
+)
 BAD_REQUEST: Final = Refusal(
     "datasets.bad_request",
     "The file does not state the intended use of the data in a form that can be checked against the terms.",
@@ -63,6 +68,7 @@ REFUSALS: Final = declared(
     BAD_OFFER,
     BAD_ONTOLOGY,
     BAD_PASSPORT,
+    BAD_POOL,
     BAD_REQUEST,
     NOT_MET,
     NOT_SEEN,

@@ -285,6 +285,7 @@ export default {
   "datasets.bad_ontology": ["The file does not contain a disease hierarchy.", "Provide the Mondo ontology in OBO format, or a table with the columns id, parent and label."],
   "datasets.bad_order": ["The request does not name its disease, or the order's expiry time does not match the offer's delivery period.", "Name the disease in a disease-specific request. `consilium datasets order` sets the expiry time for you."],
   "datasets.bad_passport": ["The file contains no GA4GH visas.", "Provide a GA4GH passport: either the broker's response with `ga4gh_passport_v1`, or the visas, one per line."],
+  "datasets.bad_pool": ["These orders cannot be collected together.", "Pool at most 16 orders that have the same currency and each include a patients' share."],
   "datasets.bad_request": ["The file does not state the intended use of the data in a form that can be checked against the terms.", "Set `purpose` to disease (with its code), health, ancestry, methods, other (any other research) or care. The data sharing README has an example."],
   "datasets.bad_terms": ["The terms are inconsistent, or the offer's expiry time is in the past or too far ahead.", "Correct the problem that the message names. An offer is valid for at most ten years."],
   "datasets.bad_word": ["The visa attestation was not issued for this buyer and offer by one of the offer's approved checkers.", "Request an attestation from one of the institutions that `consilium datasets show` lists."],

@@ -13,6 +13,7 @@ from consilium.appkit import (
     committed,
     example,
     group,
+    identifier,
     identity_id,
     institution,
     option,
@@ -169,11 +170,19 @@ async def earn(
             parser=free_path,
         ),
     ] = None,
+    pooled_with: Annotated[
+        list[bytes] | None,
+        option(
+            "--with ORDER",
+            "Another order to collect. All patients get equal vouchers, which do not identify their order. Repeatable.",
+            parser=identifier("an order's id"),
+        ),
+    ] = None,
 ) -> Answer:
     """Collect payment for an order once the buyer has accepted it or has not responded for three days.
 
-    The patients' share is paid as vouchers of equal value. Distribute them in any order: no voucher is linked to a
-    patient.
+    The patients' share is paid as vouchers of equal value. Distribute them in random order. The ledger shows which
+    orders funded a voucher, so use --with to collect orders about different diseases together.
     """
     offer = (await queries.order(session, order)).offer
     currency, kept = offer.currency, list[str]()
@@ -188,7 +197,7 @@ async def earn(
         if vouchers is not None:
             write_over(vouchers, "".join(f"{code}\n" for code in kept).encode(), SECRET_MODE)
 
-    done = await client.earn(session, order, keep=keep)
+    done = await client.earn(session, order, pooled_with=pooled_with or (), keep=keep)
     if currency is None:
         return Answer(
             {"order": order.hex(), "own": None, "vouchers": 0},
@@ -197,6 +206,8 @@ async def earn(
     own, each = [await queries.written(session, currency, units) for units in (done.own, done.each)]
     value = {"order": order.hex(), "own": own, "each": each, "vouchers": len(done.vouchers)}
     told = f"; {len(done.vouchers)} vouchers of {each} are in {vouchers}" if done.vouchers else ""
+    if done.vouchers and not set(pooled_with or ()) - {order}:
+        told += ". Tell the patients that whoever accepts a voucher can see this order and its disease on the ledger"
     return Answer(value, f"{own} for this institution{told}")
 
 
