@@ -25,7 +25,7 @@ def lookups(report: TagReport) -> Answer:
     silent = [one.institution.hex() for one in report.faults]
     value = {"linked": report.links > 0, "lookups": lines, "not_answering": silent}
     if not lines and not silent:
-        return Answer(value, "Nobody has looked you up." if report.links else NO_LINK)
+        return Answer(value, "No institution has looked you up." if report.links else NO_LINK)
     rows = [(when(one.time_ms), one.institution.hex(), one.asker.hex()) for one in report.lookups]
     rows += [("unknown", f"the log of {one} is unavailable", "") for one in silent]
     return Answer(

@@ -452,7 +452,7 @@ async def enrol(
     version = protocol or known.course.protocol or newest
     made, others = None, []
     if tag is not None:
-        # Look up nobody who cannot be enrolled anyway.
+        # Skip the lookups if the ledger would reject the enrolment anyway.
         await _dry_run(session, "enrol", participants.Enrol(participant, version, new_id() + new_id()))
         others = await national_identifiers.excluding(session, one.trial, known.trial)
         await national_identifiers.require_apart(session, others, tag, await session.tip_ms())

@@ -56,7 +56,7 @@ async def find(
     locator: bytes,
     time_ms: int,
 ) -> TagValue:
-    """Ask an institution for the tag that it stores under a locator, in order to enrol somebody in `via`."""
+    """Ask an institution for the tag that it stores under a locator, in order to enrol a person in `via`."""
     question = asker.question(institution, FIND, scope.payload(via, locator), time_ms)
     params = {"question": question, "scope": _json(scope), "via": via.hex(), "locator": locator.hex()}
     return await rpc.ask(FIND, params, TagValue)

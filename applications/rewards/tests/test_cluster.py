@@ -52,10 +52,10 @@ async def test_the_walk(tmp_path: Path) -> None:
         elsewhere = ("--institution", "town/node-1", "--node", "town/node-2")
         admitting = ("rewards", "admit", "Check-ups", "--number", "number", *elsewhere)
         await desk.refused("rewards.admitted_already", *admitting)
-        seen = await desk.run("rewards", "lookups", handed["code"], "--node", "town/node-3")
+        seen = await desk.run("rewards", "lookups", handed["member"], "--node", "town/node-3")
         assert [one["institution"] for one in seen["lookups"]] == [cluster.session(2).identity.hex()]
         await desk.refused(
-            "patients.still_enrolled", "rewards", "unlink", handed["code"], "--node", "town/node-3"
+            "patients.still_enrolled", "rewards", "unlink", handed["member"], "--node", "town/node-3"
         )
     async with LocalCluster(4, tmp_path / "stage") as cluster:
         shown = Console(file=StringIO(), width=80)

@@ -1,7 +1,7 @@
 """Enrolment tags, with which the ledger rejects a second enrolment of one person in a trial or programme.
 
 Any member can evaluate the OPRF for any use, because the key members see only a blinded point. Its output therefore
-never goes on the ledger. It only locates a random tag in the database of the institution that enrolled the person.
+is never published. It only locates a random tag in the database of the institution that enrolled the person.
 That institution checks who asks, logs the lookup for the person, and can delete the link (docs/adr/0115).
 """
 
