@@ -174,5 +174,5 @@ class EnrolmentTagService:
 def _policy(application: str) -> TagPolicy:
     found = plugins.tag_policy(application)
     if found is None:
-        raise Refused("application.not_offered", f"enrolment tags of {application}")
+        raise Refused("patients.tag_not_needed", f"the application {application} has no enrolment tags")
     return found
