@@ -12,13 +12,13 @@ from consilium.client.rpc.patients import Asker, LineValue
 from consilium.client.rpc.values import Hex16, Hex32
 from consilium.ledger import codec
 
-FIND: Final = "patients.find_tag"
-STORE: Final = "patients.store_tag"
-LOOKUPS: Final = "patients.tag_lookups"
-UNLINK: Final = "patients.unlink_tag"
+FIND: Final = "tags.find"
+STORE: Final = "tags.store"
+LOOKUPS: Final = "tags.lookups"
+UNLINK: Final = "tags.unlink"
 METHODS: Final = (FIND, STORE, LOOKUPS, UNLINK)
 
-PersonMethod = Literal["patients.tag_lookups", "patients.unlink_tag"]
+PersonMethod = Literal["tags.lookups", "tags.unlink"]
 
 
 class ScopeValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -34,7 +34,7 @@ class ScopeValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TagValue(msgspec.Struct, frozen=True):
-    """The result of `patients.find_tag`: the stored tag, if any, and the node's random contribution to a new one."""
+    """The result of `tags.find`: the stored tag, if any, and the node's random contribution to a new one."""
 
     tag: Hex32 | None
     nonce: Hex32

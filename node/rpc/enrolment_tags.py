@@ -14,21 +14,21 @@ from consilium.node.rpc.patients import line_values, signed_lookup
 
 
 class ScopeParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The parameters of `patients.tag_lookups` and `patients.unlink_tag`."""
+    """The parameters of `tags.lookups` and `tags.unlink`."""
 
     question: QuestionValue
     scope: values.ScopeValue
 
 
 class FindTagParams(ScopeParams, frozen=True):
-    """The parameters of `patients.find_tag`."""
+    """The parameters of `tags.find`."""
 
     via: Hex16
     locator: Hex32
 
 
 class StoreTagParams(ScopeParams, frozen=True):
-    """The parameters of `patients.store_tag`."""
+    """The parameters of `tags.store`."""
 
     locator: Hex32
     tag: Hex32
