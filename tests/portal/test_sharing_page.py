@@ -10,6 +10,7 @@ import pytest
 from playwright.async_api import Route
 
 from consilium import sdk
+from consilium.client import Disclosure, log_disclosure
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.consent import emergency, representation
 from consilium.client.operations.records import records
@@ -53,6 +54,8 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     staff_address_book(consilium_cluster.nodes[0].path).call(lee.identity, "Dr. Lee")
     (own, *_) = await sdk.history.records_of(consilium_cluster.clients[0], ada.identity)
     await sdk.own_records.read_own(consilium_cluster.session(0, lee), "TREAT", ada.identity, [own.record])
+    claim = Disclosure("claims", b"claim", consilium_cluster.institution(3).identity, "HPAYMT")
+    await log_disclosure(consilium_cluster.session(2), claim, [ada.identity])
 
     async def told() -> int:
         await visitor.turn_to("wallet")
@@ -65,6 +68,8 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     await page.get_by_text("Dr. Lee, node-0 read 1 record for treatment.").wait_for()
     await page.get_by_role("button", name="Dr. Lee, node-0").click()
     await page.get_by_text(", as node-0 calls them").wait_for()
+    await page.get_by_text("Shared with insurers, pharmacies, researchers and others (1)").click()
+    await page.get_by_text("node-2 shared data about you with node-3 for bills and insurance.").wait_for()
     await visitor.look("access")
 
     await visitor.turn_to("sharing")

@@ -19,6 +19,18 @@ const PAGES_MAX = 256;
 const PAGE_BYTES_MAX = 16 * 1024 * 1024;
 const PAGE_ITEMS_MAX = 65_535;
 
+/** The session that asks, and the function that receives each member's error. */
+type Asker = Pick<Draft, "session" | "omit">;
+
+/** A disclosure that `institution` reports. `logged_ms` is null if it is not in that institution's signed log. */
+export interface Disclosed {
+  institution: string;
+  disclosure: { application: string; reference: string; recipient: string; purpose: string };
+  logged_ms: number | null;
+  committed_ms: number | null;
+  proof: string;
+}
+
 interface Member {
   institution: string;
   node: { call(method: string, params: object): Promise<{ sealed: string; more: boolean }> };
@@ -31,10 +43,10 @@ export const applicationData = (draft: Draft): Promise<string[]> =>
   collect(draft, "applications", async (member) => (await fetchItems(draft.session, member, "data")).map((raw) => itemOf(raw, member.institution)));
 
 /** Returns the verified entries of every member's log of disclosures. */
-export const disclosures = (draft: Draft): Promise<object[]> =>
+export const disclosures = (draft: Asker): Promise<Disclosed[]> =>
   collect(draft, "disclosures", async (member) => verifyLog(draft.session, member.institution, await fetchItems(draft.session, member, "disclosures")));
 
-async function collect<T>(draft: Draft, part: "applications" | "disclosures", ask: (member: Member) => Promise<T[]>): Promise<T[]> {
+async function collect<T>(draft: Asker, part: "applications" | "disclosures", ask: (member: Member) => Promise<T[]>): Promise<T[]> {
   const { clock, validators } = await draft.session.rpc.call("node.status");
   const aheadMs = (clock?.time_ms ?? Date.now()) - Date.now();
   const nodes = await nodesOf(draft.session, new Set<string>(validators.map((one: { institution: string }) => one.institution)));
@@ -71,8 +83,8 @@ function itemOf(raw: Uint8Array, institution: string): string {
   return text;
 }
 
-async function verifyLog(session: Session, institution: string, items: Uint8Array[]): Promise<object[]> {
-  const found: object[] = [];
+async function verifyLog(session: Session, institution: string, items: Uint8Array[]): Promise<Disclosed[]> {
+  const found: Disclosed[] = [];
   let number = 0;
   for (const raw of items) {
     const proved = decode("ProvedDisclosure", raw);

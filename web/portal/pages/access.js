@@ -11,6 +11,7 @@ import { nameOf } from "../parts/names.js";
 import { Page } from "../parts/page.js";
 import { purposeText } from "../parts/purposes.js";
 import { name, sentence } from "../parts/sentence.js";
+import { disclosuresView, loadDisclosures } from "./access-disclosures.ts";
 import { accesses, ownAccesses } from "./access-lines.js";
 import { classesBy } from "./sharing-facts.js";
 import { whatText } from "./sharing-words.js";
@@ -30,7 +31,9 @@ class AccessPage extends Page {
   async load() {
     const { session, patient } = this;
     const isOwn = patient === session.identity;
-    const [log, classes, own] = await Promise.all([accessLog(session, patient), classesBy(session, patient), isOwn ? ownReadings(session) : []]);
+    const [log, classes, own, disclosed] = await Promise.all([accessLog(session, patient), classesBy(session, patient),
+      isOwn ? ownReadings(session) : [], isOwn ? loadDisclosures(session) : null]);
+    this.disclosed = disclosed;
     this.log = log;
     this.facts = { classes, isOwn };
     this.lines = accesses(log.lines);
@@ -48,6 +51,7 @@ class AccessPage extends Page {
     const lines = this.lines.filter((one) => one.kind !== "hidden" && (this.withMine || one.who !== this.session.identity));
     return html`
       ${this.own.map((one) => this.#ofOwn(one))}
+      ${this.disclosed ? disclosuresView(this.session, this.disclosed) : nothing}
       ${verified(this.log.timeMs)}
       ${hidden ? html`<p class="soft">${t("access.hidden", { count: hidden })}</p>` : nothing}
       ${mine.length ? html`<label class="check"><input type="checkbox" .checked=${this.withMine} @change=${() => (this.withMine = !this.withMine)}>
