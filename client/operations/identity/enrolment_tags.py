@@ -143,7 +143,11 @@ async def unlink(
 ) -> int:
     """Destroy the links from a person's national identifier to their tag, and return their number. It is idempotent.
 
-    The arguments are those of `lookups`.
+    Args:
+        scope: The trial or programme.
+        person: The person's pseudonym in the scope.
+        signing: That pseudonym's key.
+        members: Institutions to contact directly. The others are reached through the session's node.
 
     Raises:
         Refused: `patients.still_enrolled`, or the error of an institution that does not respond.
