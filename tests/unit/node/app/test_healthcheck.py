@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -23,5 +24,11 @@ async def test_a_node_that_answers_is_alive_though_it_is_not_healthy(
         section["tls_certificate"], section["tls_key"] = self_signed(tmp_path)
     async with served(FakeNode(is_healthy=False), **section) as running:
         assert await asyncio.to_thread(healthcheck.is_alive, running.server.port)
-        port = running.server.port
-    assert not await asyncio.to_thread(healthcheck.is_alive, port)
+
+
+def test_a_port_without_a_listener_is_not_alive() -> None:
+    # The socket holds the port for both address families, so that no other test's node can answer on it.
+    with socket.socket(socket.AF_INET6) as held:
+        held.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        held.bind(("::", 0))
+        assert not healthcheck.is_alive(held.getsockname()[1])
