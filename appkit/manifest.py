@@ -49,6 +49,8 @@ class Application:
         privacy: The module whose `PRIVACY` holds the hooks that erase, export and account for personal data.
         hooks: The module with the functions that other applications may call (`appkit.hooks`).
         staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
+        converter: The module whose `convert(path)` returns what the application reads from a file, as JSON values, or
+            None if the file is in none of its formats. `consilium convert` calls it.
         portal: The folder with the application's portal pages.
         demo: The module that `consilium demo <name>` runs.
     """
@@ -63,6 +65,7 @@ class Application:
     privacy: str | None = None
     hooks: str | None = None
     staff_actions: str | None = None
+    converter: str | None = None
     portal: str | None = None
     demo: str | None = None
 
@@ -86,6 +89,7 @@ class Application:
             self.privacy,
             self.hooks,
             self.staff_actions,
+            self.converter,
             self.demo,
             *(store.schema for store in self.stores),
         )

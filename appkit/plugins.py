@@ -7,8 +7,9 @@ an application that it needs cannot be loaded.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import cache
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from consilium.appkit.discovery import Plugin, discover
@@ -188,4 +189,13 @@ def staff_actions() -> StaffActionsByApplication:
         name: plugin.attribute(plugin.manifest.staff_actions, "ACTS")
         for name, plugin in installed().items()
         if plugin.manifest.staff_actions
+    }
+
+
+def converters() -> dict[str, Callable[[Path], Any]]:
+    """Return the function with which each application shows what it reads from a file."""
+    return {
+        name: plugin.attribute(plugin.manifest.converter, "convert")
+        for name, plugin in installed().items()
+        if plugin.manifest.converter
     }

@@ -10,7 +10,17 @@ from consilium.formats import errors  # noqa: F401 (declares the package's error
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.formats import csv_reader, csv_writer, dates, money, secret_codes, text_files, typed_dates
+    from consilium.formats import (
+        csv_reader,
+        csv_writer,
+        dates,
+        money,
+        recognition,
+        secret_codes,
+        strict,
+        text_files,
+        typed_dates,
+    )
     from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
     from consilium.formats.dates import day_of
     from consilium.formats.fhir import builders, elements, values
@@ -31,6 +41,7 @@ if TYPE_CHECKING:
     from consilium.formats.fhir.dosage import dosage_text
     from consilium.formats.fhir.elements import YEARS, Member, bounded, in_a_line
     from consilium.formats.fhir.primitives import REASON
+    from consilium.formats.fhir.strict import read_resource
     from consilium.formats.fhir.strict_json import read_json
     from consilium.formats.fhir.values import codings, parts
     from consilium.formats.fhir.xml import parse as parse_xml, parser_for as xml_parser_for, xml_of
@@ -46,6 +57,7 @@ if TYPE_CHECKING:
     )
     from consilium.runtime.edited_files import read_edited
     from consilium.runtime.encodings import as_utf8
+    from consilium.runtime.local_zone import local_zone
 else:
     __getattr__ = lazy_exports(__name__)
 
@@ -94,6 +106,7 @@ __all__ = [
     "in_a_line",
     "is_denied",
     "lean",
+    "local_zone",
     "minor_units",
     "money",
     "name_likeness",
@@ -102,9 +115,12 @@ __all__ = [
     "parts",
     "read_edited",
     "read_json",
+    "read_resource",
+    "recognition",
     "reference",
     "refuse_repeated",
     "secret_codes",
+    "strict",
     "text_files",
     "typed_dates",
     "values",
@@ -128,6 +144,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "dates": ("EPOCH", "day_of", "format_instant", "parse", "parse_datetime", "parse_day", "to_ms"),
     "elements": ("bounded",),
     "money": ("currency_code", "digits_of", "minor_units", "with_currency", "written"),
+    "recognition": ("HEAD_BYTES", "recognise", "refuse_other_formats"),
     "secret_codes": (
         "CODE_TEXT_CHARS_MAX",
         "COVERAGE",
@@ -140,6 +157,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "read_slip",
         "write",
     ),
+    "strict": ("collect", "note", "reading", "report_unread", "skipped", "track", "unread", "use", "zone"),
     "text_files": ("decode", "decode_lines", "read_json"),
     "typed_dates": (
         "THIS_CENTURY",

@@ -26,6 +26,10 @@ AREAS: Final = {
             "The file is not encoded in UTF-8, which FHIR requires, or in UTF-16.",
             "Save or convert the file as UTF-8.",
         ),
+        "bundle.other_format": CatalogueEntry(
+            "The file is in a recognised format that this command does not read. The message names the format.",
+            "Export the data in the format that the message suggests.",
+        ),
         "bundle.oversized": CatalogueEntry(
             "The file, a resource, or the number of entries or values exceeds its limit.",
             "Split the patient's records into several bundles; the message names the limit.",

@@ -54,10 +54,6 @@ AREAS: Final = {
             "Bundle.",
             "Export the current chart as a transaction, searchset, document, collection or batch Bundle.",
         ),
-        "bundle.other_format": CatalogueEntry(
-            "The file is in a recognised format that cannot be imported. The message names the format.",
-            "Export the chart as FHIR R4, or in the format that the message suggests.",
-        ),
         "bundle.other_release": CatalogueEntry(
             "The file uses a FHIR release other than R4 and could be misread.",
             "Export it as FHIR R4 (4.0.1). Most systems have a URL or setting for each release.",

@@ -25,7 +25,7 @@ import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
@@ -156,7 +156,7 @@ async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs)
     during the write.
     """
     loop = asyncio.get_running_loop()
-    running = loop.run_in_executor(_durable, partial(work, *args, **kwargs))
+    running = loop.run_in_executor(_durable, copy_context().run, partial(work, *args, **kwargs))
     try:
         return await asyncio.shield(running)
     except asyncio.CancelledError:

@@ -17,6 +17,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.people.teams import TEAMS
+from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 
@@ -48,9 +49,14 @@ FindNode = Callable[[str], Node]
 
 
 def find_node(context: typer.Context, text: str) -> Node:
-    """Resolve the value of `--node` with the `FindNode` in the command's context."""
+    """Resolve the value of `--node` with the `FindNode` in the command's context.
+
+    If the node has a `time_zone`, readers use it for times without a zone.
+    """
     find: FindNode = context.obj
-    return find(text)
+    node = find(text)
+    strict.use_institution_zone(getattr(node, "time_zone", None))
+    return node
 
 
 def folder_of(node: Node) -> Path | None:

@@ -27,6 +27,7 @@ from consilium.appkit.cli import naming
 from consilium.appkit.cli.help_pages import example as example, folded
 from consilium.appkit.cli.tables import FittedTable
 from consilium.appkit.cli.timestamps import format_timestamps
+from consilium.formats import strict
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import InvariantBroken, Refused, StoreFailed, sole_error
 from consilium.runtime import disk_errors
@@ -134,7 +135,7 @@ class Report:
         """Print the command's result: `value` with `--json`, and otherwise whatever `show` prints."""
         self._standing = None
         if self.as_json:
-            self._say(value)
+            self._say(with_notes(value))
         else:
             show(self.console)
         while self._when_told:
@@ -218,7 +219,8 @@ def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
     try:
         if not is_look_up:
             naming.current().require_meant(report.note)
-        yield report
+        with strict.collect(report.note):
+            yield report
     except Refused as refusal:
         report.error(refusal.code, refusal.detail)
         raise typer.Exit(exit_status(refusal.code)) from None
@@ -304,6 +306,15 @@ def plural(count: int, noun: str) -> str:
 def one_line(text: str) -> str:
     """Put untrusted text on one line, and drop the characters that would control the terminal."""
     return " ".join("".join(one if one.isprintable() else " " for one in text).split())
+
+
+def with_notes(value: Any) -> Any:
+    """Add the readers' notes to a JSON object as `reading_notes`. For another value, print them on standard error."""
+    lines = strict.notes_so_far()
+    if lines and isinstance(value, dict):
+        return {**value, "reading_notes": lines}
+    sys.stderr.writelines(f"{line}\n" for line in lines)
+    return value
 
 
 def write_value(value: Any) -> None:

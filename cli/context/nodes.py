@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 from consilium.appkit.cli.inputs import passphrase
 from consilium.client import wallet as wallets
@@ -22,6 +23,7 @@ from consilium.config import wallet_passphrase as sources
 from consilium.config.addresses import own_tls, rpc_url
 from consilium.config.layout import node_config as node_config, wallet_path
 from consilium.config.loader import Config
+from consilium.config.sections import time_zone_of
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis import ceremony
@@ -46,6 +48,11 @@ class Target:
     def folder(self) -> Path | None:
         """The node's folder, or None if only an address was given."""
         return None if self.config is None else self.config.folder
+
+    @property
+    def time_zone(self) -> ZoneInfo | None:
+        """The institution's time zone, or None if it is not set or only an address was given."""
+        return None if self.config is None else time_zone_of(self.config.node.time_zone)
 
     @property
     def tls(self) -> ssl.SSLContext | None:

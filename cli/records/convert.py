@@ -9,14 +9,17 @@ from typing import Annotated, Final
 import typer
 
 from consilium.appkit.cli import options
-from consilium.appkit.cli.output import ExitStatus, Report, example
+from consilium.appkit.cli.output import ExitStatus, Report, example, with_notes, write_value
 from consilium.appkit.cli.parameters import argument, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config
+from consilium.config.sections import time_zone_of
+from consilium.formats import strict
 
 EPILOG: Final = example(
     "consilium convert summary.xml > summary.json",
     "consilium convert results.hl7 --node demo/node-0",
+    "consilium convert export.csv --for devices",
 )
 
 
@@ -24,7 +27,11 @@ EPILOG: Final = example(
 def convert(
     report: Report,
     file: Annotated[
-        Path, argument("FILE", "A file or folder of FHIR R4, C-CDA or HL7 v2, optionally compressed.")
+        Path,
+        argument(
+            "FILE",
+            "A file or folder of FHIR R4, C-CDA or HL7 v2, optionally compressed, or a file of an application.",
+        ),
     ],
     node: Annotated[
         Path | None,
@@ -33,17 +40,31 @@ def convert(
             "The folder of a node whose time zone and sender profiles apply. It need not be running.",
         ),
     ] = None,
+    application: Annotated[
+        str | None,
+        typer.Option(
+            "--for",
+            metavar="APPLICATION",
+            help="The application whose reader to use, or `chart`.",
+            show_default="chosen by the file's content",
+        ),
+    ] = None,
 ) -> None:
-    """Print the FHIR Bundle that an import would record, without importing anything.
+    """Print what would be read from a file, without importing anything.
 
-    The Bundle's last entry is an OperationOutcome. It lists each segment, field or entry that was not converted, with
-    its value. Exit status 2 means that the file has errors, which it also lists.
+    For a chart, it prints a FHIR Bundle whose last entry is an OperationOutcome. That lists each segment, field or
+    entry that was not converted, with its value. For a prescription, claim, device export or other file of an
+    application, it prints what the application reads. Exit status 2 means that the file has errors.
     """
     # The FHIR definitions load slowly, so import them only here.
-    from consilium.cli.records import import_report
+    from consilium.cli.records import application_files, import_report
     from consilium.ingest.preview import bundle_json
 
     config = None if node is None else node_config(node)
+    strict.use_institution_zone(None if config is None else time_zone_of(config.node.time_zone))
+    if (value := application_files.read_as(file, application)) is not None:
+        write_value(with_notes(value))
+        return
     with import_report.read(report, [file], {}, config, is_preview=True) as read:
         sys.stdout.buffer.writelines(bundle_json(read))
         sys.stdout.buffer.flush()

@@ -83,7 +83,7 @@ export default {
   "bundle.not_transaction": ["This Bundle type, such as history, does not hold a chart, or the caller required a transaction Bundle.", "Export the current chart as a transaction, searchset, document, collection or batch Bundle."],
   "bundle.not_utf8": ["The file is not encoded in UTF-8, which FHIR requires, or in UTF-16.", "Save or convert the file as UTF-8."],
   "bundle.not_xml": ["The file is not valid FHIR XML.", "Check that the export finished, and that the file was not edited by hand since."],
-  "bundle.other_format": ["The file is in a recognised format that cannot be imported. The message names the format.", "Export the chart as FHIR R4, or in the format that the message suggests."],
+  "bundle.other_format": ["The file is in a recognised format that this command does not read. The message names the format.", "Export the data in the format that the message suggests."],
   "bundle.other_release": ["The file uses a FHIR release other than R4 and could be misread.", "Export it as FHIR R4 (4.0.1). Most systems have a URL or setting for each release."],
   "bundle.oversized": ["The file, a resource, or the number of entries or values exceeds its limit.", "Split the patient's records into several bundles; the message names the limit."],
   "bundle.person_differs": ["The medical record number belongs to a known patient, but the birth date, sex or name does not match.", "Check the chart, then import the file separately. Use `--confirm-person REASON` if it is the same person, and otherwise `--patient ID` or `--patient new`."],

@@ -1,0 +1,216 @@
+"""The strict reading rule: a reader uses each field, knows that it is harmless, or reports it.
+
+    with strict.reading(row, "readings.csv", harmless=("Serial Number",)) as tracked:
+        value = tracked["Glucose"]
+
+A field counts as used if the reader looked it up, so a field that no programmer thought of is reported too. Notes go
+to the innermost `collect` block, which every command opens, and otherwise to the log. They name fields, never values.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from datetime import tzinfo
+from fnmatch import translate
+from functools import lru_cache
+from typing import Any, Final
+
+from consilium.runtime.local_zone import local_zone
+
+NOTES_MAX: Final = 200
+NOTE_CHARS_MAX: Final = 300
+MORE_NOTES: Final = f"There are more notes than the {NOTES_MAX} shown."
+
+_POSITION: Final = re.compile(r"\[[0-9]+\]")
+
+
+# --- notes ----------------------------------------------------------------------------------------------------------
+
+
+@dataclass(slots=True)
+class Notes:
+    """The distinct notes of one command, and the institution's time zone if it is known."""
+
+    show: Callable[[str], None]
+    institution_zone: tzinfo | None = None
+    lines: list[str] = field(default_factory=list)
+
+
+_NOTES: Final[ContextVar[Notes | None]] = ContextVar("reading_notes", default=None)
+
+
+@contextmanager
+def collect(
+    show: Callable[[str], None] = lambda line: None, institution_zone: tzinfo | None = None
+) -> Iterator[Notes]:
+    """Collect the notes of all readers in the block, and call `show` once with each."""
+    notes = Notes(show, institution_zone)
+    token = _NOTES.set(notes)
+    try:
+        yield notes
+    finally:
+        _NOTES.reset(token)
+
+
+def note(text: str) -> None:
+    """Tell the user how a file was read. A note that was already made is not repeated."""
+    line = text[:NOTE_CHARS_MAX]
+    if not line.isprintable():
+        line = "".join(one if one.isprintable() else " " for one in line)
+    notes = _NOTES.get()
+    if notes is None:
+        _log_once(line)
+    elif line not in notes.lines and len(notes.lines) <= NOTES_MAX:
+        notes.lines.append(line if len(notes.lines) < NOTES_MAX else MORE_NOTES)
+        notes.show(notes.lines[-1])
+
+
+def notes_so_far() -> list[str]:
+    """Return the notes of the innermost `collect` block."""
+    return [] if (notes := _NOTES.get()) is None else list(notes.lines)
+
+
+def skipped(path: str) -> None:
+    """Report a field that the reader did not use. All items of a list share one note."""
+    note(f"Not read: {_POSITION.sub('[]', path)}")
+
+
+@lru_cache(maxsize=NOTES_MAX)
+def _log_once(line: str) -> None:
+    logging.getLogger(__name__).warning("%s", line)
+
+
+# --- time zones -----------------------------------------------------------------------------------------------------
+
+
+def use_institution_zone(configured: tzinfo | None) -> None:
+    """Set the institution's time zone for the rest of the `collect` block."""
+    if (notes := _NOTES.get()) is not None:
+        notes.institution_zone = configured
+
+
+def institution_zone() -> tzinfo | None:
+    """Return the institution's time zone, or None if it is not set."""
+    return None if (notes := _NOTES.get()) is None else notes.institution_zone
+
+
+def zone(device_zone: tzinfo | None = None) -> tzinfo:
+    """Return the zone for a time that has none, and note which it is. Call it only if there is such a time.
+
+    The device's zone comes first, then the institution's (`node.time_zone`), then the computer's.
+    """
+    if device_zone is not None:
+        found, source = device_zone, "the device's zone"
+    elif (configured := institution_zone()) is not None:
+        found, source = configured, "the institution's zone"
+    else:
+        found, source = local_zone(), "this computer's zone, because node.time_zone is not set"
+    note(f"Times without a zone were read in {found}, {source}.")
+    return found
+
+
+# --- fields ---------------------------------------------------------------------------------------------------------
+
+
+class Tracked(dict[str, Any]):
+    """An object that remembers which of its keys were looked up. Testing for a key does not count."""
+
+    __slots__ = ("used",)
+
+    def __init__(self, *fields: Any) -> None:
+        super().__init__(*fields)
+        self.used: set[str] = set()
+
+    def __getitem__(self, key: str) -> Any:
+        self.used.add(key)
+        return super().__getitem__(key)
+
+    def get(self, key: str, default: Any = None) -> Any:
+        """Return a value, and mark its key as used."""
+        self.used.add(key)
+        return super().get(key, default)
+
+    def items(self) -> Any:
+        """Return all items, and mark all keys as used."""
+        self.used.update(self)
+        return super().items()
+
+    def values(self) -> Any:
+        """Return all values, and mark all keys as used."""
+        self.used.update(self)
+        return super().values()
+
+
+def track(value: Any) -> Any:
+    """Return a copy of parsed JSON, or of a row of a table, in which every object is `Tracked`."""
+    if isinstance(value, dict):
+        return Tracked((key, track(one)) for key, one in dict.items(value))
+    return [track(one) for one in value] if isinstance(value, list) else value
+
+
+def use(value: Any) -> Any:
+    """Mark a tracked value and everything in it as used, and return it. Call it if the value is stored whole."""
+    if isinstance(value, dict | list):
+        for one in value.values() if isinstance(value, dict) else value:
+            use(one)
+    return value
+
+
+def unread(tracked: Any, harmless: Collection[str] = ()) -> list[str]:
+    """Return the paths of the outermost fields that have a value, were not looked up, and are not harmless.
+
+    `harmless` holds paths without list positions, such as `note` or `item.sequence`, in which `*` matches any text. A
+    path covers everything inside it.
+    """
+    return list(_unread(tracked, "", _matcher(tuple(harmless))))
+
+
+def report_unread(tracked: Any, name: str, harmless: Collection[str] = ()) -> None:
+    """Report each field that `unread` returns, as a part of `name`."""
+    for path in unread(tracked, harmless):
+        skipped(f"{name}.{path}" if name else path)
+
+
+@contextmanager
+def reading(value: Any, name: str, harmless: Collection[str] = ()) -> Iterator[Any]:
+    """Yield a tracked copy of `value`. If the block succeeds, report the fields that it did not read."""
+    tracked = track(value)
+    yield tracked
+    report_unread(tracked, name, harmless)
+
+
+@lru_cache(maxsize=256)
+def _matcher(patterns: tuple[str, ...]) -> Callable[[str], object]:
+    return re.compile("|".join(translate(one.replace("[", "[[]")) for one in patterns) or "(?!)").match
+
+
+def _unread(value: Any, path: str, is_harmless: Callable[[str], object]) -> Iterator[str]:
+    if isinstance(value, list):
+        for position, one in enumerate(value):
+            yield from _unread(one, f"{path}[{position}]", is_harmless)
+    elif isinstance(value, Tracked):
+        for key, one in dict.items(value):
+            here = f"{path}.{key}" if path else str(key)
+            if is_harmless(_POSITION.sub("", here)):
+                continue
+            if key in value.used:
+                yield from _unread(one, here, is_harmless)
+            elif _matters(one, _POSITION.sub("", here), is_harmless):
+                yield here
+
+
+def _matters(value: Any, path: str, is_harmless: Callable[[str], object]) -> bool:
+    """Return whether a value contains anything but blank and harmless fields."""
+    if isinstance(value, list):
+        return any(_matters(one, path, is_harmless) for one in value)
+    if isinstance(value, dict):
+        return any(
+            not is_harmless(f"{path}.{key}") and _matters(one, f"{path}.{key}", is_harmless)
+            for key, one in dict.items(value)
+        )
+    return value is not None and not (isinstance(value, str) and not value.strip())

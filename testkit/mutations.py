@@ -1,0 +1,85 @@
+"""Test a reader against the strict reading rule: change each field of a valid file, and see what notices."""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from typing import Any, Final
+
+from consilium.formats import strict
+from consilium.ledger.errors import Refused
+
+_DATE: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
+_DIGIT: Final = re.compile(r"[0-9]")
+
+Steps = tuple[str | int, ...]
+
+
+def ignored_fields(document: Any, read: Callable[[Any], object]) -> set[str]:
+    """Return the fields whose change neither changes the result, nor is refused, nor is reported as not read.
+
+    A test compares the set with the fields that it knows to be harmless.
+
+    Args:
+        document: A valid file as JSON values. For a table, pass a list with one dictionary per row.
+        read: Serialises a document, reads it, and returns a result that can be compared with `==`.
+
+    Returns:
+        Paths without list positions, such as `item.sequence`.
+    """
+    with strict.collect() as notes:
+        original = read(copy.deepcopy(document))
+    ignored = set()
+    for steps in _leaves(document, ()):
+        changed = parent = copy.deepcopy(document)
+        for step in steps[:-1]:
+            parent = parent[step]
+        parent[steps[-1]] = _other(parent[steps[-1]])
+        try:
+            with strict.collect() as changed_notes:
+                is_noticed = read(changed) != original or changed_notes.lines != notes.lines
+        except Refused:
+            continue
+        keys = [step for step in steps if isinstance(step, str)]
+        if not is_noticed and not _is_reported(keys, notes.lines):
+            ignored.add(".".join(keys))
+    return ignored
+
+
+def _is_reported(keys: list[str], lines: list[str]) -> bool:
+    """Return whether a note names the field, or an element that contains it, below some resource or file name."""
+    parts = {".".join(keys[start:end]) for end in range(1, len(keys) + 1) for start in range(end)}
+    for line in lines:
+        if line.startswith("Not read: "):
+            path = line.removeprefix("Not read: ").replace("[]", "")
+            if (
+                path in parts
+                or path.partition(".")[2] in parts
+                or path.endswith((f" {keys[-1]}", f"/{keys[-1]}"))
+            ):
+                return True
+    return False
+
+
+def _leaves(value: Any, steps: Steps) -> Iterator[Steps]:
+    if isinstance(value, dict | list):
+        for step, one in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _leaves(one, (*steps, step))
+    elif value is not None and value != "":
+        yield steps
+
+
+def _other(value: Any) -> Any:
+    """Return another value of the same form, so that the reader is unlikely to refuse it for its form alone."""
+    if isinstance(value, bool):
+        return not value
+    if isinstance(value, int | float | Decimal):
+        return value + 1
+    if _DATE.match(value):
+        return f"{value[:8]}{int(value[8:10]) - 1 or 2:02}{value[10:]}"
+    if "://" not in value and (digits := list(_DIGIT.finditer(value))):
+        at = digits[-1].start()
+        return f"{value[:at]}{(int(value[at]) + 1) % 10}{value[at + 1 :]}"
+    return f"{value}x"
