@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from consilium.client.operations.identity.patients import Member
     from consilium.client.operations.network import credentials, documents as published_documents
     from consilium.client.operations.network.history import events_of, in_parts
-    from consilium.client.operations.network.rules import shared_version
+    from consilium.client.operations.network.rules import contract_version, shared_version
     from consilium.client.operations.records import corrections, records
     from consilium.client.operations.records.records import Payload, general_compartment, import_records
     from consilium.client.operations.records.writing import lacks_reason
@@ -114,6 +114,7 @@ __all__ = [
     "charts",
     "check_of",
     "consent",
+    "contract_version",
     "corrections",
     "credentials",
     "decode_json",

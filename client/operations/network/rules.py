@@ -52,6 +52,21 @@ async def shared_version(session: Session) -> int:
     return await CertifiedState(session.rpc).judge(lambda state: rules.shared_version(state, time_ms))
 
 
+async def contract_version(session: Session, name: str, time_ms: int | None = None) -> int:
+    """Return the version of an application's contract that the network runs.
+
+    Args:
+        name: The application's name.
+        time_ms: A block time, in milliseconds since 1970. The default is the time of the newest block.
+
+    Returns:
+        The version in force at that time, or 0 if none was. The ledger may no longer list a superseded version.
+    """
+    at_ms = await session.tip_ms() if time_ms is None else time_ms
+    in_force = await CertifiedState(session.rpc).judge(lambda state: rules.in_force(state, at_ms))
+    return next((one.version for one in in_force if one.name == name), 0)
+
+
 async def overview(rpc: RpcClient) -> Overview:
     """Return the active contract versions and the scheduled and recently lapsed upgrades.
 
