@@ -14,6 +14,7 @@ operation, such as this month's rent. `however_late` returns the old result inst
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -106,11 +107,12 @@ class Retyped:
                 `cli.done_before` if the operation committed more than RETYPED_MS ago.
         """
         digest = hashlib.sha256(typed.encode()).hexdigest()[:32]
+        since_s = began_s()  # Read it once: outside a command, it is the current time.
         store: _EntryFile | _DatabaseEntry
         if self._store is None:
-            store = _EntryFile(self.folder / f"{digest}{SENT}", self._when_told)
+            store = _EntryFile(self.folder / f"{digest}{SENT}", self._when_told, since_s)
         else:
-            store = _DatabaseEntry(self._store, digest, self._when_told)
+            store = _DatabaseEntry(self._store, digest, self._when_told, since_s)
         outbox = Outbox[Kept](session, store)
         kept = await store.load()
         while True:
@@ -137,6 +139,7 @@ class _EntryFile:
 
     path: Path
     when_told: Callable[[Callable[[], None]], None]
+    since_s: float
 
     async def load(self) -> Kept | None:
         """Return the entry, unless its result was reported before this command started."""
@@ -147,7 +150,7 @@ class _EntryFile:
             return read_entry(self.path)
         told = self.path.with_suffix(TOLD)
         with suppress(FileNotFoundError):
-            if told.stat().st_mtime >= began_s():
+            if told.stat().st_mtime >= self.since_s:
                 return read_entry(told)
         return None
 
@@ -173,9 +176,10 @@ class _EntryFile:
         with exclusive_folder_lock(self.path.parent):
             if _holds_entry(self.path, kept):
                 self.path.replace(self.path.with_suffix(TOLD))
-                self.path.with_suffix(TOLD).touch()
+                # The file system's own clock can lag by milliseconds, so set the time explicitly.
+                os.utime(self.path.with_suffix(TOLD), (now_s := wall_s(), now_s))
             for old in self.path.parent.glob(f"*{TOLD}"):
-                if old.stat().st_mtime < began_s() - RETYPED_MS / 1_000:
+                if old.stat().st_mtime < self.since_s - RETYPED_MS / 1_000:
                     old.unlink()
 
 
@@ -186,16 +190,14 @@ class _DatabaseEntry:
     store: LazyStore
     digest: str
     when_told: Callable[[Callable[[], None]], None]
+    since_s: float
 
     async def load(self) -> Kept | None:
-        since_s = began_s()
-        return await self.store.run(lambda transaction: self._row(transaction).get(since_s))
+        return await self.store.run(lambda transaction: self._row(transaction).get(self.since_s))
 
     async def save(self, kept: Kept) -> None:
-        since_s = began_s()
-
         def save(transaction: DatabaseTransaction) -> None:
-            if (other := self._row(transaction).get(since_s)) is not None:
+            if (other := self._row(transaction).get(self.since_s)) is not None:
                 raise _ConcurrentEntry(other)
             self._row(transaction).put(kept)
 
@@ -216,7 +218,7 @@ class _DatabaseEntry:
             row = self._row(transaction)
             if row.get() == kept:
                 row.put(kept, wall_s())
-            row.delete_reported_before(began_s() - RETYPED_MS / 1_000)
+            row.delete_reported_before(self.since_s - RETYPED_MS / 1_000)
 
         self.store.transact(mark, write=True)
 

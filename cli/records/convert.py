@@ -10,7 +10,7 @@ import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import ExitStatus, Report, example, with_notes, write_value
-from consilium.appkit.cli.parameters import argument, variant
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config
 from consilium.config.sections import time_zone_of
@@ -42,9 +42,8 @@ def convert(
     ] = None,
     application: Annotated[
         str | None,
-        typer.Option(
-            "--for",
-            metavar="APPLICATION",
+        option(
+            "--for APPLICATION",
             help="The application whose reader to use, or `chart`.",
             show_default="chosen by the file's content",
         ),

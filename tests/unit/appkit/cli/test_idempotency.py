@@ -180,6 +180,18 @@ async def test_two_who_type_it_in_one_moment_do_it_once(storage) -> None:
         assert await clerk.standing() == 1
 
 
+async def test_a_call_that_is_overtaken_by_its_twin_does_not_repeat_it(storage) -> None:
+    async with network() as care:
+        clerk = Clerk(care, storage)
+
+        async def form_after_the_twin(keep):
+            await clerk.type()
+            return await clerk._form(keep)
+
+        assert (await clerk.retyped.once(clerk.session, "form a team", form_after_the_twin)).is_again
+        assert await clerk.standing() == 1
+
+
 async def test_who_typed_before_the_answer_came_means_the_same(storage) -> None:
     """The second command was loaded while the first one ended."""
     async with network() as care:
