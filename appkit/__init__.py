@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.cli.start_time import began_s
     from consilium.appkit.cli.stores import LazyStore, StoreLocation
+    from consilium.appkit.cli.terminology import terminology_of
     from consilium.appkit.cli.timestamps import when
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_output import Stage, Teller
@@ -229,6 +230,7 @@ __all__ = [
     "stopwatch_s",
     "table",
     "tag_reports",
+    "terminology_of",
     "time_from_now",
     "unsigned",
     "utc_now",

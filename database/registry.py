@@ -35,6 +35,8 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.node.services.patient_index.tag_table",
     "consilium.node.services.patient_data.tables",
     "consilium.node.membership.keys.renewal_store",
+    # Applications
+    "consilium.database.terminology",
     # Backups
     "consilium.database.journal",
     "consilium.node.backup.owners",

@@ -1,0 +1,38 @@
+"""Give an application the terminology tables of its institution."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, cast
+
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.stores import LazyStore, StoreLocation
+from consilium.database.layout import ID_FILE
+from consilium.formats.terminology import Tables
+
+if TYPE_CHECKING:
+    from consilium.client.session import Session
+    from consilium.database import Database
+
+_SCHEMA: Final = "consilium.database.terminology"
+
+
+async def terminology_of(source: Node | Database, session: Session | None = None) -> Tables:
+    """Return the tables of a command's node, or of a staff action's database.
+
+    A node that is given by its address has no tables. If `session` signs as the institution, the node's wallet is not
+    opened again.
+
+    Raises:
+        Refused: As `StoreLocation.open` does.
+    """
+    place: StoreLocation | Database
+    if hasattr(source, "prepare"):
+        place = cast("Database", source)
+    else:
+        folder = folder_of(source)
+        if folder is None or not (folder / ID_FILE).exists():
+            return Tables()
+        place = StoreLocation(folder / "terminology", source, session.wallet if session else None)
+    from consilium.database.terminology import load
+
+    return await LazyStore(place, _SCHEMA).run(load)

@@ -1,0 +1,38 @@
+"""The store of the value sets and drug tables that the institution has loaded."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database.schema import StoreSchema
+from consilium.database.transaction import DatabaseTransaction
+from consilium.formats.terminology.tables import Table, Tables
+
+SCHEMA: Final = StoreSchema("terminology")
+TABLES: Final = SCHEMA.table(
+    "tables",
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("number", sa.BigInteger, nullable=False),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+
+
+def save(transaction: DatabaseTransaction, table: Table) -> bool:
+    """Store a table. Return whether it replaced a table of the same name."""
+    was_loaded = remove(transaction, table.name)
+    number, value = transaction.next_number("terminology"), transaction.pack(None, table)
+    transaction.insert(TABLES, {"name": table.name.casefold(), "number": number, "value": value})
+    return was_loaded
+
+
+def remove(transaction: DatabaseTransaction, name: str) -> bool:
+    """Delete a table. Return whether it existed."""
+    return bool(transaction.execute(TABLES.delete().where(TABLES.c.name == name.casefold())).rowcount)
+
+
+def load(transaction: DatabaseTransaction) -> Tables:
+    """Return all tables, in the order in which they were loaded."""
+    rows = transaction.execute(sa.select(TABLES.c.value).order_by(TABLES.c.number)).scalars()
+    return Tables(transaction.unpack(value, Table) for value in rows)  # type: ignore[arg-type]

@@ -1,0 +1,117 @@
+"""Find what a FHIR resource is about: follow its references, and read the components of an observation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final, NamedTuple
+
+from consilium.formats.fhir import values
+from consilium.formats.fhir.values import Resource
+from consilium.formats.terminology.codes import Concept
+from consilium.formats.terminology.quantities import Quantity
+
+_INGREDIENT_DEPTH_MAX: Final = 4
+
+
+class References:
+    """Resolves references among resources. Pass resources or Bundles; only a Bundle has full URLs."""
+
+    def __init__(self, resources: Iterable[Resource] = ()) -> None:
+        self._targets: dict[str, Resource] = {}
+        for resource in resources:
+            self._add(resource, "")
+            if resource.get("resourceType") == "Bundle":
+                for entry in values.parts(resource.get("entry")):
+                    for one in values.parts(entry.get("resource")):
+                        self._add(one, values.text(entry.get("fullUrl")))
+
+    def resolve(self, reference: Any, within: Resource) -> Resource | None:
+        """Return the target of a Reference in the resource `within`, or None if the target is not available."""
+        target = values.text(reference.get("reference")) if isinstance(reference, dict) else ""
+        if target.startswith("#"):
+            contained = values.parts(within.get("contained"))
+            return next((one for one in contained if one.get("id") == target[1:]), None)
+        target = target.partition("/_history/")[0]
+        relative = "/".join(target.split("/")[-2:])
+        return self._targets.get(target) or self._targets.get(relative)
+
+    def _add(self, resource: Resource, full_url: str) -> None:
+        if identifier := values.text(resource.get("id")):
+            self._targets[f"{resource.get('resourceType')}/{identifier}"] = resource
+            # An importer may keep a `urn:uuid:` reference and drop the entry's full URL.
+            self._targets.setdefault(f"urn:uuid:{identifier}", resource)
+        if full_url:
+            self._targets[full_url] = resource
+
+
+class Medication(NamedTuple):
+    """A product and its active ingredients. `is_resolved` is false if a reference led nowhere."""
+
+    product: Concept
+    ingredients: tuple[Concept, ...] = ()
+    is_resolved: bool = True
+
+
+def medication_of(resource: Resource, references: References | None = None) -> Medication:
+    """Return the medication of a request, statement, dispense or administration in FHIR R4 or R5."""
+    references = references or References()
+    newer = next(iter(values.parts(resource.get("medication"))), {})
+    concept = [resource.get("medicationCodeableConcept"), newer.get("concept", newer)]
+    reference = resource.get("medicationReference") or newer.get("reference")
+    if not reference:
+        return Medication(Concept.of(*concept))
+    target = references.resolve(reference, resource)
+    product = Concept.of(*concept, (target or {}).get("code"), _display(reference))
+    if target is None:
+        return Medication(product, is_resolved=False)
+    ingredients, is_resolved = _ingredients(target, resource, references)
+    return Medication(product, ingredients, is_resolved)
+
+
+def _ingredients(
+    medication: Resource, container: Resource, references: References
+) -> tuple[tuple[Concept, ...], bool]:
+    found, is_resolved = [], True
+    level, seen = [medication], {id(medication)}
+    for _ in range(_INGREDIENT_DEPTH_MAX):
+        items = [(owner, item) for owner in level for item in values.parts(owner.get("ingredient"))]
+        level = []
+        for owner, item in items:
+            if item.get("isActive") is False:
+                continue
+            newer = next(iter(values.parts(item.get("item"))), {})
+            target = None
+            if reference := item.get("itemReference") or newer.get("reference"):
+                target = references.resolve(reference, owner) or references.resolve(reference, container)
+                is_resolved &= target is not None
+            if target is not None and id(target) not in seen:
+                seen.add(id(target))
+                level.append(target)
+            concepts = (item.get("itemCodeableConcept"), newer.get("concept"), (target or {}).get("code"))
+            found.append(Concept.of(*concepts, _display(reference)))
+    return tuple(found), is_resolved and not level
+
+
+def _display(reference: Any) -> dict[str, Any]:
+    return {"text": reference.get("display")} if isinstance(reference, dict) else {}
+
+
+class Measurement(NamedTuple):
+    """An observation or one of its components. `quantity` is None if its value is absent or not a number."""
+
+    concept: Concept
+    quantity: Quantity | None
+    element: Resource
+
+
+def measurements(observation: Resource) -> list[Measurement]:
+    """Return an Observation's own measurement, followed by those of its components. Check its status yourself."""
+    elements = [observation, *values.parts(observation.get("component"))]
+    return [Measurement(Concept.of(one.get("code")), _quantity(one), one) for one in elements]
+
+
+def _quantity(element: Resource) -> Quantity | None:
+    for name in ("valueInteger", "valueDecimal"):
+        if name in element:
+            return Quantity.of({"value": element[name]})
+    return Quantity.of(element.get("valueQuantity"))

@@ -1,0 +1,114 @@
+"""The value sets and drug tables that an institution has loaded. They keep codes as their files spelled them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cached_property
+
+import msgspec
+
+from consilium.formats.terminology.codes import Code
+from consilium.formats.terminology.truth import Truth
+
+
+class Drug(msgspec.Struct, frozen=True, array_like=True):
+    """A row of a drug table. An empty field means that the table does not say.
+
+    Attributes:
+        ingredients: The names of the active ingredients, or their codes as `SYSTEM|CODE`.
+        schedule: The controlled-substance schedule, such as `II`, or `none` if the drug is not controlled.
+    """
+
+    system: str
+    code: str
+    name: str = ""
+    ingredients: tuple[str, ...] = ()
+    strength: str = ""
+    form: str = ""
+    atc: tuple[str, ...] = ()
+    schedule: str = ""
+
+
+class DrugTable(msgspec.Struct, frozen=True, tag="drugs"):
+    """A named list of drugs."""
+
+    name: str
+    drugs: tuple[Drug, ...]
+
+
+class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
+    """A named set of codes, each a pair of system and code.
+
+    Attributes:
+        codes: The members, without their descendants.
+        subtrees: The codes that are members together with their descendants.
+        excluded: The codes that are not members, although they are in a subtree.
+    """
+
+    name: str
+    url: str = ""
+    codes: tuple[tuple[str, str], ...] = ()
+    subtrees: tuple[tuple[str, str], ...] = ()
+    excluded: tuple[tuple[str, str], ...] = ()
+
+    def contains(self, codes: Iterable[Code]) -> Truth:
+        """Return whether one of a concept's codes is a member. It is unknown if the set uses none of their systems."""
+        members, subtrees, excluded, ancestors, systems = self._index
+        codes = tuple(codes)
+        included = [code for code in codes if code not in excluded]
+        if any(members.intersection(one.forms()) or subtrees.intersection(one.lineage()) for one in included):
+            return Truth.YES
+        if ancestors.intersection(included):
+            return Truth.UNKNOWN
+        return Truth.NO if any(code.system in systems for code in codes) else Truth.UNKNOWN
+
+    @cached_property
+    def _index(self) -> tuple[set[Code], set[Code], set[Code], set[Code], set[str]]:
+        members, subtrees, excluded = (
+            {form for pair in pairs for form in Code.of(*pair).forms()}
+            for pairs in (self.codes, self.subtrees, self.excluded)
+        )
+        ancestors = {above for code in members | subtrees for above in code.lineage()}
+        return members, subtrees, excluded, ancestors, {code.system for code in ancestors}
+
+
+Table = ValueSet | DrugTable
+
+
+class Tables:
+    """An institution's tables. `Tables()` has none. If two drug tables list a code, the later one wins."""
+
+    def __init__(self, tables: Iterable[Table] = ()) -> None:
+        self.tables = tuple(tables)
+
+    @property
+    def has_drugs(self) -> bool:
+        """Whether a drug table is loaded."""
+        return any(isinstance(table, DrugTable) for table in self.tables)
+
+    def value_set(self, name: str) -> ValueSet | None:
+        """Return the value set with this name or canonical URL, or None."""
+        key = name.partition("|")[0].strip().casefold()
+        sets = [table for table in reversed(self.tables) if isinstance(table, ValueSet)]
+        return next((one for one in sets if key and key in (one.name.casefold(), one.url.casefold())), None)
+
+    def drug(self, codes: Iterable[Code]) -> Drug | None:
+        """Return the row for the first of a product's codes that a drug table lists, or None."""
+        lineages = [code.lineage() for code in codes]
+        candidates = [lineage[0] for lineage in lineages if lineage] + [
+            one for lineage in lineages for one in lineage
+        ]
+        return next((self._drugs[code] for code in candidates if code in self._drugs), None)
+
+    def drug_codes(self, codes: Iterable[Code]) -> tuple[Code, ...]:
+        """Return a product's codes, followed by the ATC and ingredient codes that a drug table gives for it."""
+        codes = tuple(codes)
+        if (drug := self.drug(codes)) is None:
+            return codes
+        ingredients = (Code.parse(one) for one in drug.ingredients if "|" in one)
+        return (*codes, *(Code.of("atc", one) for one in drug.atc), *ingredients)
+
+    @cached_property
+    def _drugs(self) -> dict[Code, Drug]:
+        drugs = (drug for table in self.tables if isinstance(table, DrugTable) for drug in table.drugs)
+        return {form: drug for drug in drugs for form in Code.of(drug.system, drug.code).forms()}

@@ -1,0 +1,160 @@
+"""Convert between UCUM units, and recognise the spellings that people and devices use instead of UCUM.
+
+The first conversion between two different units loads `ucumvert`, which blocks for about a second.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Callable
+from decimal import Decimal
+from functools import cache, lru_cache
+from typing import Any, Final
+
+from consilium.formats.terminology.analytes import ANALYTES, HBA1C
+
+UNIT_CHARS_MAX: Final = 64
+SIGNIFICANT_DIGITS: Final = 12
+"""Results are rounded to this precision, so that a floating-point error does not move a value across a limit."""
+
+_CACHED_CONVERSIONS: Final = 1_024
+_SPELLINGS: Final = {
+    spelling: unit
+    for unit, spellings in {
+        "Cel": "cel,°c,℃,c,degc,celsius,degreec,degreesc,degreescelsius",
+        "[degF]": "[degf],°f,℉,f,degf,fahrenheit,degreef,degreesf,degreesfahrenheit",
+        "mm[Hg]": "mm[hg],mmhg",
+        "cm[H2O]": "cmh2o",
+        "kPa": "kpa",
+        "[lb_av]": "lb,lbs,pound,pounds",
+        "[oz_av]": "oz,ounce,ounces",
+        "[stone_av]": "st,stone,stones",
+        "[in_i]": "in,inch,inches",
+        "[ft_i]": "ft,foot,feet",
+        "kg": "kg,kgs,kilogram,kilograms",
+        "g": "gm,gram,grams",
+        "mg": "mg,milligram,milligrams",
+        "ug": "ug,mcg,microgram,micrograms",
+        "ng": "ng,nanogram,nanograms",
+        "cm": "cm,centimeter,centimeters,centimetre,centimetres",
+        "m": "meter,meters,metre,metres",
+        "m2": "m2,m^2",
+        "L": "l,liter,liters,litre,litres",
+        "dL": "dl",
+        "mL": "ml,cc,milliliter,milliliters,millilitre,millilitres",
+        "uL": "ul,mcl",
+        "mmol": "mmol",
+        "umol": "umol",
+        "meq": "meq",
+        "[IU]": "iu,[iu],i.u.,ie,i.e.",
+        "m[IU]": "m[iu]",
+        "u[IU]": "uiu,u[iu]",
+        "%": "percent",
+        "s": "sec,second,seconds",
+        "min": "min,mins,minute,minutes",
+        "h": "hr,hrs,hour,hours",
+        "d": "day,days",
+        "wk": "week,weeks",
+        "mo": "month,months",
+        "a": "y,yr,yrs,year,years",
+        "/min": "bpm,1/min,count/min,beats/min,beats/minute,breaths/min,{beat}/min,{beats}/min,{breaths}/min",
+        "10*3": "10^3,x10^3,x10e3,10e3,x10*3",
+        "10*6": "10^6,x10^6,x10e6,10e6,x10*6",
+        "10*9": "10^9,x10^9,x10e9,10e9,x10*9",
+        "10*12": "10^12,x10^12,x10e12,10e12,x10*12",
+        "{1.73_m2}": "1.73m2,1.73m^2,{1.73m2}",
+    }.items()
+    for spelling in spellings.split(",")
+} | {"mIU": "m[IU]"}  # In capitals, MIU means a million units.
+_SYMBOLS: Final = str.maketrans({"µ": "u", "μ": "u", "²": "2", "º": "°", " ": None, "\xa0": None})
+_ANNOTATION: Final = re.compile(r"\{[^{}]*\}")
+_COUNTED: Final = re.compile(r"\{(cells?|count|score|#)\}", re.IGNORECASE)
+_ARBITRARY: Final = re.compile(r"\[(?:IU|[^\]]*'U|[A-Z]{2,}[^\]]*|pH)\]|osm")
+_UNSAFE: Final = re.compile(r"[0-9]{3}|[0-9]\.[0-9]")
+"""A large exponent is expensive to evaluate, and UCUM reads the decimal point as a multiplication."""
+_IFCC_SLOPE: Final = 10.929
+_IFCC_OFFSET: Final = 2.15
+_lock: Final = threading.Lock()
+
+
+def ucum(unit: str) -> str:
+    """Return the UCUM code for a common spelling, such as `lbs`, `mmHg` or `°F`. Other text stays as it is."""
+    plain = unit.translate(_SYMBOLS)
+    if whole := _SPELLINGS.get(plain.lower()):
+        return whole
+    parts = [_SPELLINGS.get(part) or _SPELLINGS.get(part.lower(), part) for part in plain.split("/")]
+    return "/".join(parts) if "/".join(parts) != plain else unit.strip() if " " in unit.strip() else plain
+
+
+def convert(value: Decimal | float, unit: str, to: str, analyte: str | None = None) -> Decimal | None:
+    """Convert a value, or return None if a unit is missing, unknown or of another kind.
+
+    A conversion between mass, amount of substance and equivalents needs an `analyte`, such as `glucose`.
+    """
+    number, source, target = Decimal(str(value)), ucum(unit), ucum(to)
+    if not (source and target and number.is_finite()):
+        return None
+    if source == target:
+        return number
+    if max(len(source), len(target)) > UNIT_CHARS_MAX:
+        return None
+    with _lock:
+        line = _line(source, target, analyte)
+    if line is None:
+        return None
+    result = Decimal(f"{float(number) * line[0] + line[1]:.{SIGNIFICANT_DIGITS}g}")
+    return result if result.is_finite() else None
+
+
+@lru_cache(_CACHED_CONVERSIONS)
+def _line(source: str, target: str, analyte: str | None) -> tuple[float, float] | None:
+    """Return the factor and the offset of a conversion."""
+    if analyte == HBA1C and (source, target) == ("%", "mmol/mol"):
+        return _IFCC_SLOPE, -_IFCC_SLOPE * _IFCC_OFFSET
+    if analyte == HBA1C and (source, target) == ("mmol/mol", "%"):
+        return 1 / _IFCC_SLOPE, _IFCC_OFFSET
+    source, target = (_COUNTED.sub("1", unit) for unit in (source, target))
+    # The library drops annotations and treats all arbitrary units as the number 1.
+    if any(pattern.findall(source) != pattern.findall(target) for pattern in (_ANNOTATION, _ARBITRARY)):
+        return None
+    if any(_UNSAFE.search(_ANNOTATION.sub("", unit)) for unit in (source, target)):
+        return None
+    known = ANALYTES.get(analyte or "")
+    charge = 1.0
+    if ("eq" in source) != ("eq" in target):
+        if known is None or not known.charge:
+            return None
+        charge = known.charge if "eq" in target else 1 / known.charge
+    line = _library_line(source, target, known.molar_mass if known else 0)
+    return None if line is None else (line[0] * charge, line[1])
+
+
+def _library_line(source: str, target: str, molar_mass: float) -> tuple[float, float] | None:
+    from lark.exceptions import LarkError
+    from pint import PintError
+
+    try:
+        mine, theirs = _parser()(source), _parser()(target)
+        if mine.dimensionality != theirs.dimensionality and molar_mass:
+            mass = type(mine)(molar_mass, "g/mol")
+            mine = mine / mass if (mine / mass).dimensionality == theirs.dimensionality else mine * mass
+        elif mine.dimensionless and source.count("mol") != target.count("mol"):
+            return None  # A molar ratio is not a mass ratio or a percentage.
+        zero, one, two = (
+            type(mine)(mine.magnitude * step, mine.units).to(theirs.units).magnitude / theirs.magnitude
+            for step in (0, 1_000, 2_000)
+        )
+    except (LarkError, PintError, ArithmeticError, AttributeError, TypeError, ValueError):
+        return None
+    is_linear = abs((two - one) - (one - zero)) <= abs(one - zero) * 10**-9
+    return ((one - zero) / 1_000, zero) if is_linear else None
+
+
+@cache
+def _parser() -> Callable[[str], Any]:
+    # PintUcumRegistry would build a second unit registry and never use it.
+    from ucumvert import UcumToPintTransformer, get_ucum_parser
+
+    parser, transformer = get_ucum_parser(), UcumToPintTransformer()
+    return lambda unit: transformer.transform(parser.parse(unit))
