@@ -44,6 +44,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "node": "Create, run and inspect a node.",
         "database": "Check the institution's database, or move it to PostgreSQL.",
         "backup": "Back up and restore a whole institution.",
+        "terminology": "Load the institution's value sets and drug tables.",
         "gateway": "Run the FHIR gateway for a hospital's own systems.",
         "application": "List the installed applications, or start a new one.",
         "network": "Create a network of several institutions.",
@@ -97,6 +98,7 @@ MODULES: Final = {
     "staff": "identity.staff",
     "summaries": "emergency.summaries",
     "teams": "identity.teams",
+    "terminology": "node.terminology",
     "treatment": "consent.treatment",
 }
 """The module below `consilium.cli` whose `app` holds each group's commands."""

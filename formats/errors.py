@@ -56,6 +56,12 @@ AREAS: Final = {
             "country code, as in `us-passport:`.",
         ),
     },
+    "Terminology": {
+        "terminology.bad_table": CatalogueEntry(
+            "The file is not a valid value set or drug table.",
+            "Correct the line or element that the message names. Nothing was loaded.",
+        ),
+    },
     "Amounts of money": {
         "money.bad_currency": CatalogueEntry(
             "The currency is not a three-letter code.",

@@ -83,7 +83,19 @@ COMPARED_CODES: Final = frozenset({"cli.unconfirmed"})
 """Errors whose ids the user must compare, so they are not replaced with names."""
 REFUSED_CODES: Final = frozenset({"cli.done_before", "cluster.node_died"})
 INPUT_GROUPS: Final = frozenset(
-    {"bundle", "classification", "cli", "cluster", "config", "did", "founding", "genesis", "money", "wallet"}
+    {
+        "bundle",
+        "classification",
+        "cli",
+        "cluster",
+        "config",
+        "did",
+        "founding",
+        "genesis",
+        "money",
+        "terminology",
+        "wallet",
+    }
 )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from functools import cached_property
 
 import msgspec
+from msgspec.structs import astuple
 
 from consilium.formats.terminology.codes import Code
 from consilium.formats.terminology.truth import Truth
@@ -76,7 +77,7 @@ Table = ValueSet | DrugTable
 
 
 class Tables:
-    """An institution's tables. `Tables()` has none. If two drug tables list a code, the later one wins."""
+    """An institution's tables. `Tables()` has none."""
 
     def __init__(self, tables: Iterable[Table] = ()) -> None:
         self.tables = tuple(tables)
@@ -93,12 +94,15 @@ class Tables:
         return next((one for one in sets if key and key in (one.name.casefold(), one.url.casefold())), None)
 
     def drug(self, codes: Iterable[Code]) -> Drug | None:
-        """Return the row for the first of a product's codes that a drug table lists, or None."""
+        """Return what the drug tables say about a product, or None if they list none of its codes.
+
+        If several rows match, each field comes from the first that has it: the most specific code, in the newest table.
+        """
         lineages = [code.lineage() for code in codes]
-        candidates = [lineage[0] for lineage in lineages if lineage] + [
-            one for lineage in lineages for one in lineage
-        ]
-        return next((self._drugs[code] for code in candidates if code in self._drugs), None)
+        candidates = [one[0] for one in lineages if one] + [code for one in lineages for code in one[1:]]
+        rows = [astuple(drug) for code in candidates for drug in reversed(self._drugs.get(code, ()))]
+        fields = [next(filter(None, values), values[0]) for values in zip(*rows, strict=True)]
+        return Drug(*fields) if rows else None
 
     def drug_codes(self, codes: Iterable[Code]) -> tuple[Code, ...]:
         """Return a product's codes, followed by the ATC and ingredient codes that a drug table gives for it."""
@@ -109,6 +113,10 @@ class Tables:
         return (*codes, *(Code.of("atc", one) for one in drug.atc), *ingredients)
 
     @cached_property
-    def _drugs(self) -> dict[Code, Drug]:
-        drugs = (drug for table in self.tables if isinstance(table, DrugTable) for drug in table.drugs)
-        return {form: drug for drug in drugs for form in Code.of(drug.system, drug.code).forms()}
+    def _drugs(self) -> dict[Code, list[Drug]]:
+        index: dict[Code, list[Drug]] = {}
+        for table in self.tables:
+            for drug in table.drugs if isinstance(table, DrugTable) else ():
+                for form in Code.of(drug.system, drug.code).forms():
+                    index.setdefault(form, []).append(drug)
+        return index

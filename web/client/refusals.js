@@ -951,6 +951,7 @@ export default {
   "teams.not_yours": ["Only the institution that formed the team does this.", "Ask that institution."],
   "teams.too_many": ["The practitioner has reached the limit of team memberships.", "Leave one first."],
   "teams.unknown": ["No team has this id.", "Ask the institution that formed the team for its id."],
+  "terminology.bad_table": ["The file is not a valid value set or drug table.", "Correct the line or element that the message names. Nothing was loaded."],
   "transaction.bad_signature": ["The signature does not match the transaction and its key.", "Sign the transaction with the private key that matches its public key."],
   "transaction.duplicate": ["A transaction with this id is already known.", "Nothing is lost. Request the receipt for this id."],
   "transaction.expired": ["Block time has reached the transaction's `valid_until`.", "Sign it again with a later `valid_until`."],

@@ -1,0 +1,113 @@
+"""`consilium terminology`: load, list and remove the institution's value sets and drug tables."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.output import Answer, example, plural, table
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
+from consilium.cli.context.nodes import node_config, wallet_of
+from consilium.client.user_files import read_given
+from consilium.formats.terminology import DrugTable, ValueSet, system_name, table_files
+from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
+
+app = group()
+
+
+@app.command(
+    "load",
+    epilog=example(
+        "consilium terminology load drugs.csv --node demo/node-0",
+        "consilium terminology load ValueSet-asthma.json --name asthma --node demo/node-0",
+    ),
+)
+@reported
+def load(
+    file: Annotated[
+        Path, argument("FILE", "A FHIR ValueSet or a Bundle of them, or a CSV file of codes or drugs.")
+    ],
+    node: options.NodeFolder,
+    name: Annotated[
+        str,
+        option("--name NAME", "The table's name.", show_default="the value set's name, or the file's name"),
+    ] = "",
+    system: Annotated[
+        str, option("--system SYSTEM", "The code system of the CSV rows that name none, such as `rxnorm`.")
+    ] = "",
+) -> Answer:
+    """Load a value set or a drug table into the institution's database.
+
+    It replaces a table of the same name. A CSV file is a drug table if it has one of the columns ingredients,
+    strength, form, atc and schedule. The node need not be running.
+    """
+    from consilium.database import terminology
+
+    raw = read_given(file, table_files.FILE_BYTES_MAX)
+    tables = table_files.read_tables(raw, file.name, name.strip(), system)
+    with _transaction(node, write=True) as transaction:
+        value = [{**_summary(one), "replaced": terminology.save(transaction, one)} for one in tables]
+    lines = [
+        f"{'Replaced' if one['replaced'] else 'Loaded'} the {one['kind']} {one['name']}: "
+        f"{plural(one['codes'], 'code')} of {', '.join(one['systems'])}."
+        for one in value
+    ]
+    return Answer(value, "\n".join(lines))
+
+
+@app.command("list", epilog=example("consilium terminology list --node demo/node-0"))
+@reported
+def list_(node: options.NodeFolder) -> Answer:
+    """List the institution's value sets and drug tables, in the order in which they were loaded."""
+    from consilium.database import terminology
+
+    with _transaction(node, write=False) as transaction:
+        value = [_summary(one) for one in terminology.load(transaction).tables]
+    if not value:
+        return Answer(value, "No value set or drug table is loaded.")
+    rows = [(one["name"], one["kind"], one["codes"], ", ".join(one["systems"]), one["url"]) for one in value]
+    return Answer(value, table("Terminology", ("name", "kind", "codes", "systems", "url"), rows))
+
+
+@app.command("remove", epilog=example("consilium terminology remove drugs --node demo/node-0"))
+@reported
+def remove(
+    name: Annotated[str, argument("NAME", "A table's name, as shown by `list`.")], node: options.NodeFolder
+) -> Answer:
+    """Remove a value set or a drug table."""
+    from consilium.database import terminology
+
+    with _transaction(node, write=True) as transaction:
+        if not terminology.remove(transaction, name):
+            raise Refused(
+                "cli.bad_value", f"no table is named {name[:100]!r}: see `consilium terminology list`"
+            )
+    return Answer({"removed": name}, f"Removed {name}.")
+
+
+@contextmanager
+def _transaction(folder: Path, *, write: bool) -> Iterator[DatabaseTransaction]:
+    from consilium.database import open_database, terminology
+
+    config = node_config(folder)
+    with open_database(config, wallet_of(config)) as database:
+        database.prepare(terminology.SCHEMA)
+        with database.write() if write else database.read() as transaction:
+            yield transaction
+
+
+def _summary(one: ValueSet | DrugTable) -> dict[str, Any]:
+    if isinstance(one, DrugTable):
+        kind, url, systems = "drug table", "", [drug.system for drug in one.drugs]
+    else:
+        kind, url, systems = "value set", one.url, [system for system, _ in (*one.codes, *one.subtrees)]
+    names = sorted(set(map(system_name, systems)))
+    return {"name": one.name, "kind": kind, "codes": len(systems), "systems": names, "url": url}

@@ -1,0 +1,243 @@
+"""Read value sets (FHIR ValueSet or CSV) and drug tables (CSV). A file is read whole or refused."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from consilium.formats import csv_reader, recognition, strict
+from consilium.formats.fhir import code_systems
+from consilium.formats.fhir.document import Document
+from consilium.formats.fhir.elements import Member
+from consilium.formats.fhir.strict import read_resource
+from consilium.formats.terminology.codes import GTIN, PZN, Code, system_name
+from consilium.formats.terminology.tables import Drug, DrugTable, Table, ValueSet
+from consilium.ledger.errors import Refusal, Refused
+from consilium.runtime.encodings import as_utf8
+
+FILE_BYTES_MAX: Final = 32 * 1024 * 1024
+ROWS_MAX: Final = 500_000
+NAME_CHARS_MAX: Final = 200
+
+_COLUMNS: Final = {
+    "system": ("system", "code system", "code system oid"),
+    "code": ("code",),
+    "name": ("name", "display", "description"),
+    "descendants": ("descendants",),
+    "ingredients": ("ingredients", "ingredient"),
+    "strength": ("strength",),
+    "form": ("form", "dose form", "dosage form"),
+    "atc": ("atc", "atc code"),
+    "schedule": ("schedule", "dea schedule"),
+}
+_DRUG_COLUMNS: Final = ("ingredients", "strength", "form", "atc", "schedule")
+_CODE_COLUMNS: Final = ("rxnorm", "rxcui", "ndc", GTIN, PZN, "snomed", "loinc", "icd-10")
+"""The columns whose name gives the system of their codes."""
+_SCHEDULES: Final = ("I", "II", "III", "IV", "V")
+_SCHEDULE: Final = re.compile(r"(?:SCHEDULE|C)?[\s-]*(I{1,3}|IV|V|[1-5])N?")
+_NOT_CONTROLLED: Final = frozenset({"0", "NO", "NONE", "NOT CONTROLLED"})
+_YES_NO: Final = {"": False, "no": False, "false": False, "yes": True, "true": True}
+_ATC: Final = re.compile(r"[A-Z]([0-9]{2}([A-Z]([A-Z]([0-9]{2})?)?)?)?")
+_EXPONENT: Final = re.compile(r"[0-9][.,][0-9]+E\+[0-9]+", re.IGNORECASE)
+_HARMLESS: Final = (
+    *("identifier", "version", "title", "experimental", "date", "publisher", "contact", "description", "useContext"),
+    *("jurisdiction", "immutable", "purpose", "copyright", "extension", "compose.lockedDate", "compose.inactive"),
+    *("*.version", "*.designation", "*.inactive", "*.contains.system", "*.extension"),
+    *("expansion.identifier", "expansion.timestamp", "expansion.parameter"),
+)  # fmt: skip
+
+Pair = tuple[str, str]
+
+
+def read_tables(raw: bytes, file: str, name: str = "", system: str = "") -> list[Table]:
+    """Return the tables in a file.
+
+    Args:
+        raw: The file's content.
+        file: The file's name, for messages. Without its extension, it is the default name of a table.
+        name: The name of the file's only table.
+        system: The code system of the CSV rows that name none.
+
+    Raises:
+        Refused: `terminology.bad_table`, or `bundle.*` if the file is in another format or is malformed FHIR.
+    """
+
+    def refusal(detail: str = "") -> Refused:
+        return Refused("terminology.bad_table", f"{file}: {detail}")
+
+    recognition.refuse_other_formats(raw, expected="a FHIR ValueSet or a CSV table")
+    default = file.rpartition(".")[0] or file
+    tables: list[Table]
+    if as_utf8(raw).lstrip().startswith((b"{", b"<")):
+        resources = Document(raw, refusal).require("ValueSet")
+        tables = [_value_set(one.value, refusal, name, default) for one in resources]
+    else:
+        try:
+            tables = [_csv_table(raw, name or default, system)]
+        except ValueError as error:
+            raise refusal(str(error)) from None
+    if len({table.name.casefold() for table in tables}) < len(tables):
+        raise refusal("several value sets would have the same name")
+    if any(len(table.name) > NAME_CHARS_MAX or not table.name.isprintable() for table in tables):
+        raise refusal(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
+    return tables
+
+
+# --- FHIR -----------------------------------------------------------------------------------------------------------
+
+
+def _value_set(resource: dict[str, object], refusal: Refusal, name: str, default: str) -> ValueSet:
+    is_expanded = bool(resource.get("expansion"))
+    harmless = (*_HARMLESS, "compose") if is_expanded else _HARMLESS
+    with read_resource(resource, refusal, harmless) as member:
+        own_name = member["name"].text() or member["id"].text() or default
+        name, url = name or own_name, member["url"].text()
+        if (status := member["status"].word(("draft", "active", "retired", "unknown"))) in (
+            "draft",
+            "retired",
+        ):
+            strict.note(f"The value set {name} has the status {status}.")
+        if is_expanded:
+            found = ValueSet(name, url, _expansion(member["expansion"]))
+        else:
+            codes, subtrees = _composition(member["compose"]["include"])
+            excluded, excluded_subtrees = _composition(member["compose"]["exclude"])
+            if excluded_subtrees:
+                raise _needs_expansion(member["compose"]["exclude"])
+            found = ValueSet(name, url, codes, subtrees, excluded)
+        if not (found.codes or found.subtrees):
+            raise member.refuse("the value set has no codes")
+    return found
+
+
+def _expansion(expansion: Member) -> tuple[Pair, ...]:
+    entries = list(_entries(expansion))
+    if expansion["offset"].whole() or expansion["total"].whole() > len(entries):
+        raise expansion.refuse("this is one page of a longer expansion: download the whole expansion")
+    return tuple(_pair(one["system"], one["code"]) for one in entries if not one["abstract"].truth())
+
+
+def _entries(parent: Member) -> Iterator[Member]:
+    for entry in parent["contains"]:
+        if entry["code"]:
+            yield entry
+        yield from _entries(entry)
+
+
+def _composition(groups: Member) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
+    """Return the listed codes, and the codes that a filter includes with their descendants."""
+    codes, subtrees = [], []
+    for group in groups:
+        filters = list(group["filter"])
+        if group["valueSet"] or len(filters) + bool(group["concept"]) != 1:
+            raise _needs_expansion(group)
+        codes += [_pair(group["system"], concept["code"]) for concept in group["concept"]]
+        for one in filters:
+            is_subtree = one["property"].text() in ("concept", "code") and one["op"].text() == "is-a"
+            if not is_subtree or system_name(group["system"].text()) not in code_systems.STRUCTURED:
+                raise _needs_expansion(one)
+            subtrees.append(_pair(group["system"], one["value"]))
+    return tuple(codes), tuple(subtrees)
+
+
+def _needs_expansion(member: Member) -> Exception:
+    return member.refuse(
+        "only a terminology server can evaluate this rule: load the value set's $expand result"
+    )
+
+
+def _pair(system: Member, code: Member) -> Pair:
+    for part in (system, code):
+        if not part.text():
+            raise part.refuse("the element is missing")
+    if _is_range(system.text(), code.text()):
+        raise code.refuse(_RANGE)
+    return system.text(), code.text()
+
+
+_RANGE: Final = "a range of codes is not supported: list each category"
+
+
+def _is_range(system: str, code: str) -> bool:
+    return system_name(system) == code_systems.ICD_10 and bool(re.search(r"[0-9] *- *[A-Za-z]", code))
+
+
+# --- CSV ------------------------------------------------------------------------------------------------------------
+
+
+def _csv_table(raw: bytes, name: str, system: str) -> Table:
+    table = csv_reader.read_table(raw, ("code", *_CODE_COLUMNS), rows_max=ROWS_MAX)
+    columns = {key: at for key, names in _COLUMNS.items() if (at := table.column(*names)) is not None}
+    named = {one: at for one in _CODE_COLUMNS if (at := table.column(one)) is not None}
+    if "code" not in columns and not named:
+        raise ValueError("it has no column `code`")
+    if not table.rows:
+        raise ValueError("it has no rows")
+    is_drugs = not columns.keys().isdisjoint(_DRUG_COLUMNS)
+    if is_drugs:
+        columns.pop("descendants", None)
+    for at, column in enumerate(table.names):
+        if at not in (*columns.values(), *named.values()):
+            strict.skipped(f"column {column}")
+    drugs: dict[Code, tuple[int, Drug]] = {}
+    members: dict[bool, list[Pair]] = {False: [], True: []}
+    for line, cells in table.rows:
+        row = dict.fromkeys(_COLUMNS, "") | {key: cells[at] for key, at in columns.items()}
+        try:
+            pairs = _codes(row, {one: cells[at] for one, at in named.items()}, system)
+            if is_drugs:
+                _add_drugs(drugs, line, pairs, row)
+            elif (has_descendants := _YES_NO.get(row["descendants"].casefold())) is None:
+                raise ValueError("descendants must be yes or no")
+            elif has_descendants and any(system_name(one) not in code_systems.STRUCTURED for one, _ in pairs):
+                raise ValueError("the form of this system's codes does not give their descendants: list them")
+            else:
+                members[has_descendants] += pairs
+        except ValueError as error:
+            raise ValueError(f"line {line}: {error}") from None
+    if is_drugs:
+        return DrugTable(name, tuple(drug for _, drug in drugs.values()))
+    return ValueSet(name, "", tuple(members[False]), tuple(members[True]))
+
+
+def _codes(row: Mapping[str, str], named: Mapping[str, str], system: str) -> list[Pair]:
+    pairs = [(name, code) for name, code in named.items() if code]
+    if row["code"]:
+        prefix, _, code = row["code"].rpartition("|")
+        if not (system := prefix or row["system"] or system):
+            raise ValueError("the code has no system: add a column `system`, or use --system")
+        pairs.append((system, code))
+    if not pairs or not all(Code.of(*pair).code for pair in pairs):
+        raise ValueError("the code is missing")
+    if any(_EXPONENT.fullmatch(code) for _, code in pairs):
+        raise ValueError("a spreadsheet has rounded the code: export the column as text")
+    if any(_is_range(*pair) for pair in pairs):
+        raise ValueError(_RANGE)
+    return pairs
+
+
+def _add_drugs(
+    drugs: dict[Code, tuple[int, Drug]], line: int, pairs: list[Pair], row: Mapping[str, str]
+) -> None:
+    ingredients, atc = _items(row["ingredients"]), _items(row["atc"].upper().replace(",", ";"))
+    if wrong := next((one for one in atc if not _ATC.fullmatch(one)), None):
+        raise ValueError(f"{wrong[:20]!r} is not an ATC code")
+    facts = (ingredients, row["strength"], row["form"], atc, _schedule(row["schedule"]))
+    for pair in pairs:
+        first, known = drugs.setdefault(Code.of(*pair), (line, Drug(*pair, row["name"], *facts)))
+        if (known.ingredients, known.strength, known.form, known.atc, known.schedule) != facts:
+            raise ValueError(
+                f"it contradicts line {first}, which has the same code: use one row for each code"
+            )
+
+
+def _items(cell: str) -> tuple[str, ...]:
+    return tuple(filter(None, map(str.strip, cell.split(";"))))
+
+
+def _schedule(text: str) -> str:
+    """Normalise `CII`, `C-2` and `Schedule 2` to `II`. Keep the text of another scheme."""
+    if found := _SCHEDULE.fullmatch(text.upper()):
+        return _SCHEDULES[int(found[1]) - 1] if found[1].isdecimal() else found[1]
+    return "none" if text.upper() in _NOT_CONTROLLED else text
