@@ -47,6 +47,8 @@ class Application:
         errors: The module whose `REFUSALS` lists the errors that the client raises in addition to the contract's.
         stores: The application's off-chain data.
         privacy: The module whose `PRIVACY` holds the hooks that erase, export and account for personal data.
+        unlinked: The personal data that an erasure cannot find because it names no account, and how long it remains.
+            Erasure certificates show this sentence.
         hooks: The module with the functions that other applications may call (`appkit.hooks`).
         staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
         converter: The module whose `convert(path)` returns what the application reads from a file, as JSON values, or
@@ -63,6 +65,7 @@ class Application:
     errors: str | None = None
     stores: tuple[Store, ...] = ()
     privacy: str | None = None
+    unlinked: str | None = None
     hooks: str | None = None
     staff_actions: str | None = None
     converter: str | None = None

@@ -50,6 +50,13 @@ def schemas() -> list[StoreSchema]:
     return found
 
 
+def retained_schemas(ends: Mapping[bytes, int], time_ms: int) -> list[StoreSchema]:
+    """Return the stores that retention rules still keep at `time_ms`, given `retention_rules.retained_by`."""
+    from consilium.contracts.erasure.retention_rules import rule_id
+
+    return [one for name in installed() if time_ms < ends.get(rule_id(name), 0) for one in _schemas_of(name)]
+
+
 def _schemas_of(name: str) -> list[StoreSchema]:
     """Return an application's stores, with its erasure hook registered on the first."""
     from consilium.database.schema import PATIENT

@@ -52,6 +52,7 @@ COMMANDS: Final[dict[str, str]] = {
     "representation.appoint": "representation appoint",
     "representation.dismiss": "representation dismiss",
     "research.propose": "governance research",
+    "retention.declare": "erasure retain",
     "retention.hold": "erasure hold",
     "retention.lift": "erasure lift",
     "rules.switch": "governance switch",

@@ -24,6 +24,7 @@ from consilium.contracts.custody import members_attest, resharing
 from consilium.contracts.erasure import (
     erasure,
     retention,
+    retention_rules,
 )
 from consilium.contracts.kernel import (
     facts,
@@ -123,6 +124,7 @@ _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.C
 _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = (
     licences.CREDENTIALS,  # a practitioner's access ends with their last licence
     members_attest.ERASURE,  # every member attests the erasure of a whole patient
+    retention_rules.CONTRACT,  # standing rules that retain an application's data
 )
 """The contracts that replace version 4's contracts of the same name."""
 _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (

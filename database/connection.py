@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from importlib import import_module
 from pathlib import Path
@@ -172,20 +172,24 @@ class Database:
         """Return the value of the patient column for a patient's id on the ledger."""
         return PatientRef(self.lookup(PATIENT, patient))
 
-    def erase(self, patient: bytes, schemas: Iterable[StoreSchema]) -> int:
+    def erase(
+        self, patient: bytes, schemas: Iterable[StoreSchema], retained: Collection[StoreSchema] = ()
+    ) -> int:
         """Delete a patient's rows in the stores, and destroy their key. Return the number of rows. It is idempotent.
 
         Pass all stores (`appkit.plugins.schemas`), because any remaining row of the patient becomes unreadable.
+        The stores in `retained` keep their rows. If they have any, the key remains too.
         """
         stores, ref = list(schemas), self.patient_ref(patient)
         for schema in stores:
             self.prepare(schema)
         with self.write() as transaction:
-            deleted = _delete_rows(transaction, patient, stores)
+            deleted = _delete_rows(transaction, patient, stores, retained)
         # The rows are gone before the key is, so a crash leaves no unreadable row. The lock keeps out new ones.
         with self.write() as transaction:
-            deleted += _delete_rows(transaction, patient, stores)
-            self.keys.destroy(ref)
+            deleted += _delete_rows(transaction, patient, stores, retained)
+            if not any(_has_rows(transaction, table, ref) for table in _patient_tables(retained)):
+                self.keys.destroy(ref)
         self.destroy_retired_keys()
         self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
         return deleted
@@ -213,16 +217,34 @@ def _release_abandoned(attempt: asyncio.Future[Callable[[], None] | None]) -> No
         release()
 
 
-def _delete_rows(transaction: DatabaseTransaction, patient: bytes, schemas: list[StoreSchema]) -> int:
+def _delete_rows(
+    transaction: DatabaseTransaction,
+    patient: bytes,
+    schemas: list[StoreSchema],
+    retained: Collection[StoreSchema],
+) -> int:
     database = transaction.database
     ref = database.patient_ref(patient)
     transaction.counts_rows = False  # A restore repeats an erasure, so it loses none of these changes.
-    row = {"mark": database.lookup("erasure", patient), "account": transaction.encrypt(None, patient)}
-    transaction.insert_new(ERASURES, row)
+    if (
+        not retained
+    ):  # This row would make a restore erase all stores. The node repeats the others from the ledger.
+        row = {"mark": database.lookup("erasure", patient), "account": transaction.encrypt(None, patient)}
+        transaction.insert_new(ERASURES, row)
     for schema in schemas:
-        for hook in schema.erasure_hooks:
+        for hook in () if schema in retained else schema.erasure_hooks:
             hook(transaction, patient)
-    tables = [table for schema in schemas for table in schema.tables if PATIENT in table.c]
+    kept = [table for table in _patient_tables(retained) if table.info["retainable"]]
+    tables = [table for table in _patient_tables(schemas) if table not in kept]
     return sum(
         transaction.execute(table.delete().where(table.c[PATIENT] == ref)).rowcount for table in tables
     )
+
+
+def _patient_tables(schemas: Iterable[StoreSchema]) -> list[sa.Table]:
+    return [table for schema in schemas for table in schema.tables if PATIENT in table.c]
+
+
+def _has_rows(transaction: DatabaseTransaction, table: sa.Table, patient: PatientRef) -> bool:
+    query = sa.select(table.c[PATIENT]).where(table.c[PATIENT] == patient).limit(1)
+    return transaction.execute(query).first() is not None

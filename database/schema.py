@@ -60,7 +60,12 @@ class StoreSchema:
         return list(self.metadata.tables.values())
 
     def table(
-        self, name: str, *items: sa.schema.SchemaItem, journaled: bool = False, backed_up: bool = True
+        self,
+        name: str,
+        *items: sa.schema.SchemaItem,
+        journaled: bool = False,
+        backed_up: bool = True,
+        retainable: bool = True,
     ) -> sa.Table:
         """Declare the table `<store>_<name>`, and index its patient column.
 
@@ -72,8 +77,9 @@ class StoreSchema:
             journaled: Whether each change is shipped to the backup target at once. Use it for state that the ledger
                 cannot reconstruct and that must never go back in time.
             backed_up: False for short-lived rows that a restore must not bring back, such as tokens and leases.
+            retainable: False for rows that an erasure deletes even if a retention rule keeps the store's data.
         """
-        info = {"journaled": journaled, "backed_up": backed_up}
+        info = {"journaled": journaled, "backed_up": backed_up, "retainable": retainable}
         table = sa.Table(f"{self.name}_{name}", self.metadata, *items, info=info, implicit_returning=False)
         if not table.primary_key or table.foreign_keys or len(table.name) > NAME_CHARS_MAX:
             raise ValueError(

@@ -6,7 +6,7 @@ person. The operator must deal with copies of such files in snapshots and backup
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -27,11 +27,17 @@ class IdentityErasureResult:
 
 
 def apply_erasure(
-    database: Database, schemas: Iterable[StoreSchema], institution: bytes, patient: bytes, stones: Tombstones
+    database: Database,
+    schemas: Iterable[StoreSchema],
+    institution: bytes,
+    patient: bytes,
+    stones: Tombstones,
+    retained: Collection[StoreSchema] = (),
 ) -> None:
     """Apply the ledger's erasure of a whole patient to the database. It is idempotent.
 
     If the institution's legal hold spares its records, only the patient's pending records are deleted.
+    The stores in `retained` keep their rows under a retention rule.
 
     Raises:
         Refused: `database.*`.
@@ -39,20 +45,25 @@ def apply_erasure(
     if all(institution in stone.spared for stone in stones.stones):
         erasure.stop_ingestion(database, patient)
     else:
-        database.erase(patient, schemas)
+        database.erase(patient, schemas, retained)
 
 
 def destroy_mapping(
-    database: Database, schemas: Iterable[StoreSchema], identity: bytes, wallets: Path | None = None
+    database: Database,
+    schemas: Iterable[StoreSchema],
+    identity: bytes,
+    wallets: Path | None = None,
+    retained: Collection[StoreSchema] = (),
 ) -> IdentityErasureResult:
     """Erase an account from the database, and delete its file in the folder `wallets`. It is safe to repeat.
 
-    The first result also reports what the node has already erased automatically.
+    The first result also reports what the node has already erased automatically. The stores in `retained` keep
+    their rows.
 
     Raises:
         Refused: `database.*` or `wallet.unwritable`.
     """
-    database.erase(identity, schemas)
+    database.erase(identity, schemas, retained)
     report, config = erasure.report_of(database, identity), database.config
     own = None if config is None else wallet_folder.folder_of(config)
     wallet = own / identity.hex() if own is not None and report.wallet else None

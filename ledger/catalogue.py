@@ -2419,6 +2419,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The patient's records have reached the limit of holds, in total or for this sender.",
             "Lift one, or wait until one ends.",
         ),
+        "retention.too_many_rules": _entry(
+            "The network or this institution has reached the limit of retention rules.",
+            "Withdraw a rule, or place holds on single patients.",
+        ),
         "retention.unknown_hold": _entry(
             "No hold has this id.",
             "Check the id.",

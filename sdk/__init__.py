@@ -232,6 +232,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "replication.propose": governance.propose_replication,
     "representation.appoint": representation.appoint,
     "representation.dismiss": representation.dismiss,
+    "retention.declare": erasure.retain,
     "retention.hold": erasure.hold,
     "retention.lift": erasure.lift,
     "rules.switch": rules.switch,

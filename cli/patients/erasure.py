@@ -8,9 +8,10 @@ from typing import Annotated, Final
 
 import typer
 
+from consilium.appkit import plugins
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, when
+from consilium.appkit.cli.inputs import duration, identifier, when
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
@@ -22,9 +23,12 @@ from consilium.cli.patients.erasure_output import (
     describe_certificate,
     describe_erasure_verdict,
     describe_status,
+    describe_unlinked,
     erasure_value,
+    unlinked_data,
     verdict_value,
 )
+from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.records import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
 from consilium.client.rpc import Committed
@@ -32,6 +36,8 @@ from consilium.client.session import Session
 from consilium.client.user_files import write_new
 from consilium.contracts.erasure.erasure_types import ErasureBasis, ErasureVerdict
 from consilium.contracts.erasure.retention import HoldBasis
+from consilium.contracts.erasure.retention_rules import retained_by
+from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_edited
 
@@ -188,6 +194,61 @@ async def lift(
     return _became("is lifted", held, await erasing.lift(session, held))
 
 
+@app.command(
+    "retain",
+    epilog=example(
+        "consilium erasure retain claims --basis legal-obligation --for 10y --node demo/node-0",
+        "consilium erasure retain claims --withdraw --node demo/node-0",
+    ),
+)
+@signed(by=institution)
+async def retain(
+    session: Session,
+    application: Annotated[
+        str, argument("APPLICATION", "The application whose data the law makes you keep.")
+    ],
+    basis: Annotated[HoldBasis, option("--basis", "The legal basis.")] = "legal-obligation",
+    period: Annotated[
+        int | None,
+        option("--for TIME", "How long you keep it after an erasure, such as 10y.", parser=duration),
+    ] = None,
+    withdraw: Annotated[bool, option("--withdraw", "Withdraw the rule for later erasures.")] = False,
+) -> Answer:
+    """Declare that this institution keeps an application's data after every erasure of a whole patient.
+
+    Every later certificate names the rule, so it does not show whose data you have. Your node deletes the data when
+    the period ends.
+    """
+    if bool(period) == withdraw:
+        raise typer.BadParameter("give either --for with a period, or --withdraw")
+    known = [name for name, one in plugins.installed().items() if one.manifest.privacy]
+    if application not in known and not withdraw:
+        raise typer.BadParameter(f"{application!r} stores no personal data: choose from {', '.join(known)}")
+    done = await erasing.retain(session, application, basis, period_ms=period or 0)
+    value = {"application": application, "period_ms": period or 0, "transaction": done.id.hex()}
+    return Answer(value, f"the retention rule for {application} is {'withdrawn' if withdraw else 'declared'}")
+
+
+@app.command("rules", epilog=example("consilium erasure rules --node demo/node-0"))
+@unsigned
+async def rules(session: Session) -> Answer:
+    """List all institutions' retention rules."""
+    found = await erasing.rules(session)
+    values = [
+        {
+            "holder": one.holder.hex(),
+            "application": one.application,
+            "basis": one.basis,
+            "period_ms": one.period_ms,
+        }
+        for one in found
+    ]
+    rows = [(one.holder.hex(), one.application, one.basis, f"{one.period_ms / DAY_MS:g}") for one in found]
+    return Answer(
+        values, table(f"{len(rows)} retention rules", ("holder", "application", "basis", "days"), rows)
+    )
+
+
 @app.command("status", epilog=example("consilium erasure status 4be0… --node demo/node-0"))
 @unsigned
 async def status(session: Session, erasure: ErasureArgument) -> Answer:
@@ -267,7 +328,8 @@ def unlink(
     This erases the patient from the institution's database, as a running node does by itself, and deletes their
     wallet file in --patients. Automatic imports for that patient stop. The command is
     allowed only after the whole patient was erased and this institution has no hold, because the chart cannot be
-    found afterwards. It is safe to repeat. Exit status 1 means that the link is still needed.
+    found afterwards. Data under a retention rule remains. It is safe to repeat. Exit status 1 means that the
+    link is still needed.
     """
     chosen = target(node)
     wallet = chosen.institution()
@@ -276,18 +338,20 @@ def unlink(
             "--node must be the node's folder, because the data to destroy is stored there"
         )
 
-    async def ask() -> None:
+    async def ask() -> tuple[dict[bytes, int], int]:
         async with chosen.connect() as (rpc, genesis):
-            await erasing.require_unneeded(Session(rpc, genesis, wallet), patient)
+            session = Session(rpc, genesis, wallet)
+            await erasing.require_unneeded(session, patient)
+            ends = await CertifiedState(rpc).judge(lambda state: retained_by(state, wallet.identity, patient))
+            return ends, await session.tip_ms()
 
-    asyncio.run(ask())
+    retained = plugins.retained_schemas(*asyncio.run(ask()))
     # These modules are slow to import.
-    from consilium.appkit import plugins
     from consilium.database import open_database
     from consilium.ingest.identity_erasure import destroy_mapping
 
     with open_database(chosen.config, wallet) as database:
-        done = destroy_mapping(database, plugins.schemas(), patient, patients)
+        done = destroy_mapping(database, plugins.schemas(), patient, patients, retained)
     value = {
         "patient": patient.hex(),
         "person": done.person,
@@ -299,7 +363,9 @@ def unlink(
     if not (done.person or done.imports):
         words = f"this institution has no data that identifies {patient.hex()}"
     report.answer(Answer(value, words))
-    report.note(COPIES)
+    if retained:
+        report.note(f"Your retention rules keep any data in: {', '.join(one.name for one in retained)}.")
+    report.note("\n".join([COPIES, *describe_unlinked(unlinked_data())]))
 
 
 # --- shared code ------------------------------------------------------------------------------------------------------

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import when
 from consilium.client.operations.records.erasure_certificate import Certified
 from consilium.contracts.erasure.erasure_types import Erasure, ErasureVerdict, KeptBack
+from consilium.contracts.erasure.retention_rules import rule_id
 
 
 def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> dict[str, Any]:
@@ -23,14 +25,27 @@ def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> d
 
 
 def held_item_value(one: KeptBack) -> dict[str, Any]:
-    """Return an item that a legal hold protects from erasure as JSON."""
+    """Return an item that a legal hold protects from erasure as JSON. A retention rule adds `application`."""
+    application = next((name for name in plugins.names() if rule_id(name) == one.hold), None)
     return {
+        **({} if application is None else {"application": application}),
         "record": None if one.record is None else one.record.hex(),
         "hold": one.hold.hex(),
         "holder": one.holder.hex(),
         "basis": one.basis,
         "not_after_ms": one.not_after,
     }
+
+
+def unlinked_data() -> dict[str, str]:
+    """Return what an erasure cannot find in each installed application."""
+    return {name: one.manifest.unlinked for name, one in plugins.installed().items() if one.manifest.unlinked}
+
+
+def describe_unlinked(unlinked: dict[str, str]) -> list[str]:
+    """Describe the result of `unlinked_data`."""
+    lines = [f"  {name}: {text}" for name, text in unlinked.items()]
+    return ["The erasure cannot find data that names no account, if there is any:", *lines] if lines else []
 
 
 def erasure_value(identifier: bytes, known: Erasure) -> dict[str, Any]:
@@ -66,6 +81,7 @@ def certified_value(proved: Certified) -> dict[str, Any]:
         "basis": proved.basis,
         "outcome": proved.outcome,
         "kept": [held_item_value(one) for one in proved.kept],
+        "unlinked": unlinked_data() if proved.records is None and proved.compartment is None else {},
         "ordered_ms": proved.ordered_ms,
         "attested": {holder.hex(): time_ms for holder, time_ms in proved.attested.items()},
         "missing": [one.hex() for one in proved.missing],
@@ -137,6 +153,7 @@ def describe_certificate(value: dict[str, Any]) -> str:
         ),
         f"According to the node, {len(value['recipients'])} readers had access before the erasure:",
         *(f"  {one['reader']}, last on {when(one['last_ms'])}" for one in value["recipients"]),
+        *describe_unlinked(value["unlinked"]),
         "Complete." if value["complete"] else "Not complete.",
     ]
     return "\n".join(lines)
@@ -154,5 +171,6 @@ def _kept_words(value: dict[str, Any]) -> list[str]:
     return [
         f"kept by {one['holder']} ({one['basis']}) until {when(one['not_after_ms'])}"
         + ("" if one["record"] is None else f": record {one['record']}")
+        + (f": its data in {one['application']}, if it has any" if "application" in one else "")
         for one in value["kept"]
     ]

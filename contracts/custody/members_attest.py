@@ -1,7 +1,8 @@
 """The erasure contract of protocol version 5, in which every member attests the erasure of a whole patient.
 
 Insurers, pharmacies and trial sites store data about patients whose records they do not hold. The chain must not show
-which of them do, so each institution that runs a validator checks its stores and attests.
+which of them do, so each institution that runs a validator checks its stores and attests. For the same reason, every
+such erasure lists all retention rules.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import Final
 import msgspec
 
 from consilium.contracts.erasure.erasure_types import ERASURES, HOLDERS_MAX, ErasureVerdict, RequestErasure
+from consilium.contracts.erasure.retention_rules import kept_by_rules
 from consilium.contracts.writing import corrections
 from consilium.contracts.writing.amended import amended
 from consilium.ledger.errors import Refused
@@ -21,15 +23,18 @@ def _request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     verdict = corrections.request_erasure(body, context)
     known = ERASURES.get(context.state, body.erasure)
     is_whole = body.records is None and body.compartment is None
-    if not is_whole or known is None or known.carried_out_ms is None or context.validators is None:
+    if not is_whole or known is None or known.carried_out_ms is None:
         return verdict
-    holders = sorted({*known.holders, *(one.institution for one in context.validators.validators)})
+    validators = () if context.validators is None else context.validators.validators
+    holders = sorted({*known.holders, *(one.institution for one in validators)})
     if len(holders) > HOLDERS_MAX:
         raise Refused(
             "erasure.too_many_holders", f"the erasure has {len(holders)} holders; the limit is {HOLDERS_MAX}"
         )
-    ERASURES.put(context.state, msgspec.structs.replace(known, holders=holders), body.erasure)
-    return msgspec.structs.replace(verdict, holders=holders)
+    kept = [*known.kept, *kept_by_rules(context.state, context.time_ms)]
+    changes = {"holders": holders, "kept": kept, "outcome": "partly" if kept else known.outcome}
+    ERASURES.put(context.state, msgspec.structs.replace(known, **changes), body.erasure)
+    return msgspec.structs.replace(verdict, **changes)
 
 
 ERASURE: Final = amended(corrections.ERASURE, {"erasure.request": _request})

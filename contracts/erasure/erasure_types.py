@@ -25,6 +25,8 @@ from consilium.ledger import codec
 
 RECORDS_PER_ERASURE_MAX: Final = 64
 HOLDERS_MAX: Final = 256
+RETENTION_RULES_MAX: Final = 112
+"""A verdict with this many rules, and with the most holds and holders, still fits into an operation's result."""
 
 ErasureBasis = Literal[
     "consent-withdrawn", "erasure-ordered", "no-longer-needed", "objected", "recorded-in-error", "unlawful"
@@ -80,7 +82,7 @@ class AttestErasure(codec.Wire, frozen=True):
 class KeptBack(codec.Wire, frozen=True):
     """Data that a legal hold retained, with the hold's holder, basis and end.
 
-    `record` is None for everything it covers.
+    `record` is None for everything it covers. For a retention rule, `hold` identifies the application.
     """
 
     record: Annotated[codec.Bytes16 | None, fields.NAMED]
@@ -90,7 +92,7 @@ class KeptBack(codec.Wire, frozen=True):
     not_after: fields.Instant
 
 
-Kept = Annotated[list[KeptBack], msgspec.Meta(max_length=HOLDS_PER_PATIENT_MAX)]
+Kept = Annotated[list[KeptBack], msgspec.Meta(max_length=HOLDS_PER_PATIENT_MAX + RETENTION_RULES_MAX)]
 
 
 class ErasureVerdict(codec.Wire, frozen=True):

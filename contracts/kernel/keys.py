@@ -59,6 +59,7 @@ OPENINGS: Final = b"X"  # institution:16 -> summaries.Openings, reported offline
 ERASURE: Final = b"D"  # erasure:16 -> erasure.Erasure, request, outcome and attestations (permanent)
 HOLD: Final = b"F"  # hold:16 -> retention.Hold, a legal hold (permanent)
 HOLDS_OF: Final = b"h"  # patient:16 -> retention.HoldsOf, ids of possibly active holds
+RETENTION_RULES: Final = b","  # (nothing) -> retention_rules.RetentionRules, the standing rules
 KEEPERS: Final = b"j"  # compartment:16 (or patient:16) epoch:u16be -> keepers.Keepers, replica holders
 SHARING: Final = b"["  # compartment:16 epoch:u16be -> sharings.Sharing, an epoch's re-sharing history
 ADDED_CUSTODIANS: Final = b"{"  # patient:16 -> keepers.Keepers, the custodians that re-sharing added

@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 from consilium.appkit import plugins
+from consilium.contracts.erasure.retention_rules import retained_by
 from consilium.contracts.kernel import keys
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.database import Database
 from consilium.ingest import identity_erasure
-from consilium.ledger.state import StateReader
 from consilium.storage.chain import ChainStore
 
 
-def apply_erasure(database: Database, state: StateReader, institution: bytes, patient: bytes) -> None:
-    """Erase a patient from every store if the ledger has erased them, unless the institution's legal hold applies.
+def apply_erasure(database: Database, chain: ChainStore, institution: bytes, patient: bytes) -> None:
+    """Erase a patient if the ledger has erased them, except where the institution's hold or retention rules apply.
 
     It is idempotent and blocks.
 
     Raises:
         Refused: `database.*`.
     """
-    if (stones := ERASED_PATIENTS.get(state, patient)) is not None:
-        identity_erasure.apply_erasure(database, plugins.schemas(), institution, patient, stones)
+    if (stones := ERASED_PATIENTS.get(chain.state, patient)) is not None:
+        retained = plugins.retained_schemas(retained_by(chain.state, institution, patient), chain.tip.time_ms)
+        identity_erasure.apply_erasure(database, plugins.schemas(), institution, patient, stones, retained)
 
 
 def reapply_erasures(database: Database, chain: ChainStore, institution: bytes) -> int:
@@ -33,5 +34,5 @@ def reapply_erasures(database: Database, chain: ChainStore, institution: bytes) 
     """
     patients = [key[1:] for _, key, _ in chain.state_rows() if key[:1] == keys.ERASED_PATIENT]
     for patient in patients:
-        apply_erasure(database, chain.state, institution, patient)
+        apply_erasure(database, chain, institution, patient)
     return len(patients)

@@ -19,6 +19,7 @@ from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
+from consilium.node.app.retention_expiry import RetentionExpiry
 from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
 from consilium.node.consensus.membership import reaches_quorum
@@ -82,6 +83,11 @@ class Institution:
             state=lambda: store.state,
             clock=parts.clock,
             questions_per_day=config.patients.questions_per_day,
+        )
+        self._retention = (
+            None
+            if parts.wallet is None
+            else RetentionExpiry(store, parts.wallet.identity, self._erase_from_database)
         )
         self.custody = Custody(
             key=key,
@@ -196,6 +202,8 @@ class Institution:
         }
         if self._committer is not None:
             running["local read log committer"] = self._committer.run
+        if self._retention is not None:
+            running["retention expiry"] = self._retention.run
         if self.database is not None:
             running["claimed accounts"] = ClaimedAccounts(self._chain, self.database).run
         return running
@@ -209,6 +217,12 @@ class Institution:
                 new_staff.collect(self.database(), self._config.folder)
 
     def _erase_patient(self, patient: bytes) -> None:
+        """Apply a patient's erasure now, and again when the institution's retention periods end."""
+        self._erase_from_database(patient)
+        if self._retention is not None:
+            self._retention.watch(patient)
+
+    def _erase_from_database(self, patient: bytes) -> None:
         """Apply a patient's erasure to the database, into which this first moves an earlier release's files."""
         # A node starts without the database's libraries.
         from consilium.node.app.erasures import apply_erasure
@@ -216,7 +230,7 @@ class Institution:
         if patient_erased(self._chain.state, patient):
             self.patients.erase(patient)
         if self.database is not None and self._wallet is not None:
-            apply_erasure(self.database(), self._chain.state, self._wallet.identity, patient)
+            apply_erasure(self.database(), self._chain, self._wallet.identity, patient)
 
     def _clear(self) -> None:
         """Remove erased patients' emergency summaries, and expired entries of the lookup log."""

@@ -745,6 +745,7 @@ export default {
   "retention.lifted_already": ["The hold has already been lifted.", "Nothing to do."],
   "retention.not_yours": ["Only the party that placed a hold can lift it.", "Ask its holder."],
   "retention.too_many_holds": ["The patient's records have reached the limit of holds, in total or for this sender.", "Lift one, or wait until one ends."],
+  "retention.too_many_rules": ["The network or this institution has reached the limit of retention rules.", "Withdraw a rule, or place holds on single patients."],
   "retention.unknown_hold": ["No hold has this id.", "Check the id."],
   "review.bad_original": ["The original of a review item does not have the item's format.", "Save it with `consilium review show --original`, edit that file, and keep its structure."],
   "review.full": ["The review queue has reached its limit, so content that needs review cannot be accepted.", "The sender should retry later. Decide the open items (`consilium review list`), or raise `[intake] review_bytes`."],

@@ -20,7 +20,7 @@ from consilium.client.operations.records.erasure_certificate import (
 )
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
-from consilium.contracts.erasure import erasure_types, retention
+from consilium.contracts.erasure import erasure_types, retention, retention_rules
 from consilium.contracts.kernel import keys
 from consilium.contracts.people import identity
 from consilium.contracts.records import (
@@ -259,6 +259,41 @@ async def lift(session: Session, held: bytes) -> Committed:
             `Session.submit`.
     """
     return await session.submit([operation("retention.lift", retention.LiftHold(held))])
+
+
+async def retain(
+    session: Session, application: str, basis: retention.HoldBasis, *, period_ms: int
+) -> Committed:
+    """Declare that the institution keeps an application's data for a period after each erasure of a whole patient.
+
+    The rule replaces the institution's earlier rule for the application. Earlier erasures keep their periods.
+
+    Args:
+        application: The application's name.
+        basis: The legal basis.
+        period_ms: The period, which is at most 30 years. A period of 0 withdraws the rule.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.not_an_institution`, `retention.bad_period`, `retention.too_many_rules`, and as
+            `Session.submit`.
+    """
+    if not 0 <= period_ms <= retention.HOLD_MS_MAX:
+        raise Refused("retention.bad_period", f"the period of {period_ms} ms is negative or over 30 years")
+    body = retention_rules.DeclareRetention(application, basis, period_ms)
+    return await session.submit([operation("retention.declare", body)], certified=True)
+
+
+async def rules(session: Session) -> list[retention_rules.RetentionRule]:
+    """Return the retention rules of all institutions.
+
+    Returns:
+        The current rules, oldest first.
+    """
+    found = await session.state(retention_rules.RULES)
+    return [] if found is None else found.rules
 
 
 async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:

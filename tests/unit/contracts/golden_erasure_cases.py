@@ -6,6 +6,7 @@ import msgspec
 
 from consilium.contracts.erasure import erasure_types, retention
 from consilium.contracts.erasure.erasure import CONTEST_MS
+from consilium.contracts.erasure.retention_rules import DeclareRetention
 from consilium.contracts.kernel.classes import (
     HIV,
     VIOLENCE,
@@ -66,6 +67,10 @@ CASES: dict[str, list[Case]] = {
         ("by no author", by(WEST, holding())),
         ("of another's compartment", by(NORTH, holding(compartment=w.compartment_of(PAUL)))),
         ("until yesterday", by(NORTH, holding(not_after=w.START_MS - 1))),
+    ],
+    "retention.declare": [
+        ("by an institution", by(NORTH, DeclareRetention("claims", "legal-obligation", w.DAY_MS))),
+        ("by a patient", by(PETRA, DeclareRetention("claims", "legal-obligation", w.DAY_MS))),
     ],
     "retention.lift": [
         ("by its holder", by(NORTH, retention.LiftHold(some("hold/h")), (NORTH, holding()))),

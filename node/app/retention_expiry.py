@@ -1,0 +1,63 @@
+"""Erase the data that an institution's retention rules have kept, once their periods end."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from consilium.contracts.erasure import retention_rules
+from consilium.contracts.kernel import keys
+from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
+from consilium.storage.chain import ChainStore
+
+BACKOFF: Final = Retry(first_s=2.0, max_s=60.0)
+
+_log = structlog.get_logger("consilium.eraser")
+
+
+class RetentionExpiry:
+    """Calls `erase` for an erased patient whenever one of the institution's retention periods for them has ended.
+
+    The schedule comes from the ledger's state at each start, so `erase` must be idempotent.
+    """
+
+    def __init__(self, chain: ChainStore, institution: bytes, erase: Callable[[bytes], object]) -> None:
+        self._chain = chain
+        self._institution = institution
+        self._erase = erase
+        self._ends: dict[bytes, list[int]] = {}
+        self._is_loaded = False
+
+    def watch(self, patient: bytes) -> None:
+        """Schedule the ends of an erased patient's retention periods. It blocks."""
+        if ends := retention_rules.retained_by(self._chain.state, self._institution, patient):
+            self._ends[patient] = sorted(ends.values())
+
+    def round(self) -> None:
+        """Erase what is due. It blocks, and raises what `erase` raises."""
+        if not self._is_loaded and retention_rules.RULES.get(self._chain.state) is not None:
+            for _, key, _ in self._chain.state_rows():
+                if key[:1] == keys.ERASED_PATIENT:
+                    self.watch(key[1:])
+            self._is_loaded = True
+        now_ms = self._chain.tip.time_ms
+        for patient, ends in self._ends.copy().items():
+            if ends and ends[0] <= now_ms:
+                self._erase(patient)
+                ends[:] = [one for one in ends if one > now_ms]
+
+    async def run(self) -> None:
+        """Run until cancelled. A round that the database refuses is logged and retried."""
+        failures = 0
+        while True:
+            await asyncio.sleep(BACKOFF.delay_s(failures + 1))
+            try:
+                await asyncio.to_thread(self.round)
+                failures = 0
+            except Refused as refusal:
+                _log.warning(refusal.code, reason=refusal.detail)
+                failures += 1
