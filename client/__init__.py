@@ -201,7 +201,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "published_documents": ("fetch", "fetch_adopted", "find", "publish", "withdraw"),
     "records": ("enrol",),
     "registry": ("CONTRACTS", "Registry", "operation"),
-    "research": ("RESEARCH", "kept_out", "rules"),
+    "research": ("RESEARCH", "exclusions", "kept_out", "record_use", "rules"),
     "texts": ("LENGTHS", "OPEN_BYTES_MAX", "seal", "unseal"),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

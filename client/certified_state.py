@@ -9,7 +9,7 @@ request per key. The values are trusted as `RpcClient.state` returns them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol, TypeVar
 
 from consilium.ledger.errors import InvariantBroken, Refused
@@ -18,6 +18,8 @@ from consilium.runtime.clock import monotonic_s
 
 REMEMBERED_S: Final = 10.0
 REMEMBERED_MAX: Final = 10_000
+RULES_AT_ONCE: Final = 128
+"""The number of functions that `judge_all` runs between two requests, so that it never blocks the event loop."""
 
 _T = TypeVar("_T")
 
@@ -119,3 +121,38 @@ class CertifiedState:
             except InvariantBroken as broken:
                 raise Refused("codec.newer_version", str(broken)) from None
             self._read[key], _ = await self._source.state(key)
+
+
+class _Fetched:
+    """The entries that `judge_all` has fetched so far."""
+
+    def __init__(self) -> None:
+        self.entries: dict[bytes, bytes | None] = {}
+
+    def get(self, key: bytes) -> bytes | None:
+        if key not in self.entries:
+            raise _Unread(key)
+        return self.entries[key]
+
+
+async def judge_all(
+    fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]],
+    rules: Sequence[Callable[[StateReader], _T]],
+) -> list[_T]:
+    """Run many contract functions like `CertifiedState.judge`, and fetch their keys in batches with `fetch`."""
+    results: dict[int, _T] = {}
+    for start in range(0, len(rules), RULES_AT_ONCE):
+        state, waiting = _Fetched(), dict(enumerate(rules[start : start + RULES_AT_ONCE], start))
+        while waiting:
+            missing: set[bytes] = set()
+            for number, rule in list(waiting.items()):
+                try:
+                    results[number] = rule(state)
+                    del waiting[number]
+                except _Unread as unread:
+                    missing.add(unread.key)
+                except InvariantBroken as broken:
+                    raise Refused("codec.newer_version", str(broken)) from None
+            keys = sorted(missing)
+            state.entries.update(zip(keys, await fetch(keys), strict=True))
+    return [results[number] for number in range(len(rules))]

@@ -43,7 +43,6 @@ from consilium.client import (
     Disclosure,
     Session,
     as_one,
-    log_disclosure,
     new_id,
     published_documents as documents,
     registry,
@@ -382,7 +381,7 @@ async def deliver(
         identifier: The order's id.
         rows: The patients' data, with the offered fields.
         leave_out: Exclude patients who do not permit the use, instead of failing.
-        whole: As for `research.kept_out`.
+        whole: As for `research.exclusions`.
         keep: Called with the encrypted file before the delivery is recorded, because the file cannot be reproduced.
 
     Returns:
@@ -397,10 +396,9 @@ async def deliver(
     rows = delivery.match_offered_columns(rows, fields)
     delivery.require_fields(rows, fields)
     patients = list(dict.fromkeys(row.patient for row in rows))
-    # Dry-run the delivery before checking consent, because each check appears in the patient's access log.
     everybody = contract.Deliver(identifier, len(patients), delivery.content_of(new_id()))
-    await _dry_run(session, "datasets.deliver", everybody)
-    out = await research.kept_out(session, patients, by_objection=known.offer.by_objection, whole=whole)
+    await _dry_run(session, "datasets.deliver", everybody)  # fail before the slower consent check
+    out = await research.exclusions(session, patients, by_objection=known.offer.by_objection, whole=whole)
     if out and not leave_out:
         raise WITHDRAWN(", ".join(f"{one.hex()} ({basis})" for one, basis in out.items()))
     if len(out) == len(patients):
@@ -410,7 +408,7 @@ async def deliver(
     body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
     await _dry_run(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
     disclosure = Disclosure("datasets", identifier, known.buyer, research.RESEARCH)
-    await log_disclosure(session, disclosure, [one for one in patients if one not in out])
+    await research.record_use(session, disclosure, [one for one in patients if one not in out])
     keep(sealed)
     await _send_operation(session, "datasets.deliver", body)
     return Parcel(sealed, body.content, body.people, out)

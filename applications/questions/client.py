@@ -41,8 +41,6 @@ from consilium.client import (
     Committed,
     Disclosure,
     Session,
-    kept_out,
-    log_disclosure,
     new_id,
     published_documents as documents,
     registry,
@@ -331,7 +329,7 @@ async def commit(
             used = await _within_budget(session, shelf, within)
             counted = await engine.noisy(asked, columns(asked, used), place.cost)
         disclosure = Disclosure("questions", inquiry, place.asker, RESEARCH)
-        await log_disclosure(session, disclosure, [one.patient for one in used])
+        await research.record_use(session, disclosure, [one.patient for one in used])
         counting = Counting(asked, counted, len(used), len(rows) - len(within), len(within) - len(used))
         content, salt = results.written(counting.counted), secrets.token_bytes(SALT_BYTES)
         counts = [one.count for one in counting.counted.cells] if known.about.way == EXACT else []
@@ -376,6 +374,8 @@ async def reveal(
 async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> list[Row]:
     """Return the rows of patients who currently consent to research, if they are still k-anonymous.
 
+    The use appears in each of these patients' accounting.
+
     Args:
         promised: The design with the anonymity requirement.
         rows: The patients' data.
@@ -393,6 +393,8 @@ async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> li
         )
     within = await _consenting(session, rows)
     require_alike(await engine.alike(promised, columns(promised, within)), promised.k)
+    own_use = Disclosure("questions", new_id(), session.identity, RESEARCH)
+    await research.record_use(session, own_use, [one.patient for one in within])
     return within
 
 
@@ -475,7 +477,7 @@ async def _publish_for(session: Session, known: Sequence[Table], questions: byte
 
 
 async def _consenting(session: Session, rows: Sequence[Row]) -> list[Row]:
-    out = await kept_out(session, [one.patient for one in rows])
+    out = await research.exclusions(session, [one.patient for one in rows])
     return [one for one in rows if one.patient not in out]
 
 

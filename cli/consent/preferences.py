@@ -35,7 +35,7 @@ async def set_(
         bool | None,
         option(
             "--opt-out/--opt-in",
-            "Opt out of the access that the network's default policy allows.",
+            "Opt out of the network's default access policy, and of research without a consent.",
             show_default="unchanged",
         ),
     ] = None,

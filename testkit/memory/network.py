@@ -28,7 +28,7 @@ from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
 from consilium.testkit.memory.chain import ORDINARY_ROLES, ChainHarness, HostedNode, wallet_of
 from consilium.testkit.memory.rpc import LAG_S, LaggingRpcClient, MemoryRpcClient, NodeView
-from consilium.testkit.memory.service import running, service_of
+from consilium.testkit.memory.service import FakeDisclosureLog, running, service_of
 from consilium.testkit.virtual_time import VirtualTimeLoop
 
 HEADER = HeaderFields("Observation", "o", "application/fhir+json")
@@ -51,6 +51,7 @@ class MemoryNetwork:
     rpc: MemoryRpcClient
     lagging_rpc: MemoryRpcClient
     journal: ReleaseJournal
+    disclosures: FakeDisclosureLog
     petra: Wallet = field(default_factory=lambda: wallet_of("petra"))
 
     @property
@@ -142,12 +143,13 @@ async def empty_network(
         staleness_max_ms=STALENESS_MS,
         clock_ms=node.clock.now_ms,
     )
-    keeper = service_of(node, vault, custodian)
+    disclosures = FakeDisclosureLog()
+    keeper = service_of(node, vault, custodian, disclosures)
     async with running(node):
         client = MemoryRpcClient(keeper, NodeView(node))
         is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
         lagging = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
-        yield MemoryNetwork(harness, node, keeper, custodian, client, lagging, journal)
+        yield MemoryNetwork(harness, node, keeper, custodian, client, lagging, journal, disclosures)
 
 
 @asynccontextmanager

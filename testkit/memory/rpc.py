@@ -26,6 +26,7 @@ LAG_S = 0.25
 CATCH_UP_S = 20.0
 ASKED = (
     "acts.carry",
+    "disclosures.log",
     "institutions.ask",
     "letters.fetch",
     "letters.leave",

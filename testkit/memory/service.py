@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from consilium.client.crypto.envelope import envelope_digest
+from consilium.client.rpc.disclosure_log import Disclosure
 from consilium.client.wallet import Wallet
 from consilium.config.sections import CarryingSection, RoomsSection
 from consilium.ledger.errors import InvariantBroken, Refused
@@ -82,7 +83,25 @@ class FakeCustody:
         self.outcomes.append(outcome)
 
 
-def service_of(node: HostedNode, vault: Vault | None = None, custodian: Custodian | None = None) -> Service:
+@dataclass
+class FakeDisclosureLog:
+    """A disclosure log without signatures or a database."""
+
+    by_patient: dict[bytes, list[Disclosure]] = field(default_factory=dict)
+
+    def log(self, disclosure: Disclosure, patients: list[bytes], signed: object) -> int:
+        new = [one for one in patients if disclosure not in self.by_patient.get(one, ())]
+        for patient in new:
+            self.by_patient.setdefault(patient, []).append(disclosure)
+        return len(new)
+
+
+def service_of(
+    node: HostedNode,
+    vault: Vault | None = None,
+    custodian: Custodian | None = None,
+    disclosures: FakeDisclosureLog | None = None,
+) -> Service:
     """Build the RPC service of an in-memory node."""
     custody: Any = FakeCustody(vault or Vault(MemoryKV(), envelope_digest, create=True), custodian)
     genesis, store = node.harness.genesis, node.executor.store
@@ -96,6 +115,7 @@ def service_of(node: HostedNode, vault: Vault | None = None, custodian: Custodia
         accountant=Accountant(store.chain_id, store, node.clock.now_ms),
         desk=SimpleNamespace(),
         patients=SimpleNamespace(),
+        patient_data=disclosures,  # type: ignore[arg-type]
         letters=_letters(node, custody.vault),
         calls=calls,
         carrying=carrying_of(node, node.harness.wallets[0]),

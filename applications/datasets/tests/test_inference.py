@@ -10,8 +10,12 @@ from consilium.applications.accounts.contract import HOLDS
 from consilium.applications.accounts.model import voucher
 from consilium.applications.datasets import client
 from consilium.applications.datasets.tests.market import market
+from consilium.client import Disclosure
 from consilium.client.operations.charts import research
+from consilium.client.operations.consent import preferences
+from consilium.client.operations.network import governance
 from consilium.client.operations.network.history import accesses_of
+from consilium.contracts.records.records import PATIENTS
 from consilium.testkit.memory.network import code_of
 from tests.chain_observer import mentioning
 
@@ -32,16 +36,38 @@ async def test_no_act_of_a_sale_names_a_person(monkeypatch: pytest.MonkeyPatch) 
         earned = await client.earn(there.hospital, placed.id)
 
         chain = b"".join(said)
-        assert all(act in chain for act in (b"datasets.deliver", b"accounts.hold", b"access.request"))
+        assert all(act in chain for act in (b"datasets.deliver", b"accounts.hold"))
         names = [line.partition(",")[0] for line in table.decode().splitlines()[1:]]
         persons = [one.identity for one in there.people]
         assert not [one for one in (*persons, *map(bytes.fromhex, names)) if one in chain]
         assert not [one for one in (*names, *earned.vouchers) if one.encode() in chain]
-        for (
-            person
-        ) in persons:  # But anyone can read in the access log that the hospital asked about each of them.
-            (line,) = await accesses_of(there.hospital.rpc, person)
-            assert (line.purpose, line.allow) == (research.RESEARCH, True)
+        for person in there.people:
+            await assert_only_the_patient_sees(there, person, placed.id)
+
+
+async def assert_only_the_patient_sees(there, person, order):
+    """Check that the public access log has no entry, and that the disclosure log names the buyer."""
+    assert not await accesses_of(there.hospital.rpc, person.identity)
+    sale = Disclosure("datasets", order, there.university.identity, research.RESEARCH)
+    assert there.care.disclosures.by_patient[person.identity] == [sale]
+
+
+async def test_an_opt_out_sale_logs_no_denial_and_names_no_compartment() -> None:
+    async with market() as there:
+        *sold_people, refusing = [await there.person(consents=False) for _ in range(4)]
+        await preferences.set_preferences(refusing, opt_out=True)
+        await governance.propose_research(there.care.north, opt_out=True)
+        placed = await there.order(await there.offer(patients="objection"))
+        before = there.care.node.height
+        parcel = await client.deliver(there.hospital, placed.id, there.rows(), leave_out=True)
+
+        assert parcel.left_out == {refusing.identity: "opted-out"}
+        assert refusing.identity not in there.care.disclosures.by_patient
+        for person in sold_people:
+            await assert_only_the_patient_sees(there, person, placed.id)
+        for person in there.people:
+            account = await there.hospital.state(PATIENTS, person.identity)
+            assert not any(mentioning(there.care, one, before) for one in account.compartments)
 
 
 async def sold(there, people, disease, **terms):

@@ -33,6 +33,7 @@ def sale() -> dict[str, Any]:
     """Ada withdraws and comes back, a buyer says nothing, and who is paid is."""
     people, fields = ["Ada", "Bob", "Eve"], ["age"]
     terms = {"codes": ["GRU", "NCU"], "price": 1_000, "patients_share_percent": 20, "smallest": 2}
+    terms["patients"] = "objection"
     wanted = {"purpose": "disease", "disease": "a rare one", "pays": 1_000, "visa_until": "2026-12-31"}
     sent = {"persons": people, "fields": fields, "digest": "d1"}
     steps = [
@@ -81,7 +82,7 @@ async def test_each_step_is_taken_by_whom_the_file_names(tmp_path: Path) -> None
     people = {"persons": ["Ada", "Bob"], "fields": ["age"]}
     wanted = {"purpose": "health", "pays": 90, "visa_until": "2026-12-31"}
     steps = [
-        step(1, "01", "patients' group", "offer", codes=["HMB"], price=90, patients="objection", **people),
+        step(1, "01", "patients' group", "offer", codes=["HMB"], price=90, **people),
         step(2, "02", "company", "order", **wanted),
         step(3, "02", "patient Ada", "withdraw"),
         step(4, "02", "patient Ada", "withdraw"),

@@ -12,7 +12,7 @@ from tests.chain_observer import mentioning
 
 
 @pytest.mark.integration
-async def test_a_bystander_sees_the_totals_and_whose_consent_was_checked_but_no_row(tmp_path):
+async def test_a_bystander_sees_the_totals_but_neither_the_cohort_nor_a_row(tmp_path):
     async with study(tmp_path, north=(3, 3), south=(0, 0)) as there:
         care, before = there.care, there.care.node.height
         inquiry = await client.ask(care.west, [(await there.open(care.north)).id])
@@ -25,5 +25,6 @@ async def test_a_bystander_sees_the_totals_and_whose_consent_was_checked_but_no_
         assert not mentioning(care, b"hay fever", before)
         for row in there.rows(care.north):
             assert not mentioning(care, row.patient, before)
-            # The access log is public, so the bystander can list the cohort, all of whom have asthma here.
-            assert {one.purpose for one in await accesses_of(care.lagging_rpc, row.patient)} == {"HRESCH"}
+            assert not await accesses_of(care.lagging_rpc, row.patient)
+            (logged,) = care.disclosures.by_patient[row.patient]
+            assert (logged.reference, logged.recipient) == (inquiry, care.west.identity)

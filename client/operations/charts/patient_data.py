@@ -65,7 +65,7 @@ class Collected(Generic[_T]):
     errors: dict[bytes, Refused]
 
 
-async def log_disclosure(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> None:
+async def log_disclosure(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> bool:
     """Log a disclosure of patients' data at the node of the session's institution, before the data leaves.
 
     This is idempotent. It does nothing if the institution has no log that patients could reach, because it runs no
@@ -75,12 +75,15 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
         disclosure: The recipient, the purpose, and the object that contains the data.
         patients: The patients whose data is disclosed.
 
+    Returns:
+        False if the institution has no such log.
+
     Raises:
         Refused: `rpc.*` or `database.*` if the log is unavailable, `readings.*`, `consent.unknown_purpose`.
     """
     node = (await institutions.discover(session.rpc)).get(session.identity)
     if node is None:
-        return
+        return False
     signing, distinct = session.wallet.signing, sorted(set(patients))
     for start in range(0, len(distinct), PATIENTS_PER_CALL_MAX):
         some, asked_ms = distinct[start : start + PATIENTS_PER_CALL_MAX], session.clock_ms
@@ -96,6 +99,8 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
         except Refused as refusal:
             if refusal.code not in (NO_LOG, "rpc.unknown_method"):
                 raise
+            return False
+    return True
 
 
 async def is_erased(session: Session, patient: bytes) -> bool:

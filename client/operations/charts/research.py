@@ -1,34 +1,43 @@
 """Check which patients currently permit research use of their data, and read their charts.
 
-Every call asks the ledger about each patient, so a revoked consent takes effect immediately and each request
-appears in the patient's access log.
+An access request is public, so requests for a cohort would name its members. The institution therefore evaluates the
+ledger's decision table itself, and records each use in its disclosure log (docs/adr/0125).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from random import SystemRandom
 from typing import Final
 
+from consilium.client.certified_state import judge_all
+from consilium.client.custody import institutions
 from consilium.client.operations.charts import access
 from consilium.client.operations.charts.charts import read_patient
+from consilium.client.operations.charts.patient_data import log_disclosure
 from consilium.client.operations.network.history import consents_of, in_parts
 from consilium.client.operations.records.records import general_compartment
-from consilium.client.session import Session
+from consilium.client.rpc.disclosure_log import Disclosure
+from consilium.client.session import Session, new_id
 from consilium.contracts.access.access import COMPARTMENTS_PER_REQUEST_MAX
 from consilium.contracts.access.consent import PERMIT
+from consilium.contracts.access.decision import Question, decide
+from consilium.contracts.access.facts import gather
 from consilium.contracts.kernel.purposes import covers
 from consilium.contracts.network import ballot, research
 from consilium.contracts.records import records
 from consilium.formats.fhir.coded_facts import Resource, resources
 from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
 
 RESEARCH: Final = "HRESCH"
 SILENT: Final = "no-basis"
 """The ledger's verdict basis if the patient has neither permitted nor denied access."""
 REVOKED: Final = "revoked"
 """The exclusion reason for a patient who has opted out by revoking a consent to research."""
+OPTED_OUT: Final = "opted-out"
+"""The exclusion reason for a patient whose preferences refuse every use without a consent."""
 NO_ACCOUNT: Final = "unknown"
 CONDITIONAL: Final = "conditional"
 """The exclusion reason for a consent with encrypted conditions, which apply to single records and cannot be checked
@@ -45,42 +54,92 @@ async def rules(session: Session) -> ballot.ChangeResearch:
     return await session.state(ballot.RESEARCH) or research.DEFAULTS
 
 
-async def kept_out(
+async def exclusions(
     session: Session, patients: Sequence[bytes], *, by_objection: bool = False, whole: bool = False
 ) -> dict[bytes, str]:
     """Return the patients whose data the session's institution may not currently use for research.
 
+    The check names no patient on the chain and in no log. Call `record_use` before you use the others' data.
+
     Args:
         session: The researching institution's session.
         patients: The patients to check.
-        by_objection: Whether to include patients who have made no decision, if the network allows opt-out use.
+        by_objection: Whether to include patients who have made no decision. This applies only if the network allows
+            opt-out use and the institution runs a validator, whose log shows the use to these patients.
         whole: Whether to check all sensitivity categories instead of only the general one.
 
     Returns:
         The reason for each excluded patient.
     """
-    by_objection = by_objection and (await rules(session)).opt_out
-    silent: set[bytes] = set()
-    found = await _compartments(session, patients, whole=whole)
-    asked = list(found)
+    # This request names no patient. The following reads wait for it, so a lagging node cannot hide a revocation.
+    time_ms = (await access.request(session, RESEARCH, compartments=[new_id()])).decision.time_ms
+    by_objection = (
+        by_objection
+        and (await rules(session)).opt_out
+        and session.identity in await institutions.discover(session.rpc)
+    )
+    distinct = list(dict.fromkeys(patients))
+    checks = [partial(_obstacle, session.identity, one, time_ms, by_objection, whole) for one in distinct]
+    reasons = dict(zip(distinct, await judge_all(session.rpc.states, checks), strict=True))
+    if by_objection:
+        silent = [one for one, reason in reasons.items() if reason == SILENT]
+        revoked = await in_parts(silent, partial(_has_revoked, session))
+        reasons |= {one: REVOKED if has else None for one, has in zip(silent, revoked, strict=True)}
+    return {one: reason for one, reason in reasons.items() if reason is not None}
+
+
+async def record_use(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> None:
+    """Add a research use to the patients' accounting, before their data is used.
+
+    If the institution has no disclosure log, this makes access requests instead, which every member can read.
+
+    Args:
+        session: The researching institution's session.
+        disclosure: The recipient, the purpose, and the object that contains the data.
+        patients: The patients whose data is used.
+
+    Raises:
+        Refused: `access.not_allowed` if the ledger denies one of those requests, and as `log_disclosure`.
+    """
+    if await log_disclosure(session, disclosure, patients):
+        return
+    asked = await _general_compartments(session, patients)
     SystemRandom().shuffle(asked)  # do not reveal the data's order on the chain
-    out = dict.fromkeys(set(patients).difference(found.values()), NO_ACCOUNT)
     for start in range(0, len(asked), COMPARTMENTS_PER_REQUEST_MAX):
         part = asked[start : start + COMPARTMENTS_PER_REQUEST_MAX]
         for verdict in (await access.request(session, RESEARCH, compartments=part)).decision.verdicts:
-            is_in = verdict.allow or (by_objection and verdict.basis == SILENT)
-            if (verdict.obligations or not is_in) and verdict.compartment is not None:
-                out.setdefault(found[verdict.compartment], CONDITIONAL if is_in else verdict.basis)
-            elif not verdict.allow and verdict.compartment is not None:
-                silent.add(found[verdict.compartment])
-    unsure = sorted(silent - out.keys())
-    revoked = await in_parts(unsure, partial(_has_revoked, session))
-    out |= {patient: REVOKED for patient, has in zip(unsure, revoked, strict=True) if has}
-    return {one: out[one] for one in patients if one in out}
+            if not verdict.allow:
+                patient = (verdict.patient or b"").hex()
+                raise Refused("access.not_allowed", f"research use of patient {patient} ({verdict.basis})")
+
+
+async def kept_out(
+    session: Session, patients: Sequence[bytes], *, by_objection: bool = False, whole: bool = False
+) -> dict[bytes, str]:
+    """Return the patients whom `exclusions` excludes, and record the institution's own use of the others' data.
+
+    Args:
+        session: The researching institution's session.
+        patients: The patients to check.
+        by_objection: As for `exclusions`.
+        whole: As for `exclusions`.
+
+    Returns:
+        The reason for each excluded patient.
+
+    Raises:
+        Refused: as `record_use`.
+    """
+    out = await exclusions(session, patients, by_objection=by_objection, whole=whole)
+    own_use = Disclosure("research", new_id(), session.identity, RESEARCH)
+    await record_use(session, own_use, [one for one in patients if one not in out])
+    return out
 
 
 async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Resource] | None:
     """Return the FHIR resources in the general category of a patient's chart.
+
+    The request appears in the public access log, so do not choose the patients by a diagnosis.
 
     Args:
         purpose: The purpose of use code.
@@ -105,6 +164,33 @@ async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Reso
     return found if is_in else None
 
 
+def _obstacle(
+    reader: bytes, patient: bytes, time_ms: int, by_objection: bool, whole: bool, state: StateReader
+) -> str | None:
+    """Return why the ledger would not permit the use, or None. The reason is SILENT only if there is no other."""
+    account = records.PATIENTS.get(state, patient)
+    places = {one: records.COMPARTMENTS.get(state, one) for one in (account.compartments if account else ())}
+    facts = gather(state, reader, patient, time_ms)
+    questions = [
+        Question(facts, place, known.general, RESEARCH, time_ms)
+        for place, known in places.items()
+        if known is not None and (whole or known.general)
+    ]
+    reason = None if questions else NO_ACCOUNT
+    for question in questions:
+        ruling = decide(question)
+        if ruling.obligations:
+            return CONDITIONAL
+        if ruling.allow:
+            continue
+        if ruling.basis != SILENT or not by_objection:
+            return ruling.basis
+        if any(opinion.may_deny for opinion in question.opinions):
+            return CONDITIONAL
+        reason = OPTED_OUT if facts.opt_out else SILENT
+    return reason
+
+
 async def _has_revoked(session: Session, patient: bytes) -> bool:
     """Return whether a patient has ever revoked a consent that may have permitted research, to anybody."""
     return any(
@@ -121,20 +207,8 @@ async def _has_revoked(session: Session, patient: bytes) -> bool:
     )
 
 
-async def _compartments(session: Session, patients: Sequence[bytes], *, whole: bool) -> Mapping[bytes, bytes]:
-    """Map each of the patients' compartments to its patient."""
-    opened = await session.states(records.PATIENTS, patients)
-    places = {
-        place: patient
-        for patient, known in zip(patients, opened, strict=True)
-        if known is not None
-        for place in known.compartments
-    }
-    if whole:
-        return places
-    found = await session.states(records.COMPARTMENTS, list(places))
-    return {
-        place: patient
-        for (place, patient), one in zip(places.items(), found, strict=True)
-        if one is not None and one.general
-    }
+async def _general_compartments(session: Session, patients: Sequence[bytes]) -> list[bytes]:
+    accounts = await session.states(records.PATIENTS, list(dict.fromkeys(patients)))
+    places = [place for known in accounts if known is not None for place in known.compartments]
+    found = await session.states(records.COMPARTMENTS, places)
+    return [place for place, one in zip(places, found, strict=True) if one is not None and one.general]

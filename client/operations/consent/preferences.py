@@ -42,7 +42,7 @@ async def set_preferences(
 
     Args:
         emergency_deny: Whether to deny break-glass access.
-        opt_out: Whether to opt out of the network's default access policy.
+        opt_out: Whether to opt out of the network's default access policy, and of research without a consent.
         summary_opt_out: Whether to opt out of emergency summaries.
 
     Returns:

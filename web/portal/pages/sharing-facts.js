@@ -12,7 +12,8 @@ const SETTINGS = { policy_purposes: ["TREAT"], glass_ms_max: 4 * 3_600_000, revi
 /**
  * @typedef {Omit<import("./sharing-rules.js").Facts, "consents" | "mandates"> & {
  *   people: Map<string, string | null>, classes: Record<string, string>, preferences: any, settings: typeof SETTINGS, isOwn: boolean,
- *   mandates: any[], consents: Awaited<ReturnType<typeof consents>>, leaseMs: number | null, capacity: string, guests: Set<string>}} Known
+ *   mandates: any[], consents: Awaited<ReturnType<typeof consents>>, leaseMs: number | null, capacity: string, guests: Set<string>,
+ *   researchByOptOut: boolean}} Known
  *   `people` are those who can be chosen: institutions, and persons with the institution that they work for; `guests` read through a link
  */
 
@@ -23,9 +24,10 @@ const SETTINGS = { policy_purposes: ["TREAT"], glass_ms_max: 4 * 3_600_000, revi
  */
 export async function factsOf(session, patient, also = []) {
   const isOwn = patient === session.identity;
-  const [granted, heard, preferences, settings, account, classes, { validators }, { timeMs }] = await Promise.all([
+  const [granted, heard, preferences, settings, account, classes, { validators }, { timeMs }, research] = await Promise.all([
     consents(session, patient), eventsOf(session, patient), session.state("preferences", patient), session.state("settings"),
     session.state("account", patient), classesBy(session, patient), session.rpc.call("node.status"), session.stateAt("identity", patient),
+    session.state("research"),
   ]);
   const institutions = new Set([...validators.map((one) => one.institution), ...foundersOf(session.founding)]);
   const [treatments, mandates] = await Promise.all([
@@ -49,6 +51,7 @@ export async function factsOf(session, patient, also = []) {
     mandates: mandates.filter((one) => one.withdrawn_ms === null && timeMs < one.not_after),
     preferences: { emergency_deny: false, opt_out: false, summary_opt_out: false, ...preferences },
     optOut: preferences?.opt_out ?? false,
+    researchByOptOut: research?.opt_out ?? false,
     policyPurposes: known.policy_purposes,
     compartments: Object.keys(classes),
     general: Object.keys(classes).filter((one) => classes[one] === CLASSES[0]),

@@ -79,6 +79,9 @@ class Sharing extends Page {
             { who: name(this.session, one.institution), until: untilText(one.until) })}
             ${isOwn ? html`<button class="link" @click=${() => this.#endTreatment(one)}>${t("sharing.treats.end")}</button>` : nothing}</p>`)}</div>
           ${isOwn ? this.#choice("opt_out", preferences.opt_out) : nothing}</li>` : nothing}
+        ${this.facts.researchByOptOut ? html`<li class="act" data-rule="research">
+          <p>${t(key(preferences.opt_out ? "sharing.research.out" : "sharing.research"))}</p>
+          ${isOwn ? this.#choice("opt_out", preferences.opt_out) : nothing}</li>` : nothing}
         <li class="act"><p>${t(key(preferences.emergency_deny ? "sharing.emergency.out" : emergency),
             { long: lengthText(settings.glass_ms_max), review: lengthText(settings.review_ms) })}</p>
           ${isOwn ? this.#choice("emergency_deny", preferences.emergency_deny) : nothing}</li>
@@ -133,6 +136,7 @@ class Sharing extends Page {
     const readers = which === "opt_out" ? [...new Set(facts.treatments.map((one) => one.institution))] : [];
     await this.#sign({ title: t(`sharing.${which}.title`), button, act: () => setPreferences(session, { [which]: isOut }),
       shows: html`<p>${t(`sharing.${which}.${isOut ? "refuse" : "back"}.means`)}</p>
+        ${which === "opt_out" && facts.researchByOptOut ? html`<p>${t(isOut ? "sharing.research.out" : "sharing.research")}</p>` : nothing}
         ${readers.map((one) => html`<p>${name(session, one)}</p>${preview(facts, after, one)}`)}` }, `[data-rule=${which}]`);
   }
 
