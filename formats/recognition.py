@@ -74,10 +74,11 @@ FORMATS: Final = (
     Format("gzip", "a gzip file", "unpack it first", r"\x1f\x8b"),
     Format(
         "archive",
-        "a compressed archive",
+        "an archive",
         "unpack it first",
-        r"7z\xbc\xaf|Rar!\x1a|BZh[1-9]1AY|\xfd7zXZ|\(\xb5/\xfd",
+        r"7z\xbc\xaf|Rar!\x1a|BZh[1-9]1AY|\xfd7zXZ|\(\xb5/\xfd|.{257}ustar[\x00 ]",
     ),
+    Format("turtle", "RDF as Turtle", "export it as JSON", r"@prefix\b"),
     Format("fit", "a Garmin FIT file", "export the data as CSV", r".{8}\.FIT"),
     Format("sas", "a SAS transport file", "export the data as CSV", r"HEADER RECORD\*{7}LIB"),
 )

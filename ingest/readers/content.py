@@ -48,7 +48,7 @@ class Content:
         self.name = name
         self.size = size
         self._file = file
-        head = self._head()
+        head = self.head()
         self._mark, self.encoding = encoding_of(head)
         self.mark = head[: self._mark]
         decoder = codecs.getincrementaldecoder(self.encoding)("replace")
@@ -97,7 +97,8 @@ class Content:
         if self._utf8 is not None:
             self._utf8.close()
 
-    def _head(self) -> bytes:
+    def head(self) -> bytes:
+        """Return the first bytes of the file."""
         return _reading(self._file, 0, BEGINNING_BYTES)
 
     def _recoded(self) -> IO[bytes]:
