@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NoReturn
 
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.client.rpc.disclosure_log import Disclosure
@@ -94,6 +94,10 @@ class FakeDisclosureLog:
         for patient in new:
             self.by_patient.setdefault(patient, []).append(disclosure)
         return len(new)
+
+    def page(self, *request: object) -> NoReturn:
+        """Refuse a patient's request, as a node without an institution's database does."""
+        raise Refused("readings.not_yours")
 
 
 def service_of(
