@@ -30,7 +30,6 @@ from consilium.applications.claims.contract import CLAIMS, COVERAGES, LINES, PAY
 from consilium.applications.claims.errors import NOT_SIGNED, UNKNOWN_CARD
 from consilium.applications.claims.model import private_data
 from consilium.applications.claims.model.cards import Card, PresentedCard, ProviderView
-from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import (
     AppealText,
     BillText,
@@ -352,7 +351,7 @@ async def submit(
     letter = private_data.seal(
         view.claim_text_key(claim), text, private_data.hint(payer.encryption_key, covered_by)
     )
-    lines = [mark_of(proof) for proof in text.proofs]
+    lines = text.marks()
     before = [] if handed is None else [operation("claims.confirm", handed.body)]
     evidence = evidence if handed is None else evidence_of(handed, session.identity)
     body = contract.Submit(
@@ -570,6 +569,23 @@ async def settled(session: Session, claim: bytes) -> contract.Settled | None:
         The record, or None if the claim is unknown or not yet cleared.
     """
     return await session.state(SETTLED, claim)
+
+
+async def still_active(session: Session, claims: Sequence[bytes]) -> list[bytes]:
+    """Return those claims that still reserve their services, including cleared ones.
+
+    Args:
+        claims: The claims' ids.
+
+    Returns:
+        The ids of the claims that have not been denied, voided or replaced, in order.
+    """
+    found = []
+    for claim, state in zip(claims, await look(session, claims) if claims else [], strict=True):
+        record = None if state else await settled(session, claim)
+        if (state and contract.is_active(state)) or (record and record.state in ("granted", "paid")):
+            found.append(claim)
+    return found
 
 
 async def billed_before(session: Session, claim: bytes, state: Claim) -> list[bytes]:

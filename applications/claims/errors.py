@@ -103,6 +103,11 @@ MOVE_OF_ANOTHER: Final = Refusal(
     "The claims history is for a different patient from this coverage.",
     "Give the coverage of the patient who requested the transfer.",
 )
+NO_SERVICE_DATE: Final = Refusal(
+    "claims.no_service_date",
+    "A claim for payment has a line without a date of service.",
+    "Export the line with `servicedDate` or `servicedPeriod`, or the claim with `billablePeriod`.",
+)
 NOTHING_ASKED: Final = Refusal(
     "claims.nothing_asked",
     "The claim has no service lines, or it requests payment without an amount.",
@@ -142,6 +147,11 @@ OTHER_CURRENCY: Final = Refusal(
     "claims.other_currency",
     "The document mixes two currencies, or a response uses a different currency from its claim.",
     "Submit a separate claim for each currency. Amounts are never converted.",
+)
+SUSPECTED_DUPLICATE: Final = Refusal(
+    "claims.suspected_duplicate",
+    "The claim may duplicate another one, so a person must review it before it is approved.",
+    "Compare the claims with `consilium claims show`. Then deny the claim, or approve it with `--reason`.",
 )
 SUMS_DIFFER: Final = Refusal(
     "claims.sums_differ",
@@ -217,10 +227,12 @@ REFUSALS: Final = declared(
     NOT_SIGNED,
     NO_REASON,
     NO_PLAN,
+    NO_SERVICE_DATE,
     NUMBER_TAKEN,
     OTHER_COPY,
     OTHER_CURRENCY,
     SUMS_DIFFER,
+    SUSPECTED_DUPLICATE,
     TOO_LATE,
     TOO_LONG,
     TOO_MANY_LINES,

@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store
 APPLICATION = Application(
     name="claims",
     summary="Insurance claims that stay private and cannot be billed twice.",
-    contracts=("contract",),
+    contracts=("contract", "contract_v2"),
     client="client",
     commands="cli.commands",
     errors="errors",

@@ -147,6 +147,10 @@ class ClaimsDatabase:
         """Return all claims on a coverage, oldest first."""
         return await self._read(lambda tables: tables.on_cover(look))
 
+    async def of_same_patient(self, look: bytes) -> list[KnownClaim]:
+        """Return the claims on all coverages of the patient whom a coverage names, oldest first."""
+        return await self._read(lambda tables: tables.of_same_patient(look))
+
     async def about(self, bill: Bill, provider: bytes) -> RelatedRecords:
         """Return the stored claims and coverages that relate to a claim that the provider is about to submit."""
         coverage = next((one.coverage for one in bill.insurance if one.is_this), ())

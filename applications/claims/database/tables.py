@@ -35,10 +35,16 @@ from consilium.applications.claims.database.values import (
 from consilium.applications.claims.errors import ANOTHERS_BOOK
 from consilium.applications.claims.model.cards import Card, ProviderView
 from consilium.applications.claims.model.nullifiers import mark_of
-from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
+from consilium.applications.claims.model.private_data import (
+    BillText,
+    CoverText,
+    DetailedBillText,
+    PaymentText,
+    SignedReply,
+)
 from consilium.client import OPEN_BYTES_MAX
 from consilium.database import DatabaseTransaction, PatientRef
-from consilium.ledger.api import codec
+from consilium.ledger.api import Refused, codec
 
 ID_PREFIX_DIGITS: Final = 4
 """The length of the indexed prefix of an id, which is the shortest that users may type."""
@@ -186,6 +192,10 @@ class ClaimsTables:
     def on_cover(self, look: bytes) -> list[KnownClaim]:
         """Return the committed claims on a coverage."""
         return self._claims(CLAIMS.c.coverage == self._key(look))
+
+    def of_same_patient(self, look: bytes) -> list[KnownClaim]:
+        """Return the committed claims on all coverages of the patient whom a coverage names."""
+        return self._claims(CLAIMS.c.patient == self._patient_of_cover(look))
 
     def beginning(self, digits: str) -> list[KnownClaim]:
         """Return the committed claims whose ids start with these digits."""
@@ -462,7 +472,12 @@ def cover_of(
 def claim_of(fields: Sequence[Any], reply: bytes | None) -> KnownClaim:
     """Build a claim from its stored fields, of which the last is its text, and from its response."""
     answered = None if reply is None else decoded(reply, SignedReply)
-    return KnownClaim._make((*fields[:-1], decoded(fields[-1], BillText), answered))
+    text: BillText
+    try:
+        text = decoded(fields[-1], DetailedBillText)
+    except Refused:
+        text = decoded(fields[-1], BillText)
+    return KnownClaim._make((*fields[:-1], text, answered))
 
 
 def decoded(raw: bytes, kind: type[_W]) -> _W:

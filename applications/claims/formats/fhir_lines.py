@@ -36,8 +36,7 @@ def lines_of(resource: Resource, *, is_for_money: bool) -> tuple[tuple[Line, ...
     Raises Refused `claims.bad_member` if a required charge cannot be derived.
     """
     said = resource.said
-    items = [one for one in said["item"] if not _is_taken_out(one)]
-    require_few(said["item"], items)
+    items = billed_items(resource)
     period = _days(said, "billable")
     lines = [_line(resource, one, place, period) for place, one in enumerate(items, 1)]
     known, total = sum(line.net for line in lines), resource.sum(said["total"])
@@ -49,6 +48,13 @@ def lines_of(resource: Resource, *, is_for_money: bool) -> tuple[tuple[Line, ...
             raise items[silent[0]]["net"].refuse("missing: the line's charge cannot be derived")
         lines[silent[0]] = replace(lines[silent[0]], net=total - known)
     return tuple(lines), _require_bounded(said["item"], known if total is None else total)
+
+
+def billed_items(resource: Resource) -> list[Member]:
+    """Return a claim's items, without those that an update cancels."""
+    items = [one for one in resource.said["item"] if not _is_taken_out(one)]
+    require_few(resource.said["item"], items)
+    return items
 
 
 def require_few(member: Member, items: Sequence[Member], most: int = LINES_MAX) -> None:

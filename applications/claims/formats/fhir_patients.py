@@ -1,35 +1,93 @@
-"""Extract the patient's display name from a Claim or Coverage, for billing staff."""
+"""Read whom a Claim or Coverage is about, and compare the two patients."""
 
 from __future__ import annotations
 
-from consilium.applications.claims.formats.fhir_resource import Resource, Source
-from consilium.applications.claims.model.documents import Bill, Cover, Names
+import re
+import unicodedata
+from typing import Final, NamedTuple
+
+from consilium.applications.claims.formats.fhir_resource import Resource, resource_in
+from consilium.applications.claims.model.documents import Bill, Cover, Names, differ
+from consilium.formats import Member
 from consilium.ledger.api import Refused
+
+TITLES: Final = frozenset({"dr", "miss", "mr", "mrs", "ms", "mx", "prof"})
+
+_WORD: Final = re.compile(r"[^\W_]+")
+_APOSTROPHES: Final = re.compile("['\N{RIGHT SINGLE QUOTATION MARK}]")
+
+
+class NamedPatient(NamedTuple):
+    """What a document says about its patient. `birth_date` may be a year, a month or empty."""
+
+    identifiers: Names
+    names: tuple[str, ...] = ()
+    birth_date: str = ""
 
 
 def patient_of(said: Bill | Cover) -> str:
     """Return the patient's name, or else their identifier, or else an empty string."""
-    kind, member = ("Claim", "patient") if isinstance(said, Bill) else ("Coverage", "beneficiary")
-    return _name(said.document, kind, member) or _number(said.patient)
+    return next(iter(_read(said).names), "") or (said.patient or ("",))[-1].rpartition("|")[2]
 
 
-def _name(document: bytes, kind: str, member: str) -> str:
+def is_same_patient(bill: Bill, cover: Cover) -> bool | None:
+    """Return whether a claim is about the covered person, or None if the documents have nothing to compare.
+
+    A different birth date always decides. An identifier of a shared system comes next, because names change.
+    """
+    billed, covered = _read(bill), _read(cover)
+    shorter, longer = sorted((billed.birth_date, covered.birth_date), key=len)
+    if not longer.startswith(shorter) or differ(billed.identifiers, covered.identifiers):
+        return False
+    if any(":" in name for name in {*billed.identifiers} & {*covered.identifiers}):
+        return True
+    if billed.names and covered.names:
+        return any(_is_same_name(one, other) for one in billed.names for other in covered.names)
+    return None
+
+
+def patient_in(resource: Resource, element: str) -> NamedPatient:
+    """Read the patient that an element refers to, with the Patient resource if the file has it."""
+    reference = resource.said[element]
+    names, birth_date = [reference["display"].text()], ""
+    if (target := resource.followed(reference)) is not None:
+        names += map(_full_name, target.said["name"])
+        birth_date = target.said["birthDate"].text()
+    return NamedPatient(resource.referred(reference), tuple(filter(None, names)), birth_date)
+
+
+def _read(said: Bill | Cover) -> NamedPatient:
+    kind, element = ("Claim", "patient") if isinstance(said, Bill) else ("Coverage", "beneficiary")
+    resource = resource_in(said.document, kind, said.names)
     try:
-        found = Source(document).resources(kind)
-        return _called(found[0], member) if found else ""
+        return NamedPatient(said.patient) if resource is None else patient_in(resource, element)
     except Refused:
-        return ""
+        return NamedPatient(said.patient)
 
 
-def _called(resource: Resource, member: str) -> str:
-    said = resource.said[member]
-    target = resource.followed(said)
-    if said["display"] or target is None:
-        return said["display"].text()
-    name = target.said["name"]
+def _full_name(name: Member) -> str:
     given = " ".join(one.text() for one in name["given"])
     return name["text"].text() or f"{given} {name['family'].text()}".strip()
 
 
-def _number(names: Names) -> str:
-    return (names or ("",))[-1].rpartition("|")[2]
+def _is_same_name(one: str, other: str) -> bool:
+    """Return whether each word of the shorter name matches its own word of the longer one, in any order.
+
+    An initial matches the word that it abbreviates. Other prefixes do not: Carl and Carla are two people.
+    """
+    shorter, longer = sorted((_words(one), _words(other)), key=len)
+    for word in sorted(shorter, key=len, reverse=True):
+        fitting = [each for each in longer if each == word] or [
+            each for each in longer if each == word[0] or each[0] == word
+        ]
+        if not fitting:
+            return False
+        longer.remove(fitting[0])
+    return True
+
+
+def _words(name: str) -> list[str]:
+    letters = (one for one in unicodedata.normalize("NFKD", name) if not unicodedata.combining(one))
+    return [
+        one for one in _WORD.findall(_APOSTROPHES.sub("", "".join(letters)).casefold()) if one not in TITLES
+    ]

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from consilium.applications.claims.errors import BAD_DOCUMENT, BAD_MEMBER, OTHER_CURRENCY, TOO_LONG
-from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, Names
+from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, Names, same
 from consilium.formats import (
     YEARS,
     Document,
@@ -210,6 +210,15 @@ class Resource:
                 f"{TAKEN_BYTES_MAX} bytes"
             )
         return taken
+
+
+def resource_in(document: bytes, kind: str, names: Names) -> Resource | None:
+    """Return the resource of a stored document that has one of the names, or else its first one of this type."""
+    try:
+        found = Source(document).resources(kind) if document else []
+        return next((one for one in found if same(one.names(), names)), next(iter(found), None))
+    except Refused:
+        return None
 
 
 def day_in(member: Member, *, last: bool = False, years: range = YEARS) -> date | None:

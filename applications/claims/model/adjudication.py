@@ -137,6 +137,8 @@ def decide(
     evidence: str = "",
     handed_in: date | None = None,
     reviewed: bool = False,
+    held: Reason | None = None,
+    is_other_patient: bool = False,
 ) -> Reply:
     """Adjudicate a claim under the plan version that applied on its dates of service.
 
@@ -146,10 +148,15 @@ def decide(
         evidence: The kind of attestation that supports the claim, such as `claims.confirmed`.
         handed_in: The day on which the ledger received the claim. Defaults to the claim's own date.
         reviewed: Whether the payer has reviewed the request and approves services that need authorisation.
+        held: Why the claim needs manual review. It is then pended, unless the plan denies it anyway.
+        is_other_patient: Whether the claim's document describes someone other than the covered person.
     """
     fault = _fault(plan, bill)
     if fault is not None:
         return _reply(plan, bill, cover, "failed", (), (fault.name,))
+    if is_other_patient:
+        denied = tuple(_denied(line, reasons.ANOTHER_PERSON, 0) for line in bill.lines)
+        return _reply(plan, bill, cover, "denied", denied)
     case = _Case(
         plan,
         cover,
@@ -163,6 +170,8 @@ def decide(
     lines = tuple(case.answer(line) for line in bill.lines)
     if all(one.denied for one in lines):
         return _reply(plan, bill, cover, "denied", lines)
+    if held is not None:
+        return _reply(plan, bill, cover, "pended", (), (held.name,))
     waits = any(reasons.REVIEW.name in one.reasons for one in lines)
     return _reply(plan, bill, cover, "pended" if waits else "granted", lines)
 

@@ -11,6 +11,8 @@ services.
 
 Otherwise identical lines in one claim are distinguished by their ordinal among themselves.
 
+This module has the inputs of contract version 1, and `service_marks` has those of version 2.
+
 Source: this is a verifiable random function as described in RFC 9381, with the project's own hash-to-group.
 """
 
@@ -41,14 +43,20 @@ class Proof(codec.Wire, frozen=True):
 
 
 def marked(wallet: Wallet, chain_id: bytes, person: bytes, bill: Bill) -> tuple[Proof, ...]:
-    """Compute the nullifier proofs for a claim's lines, as its provider. `person` is the patient's 16-byte id.
+    """Compute the nullifier proofs for a claim's lines, as its provider under contract version 1.
 
-    Raises Refused `claims.too_many_lines`.
+    `person` is the patient's 16-byte id. Raises Refused `claims.too_many_lines`.
     """
-    every, found = _nullifier_inputs(chain_id, person, bill), []
+    every = _nullifier_inputs(chain_id, person, bill)
     if len(every) > MARKS_MAX:
         raise TOO_MANY_LINES(f"its services have {len(every)} codes; the limit is {MARKS_MAX}")
-    for said in every:
+    return prove(wallet, every)
+
+
+def prove(wallet: Wallet, inputs: Sequence[bytes]) -> tuple[Proof, ...]:
+    """Compute the nullifier proof for each input, as the provider."""
+    found = []
+    for said in inputs:
         point = group.hash_to_point(_LINE, said)
         power = group.multiply(wallet.point_secret, point)
         binding = _PROOF.digest(said)
@@ -66,8 +74,12 @@ def mark_of(proof: Proof) -> bytes:
 def verify_proofs(
     proofs: Sequence[Proof], provider_point: bytes, chain_id: bytes, person: bytes, bill: Bill
 ) -> bool:
-    """Verify that the provider with this public point made these proofs for the claim's lines."""
-    said = _nullifier_inputs(chain_id, person, bill)
+    """Verify that the provider with this public point made these proofs for the claim's lines, under version 1."""
+    return verify_inputs(proofs, provider_point, _nullifier_inputs(chain_id, person, bill))
+
+
+def verify_inputs(proofs: Sequence[Proof], provider_point: bytes, said: Sequence[bytes]) -> bool:
+    """Verify that the provider with this public point made these proofs for these inputs."""
     if len(said) != len(proofs):
         return False
     try:

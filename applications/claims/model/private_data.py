@@ -11,16 +11,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final, TypeVar, cast
 
 import msgspec
 from nacl.utils import random
 
-from consilium.applications.claims.contract import MARKS_MAX, PAYERS_MAX, Evidence
+from consilium.applications.claims.contract import LINES_MAX, MARKS_MAX, PAYERS_MAX, Evidence
 from consilium.applications.claims.errors import TOO_LONG, UNREADABLE
 from consilium.applications.claims.model.documents import Bill, Cover, Remittance, Reply
-from consilium.applications.claims.model.nullifiers import Proof
+from consilium.applications.claims.model.nullifiers import Proof, mark_of, verify_inputs, verify_proofs
+from consilium.applications.claims.model.service_marks import OFFSET_MAX, ServiceMarks
+from consilium.applications.claims.model.services import LineDetail
 from consilium.client import Wallet, boxes, texts
+from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Digest, Refused, Tag, codec, verify
 
 REASON_CHARS_MAX: Final = 10_000
@@ -31,6 +34,7 @@ LENGTHS: Final = tuple(length - 256 for length in (4 * 1024, 8 * 1024, *texts.LE
 
 _COVER: Final = Tag("consilium/claims/cover/1")
 _BILL: Final = Tag("consilium/claims/bill/1")
+_PADDING: Final = Tag("consilium/claims/mark-padding/1")
 _REPLY: Final = Tag("consilium/claims/reply/1")
 _SIGNED: Final = Tag("consilium/claims/signed-reply/1")
 _APPEAL: Final = Tag("consilium/claims/appeal/1")
@@ -70,6 +74,38 @@ class BillText(codec.Wire, frozen=True):
     earlier: Annotated[tuple[SignedReply, ...], msgspec.Meta(max_length=PAYERS_MAX)] = ()
     evidence: Evidence | None = None
 
+    def marks(self) -> list[bytes]:
+        """Return the nullifiers that the ledger stores for the claim."""
+        return [mark_of(proof) for proof in self.proofs]
+
+    def is_proven(self, provider_point: bytes, chain_id: bytes, person: bytes) -> bool:
+        """Return whether the provider with this public point made the proofs for the claim's lines."""
+        return verify_proofs(self.proofs, provider_point, chain_id, person, self.bill)
+
+
+class DetailedBillText(BillText, frozen=True):
+    """A claim under contract version 2, with a detail for each line and an offset for each shared mark."""
+
+    details: Annotated[tuple[LineDetail, ...], msgspec.Meta(max_length=LINES_MAX)] = ()
+    offsets: Annotated[
+        tuple[Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)], ...], msgspec.Meta(max_length=MARKS_MAX)
+    ] = ()
+
+    def marks(self) -> list[bytes]:
+        """Return the nullifiers, padded to a power of two so that their number does not give the length of a stay."""
+        marks = super().marks()
+        secret = codec.encode(self.proofs)
+        padding = range(len(marks), 1 << (len(marks) - 1).bit_length())
+        return marks + [_PADDING.digest(secret, codec.encode(one))[:ID_BYTES] for one in padding]
+
+    def is_proven(self, provider_point: bytes, chain_id: bytes, person: bytes) -> bool:
+        """Return whether the provider with this public point made the proofs for the claim's services."""
+        try:
+            inputs = ServiceMarks(self.bill, self.details).inputs(chain_id, person, self.offsets)
+        except ValueError:  # The number of details or offsets is wrong.
+            return False
+        return verify_inputs(self.proofs, provider_point, inputs)
+
 
 class AppealText(codec.Wire, frozen=True):
     """A provider's grounds for an appeal."""
@@ -89,6 +125,7 @@ class PaymentText(codec.Wire, frozen=True):
 KINDS: Final[dict[type[codec.Wire], Tag]] = {
     CoverText: _COVER,
     BillText: _BILL,
+    DetailedBillText: _BILL,
     SignedReply: _REPLY,
     AppealText: _APPEAL,
     PaymentText: _PAYMENT,
@@ -109,7 +146,9 @@ def unseal(key: bytes, sealed: bytes, kind: type[_W]) -> _W:
 
     Raises Refused `claims.unreadable`, `codec.newer_version`.
     """
-
+    if kind is BillText:
+        with suppress(ValueError):
+            return cast(_W, texts.unseal(key, sealed, DetailedBillText, _BILL))
     try:
         return texts.unseal(key, sealed, kind, KINDS[kind])
     except ValueError as error:

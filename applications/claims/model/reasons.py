@@ -96,6 +96,16 @@ SHARE: Final = Reason("share", "The plan pays only a percentage of this service.
 NOT_NEEDED: Final = Reason("not-needed", "This service needs no authorisation.")
 REVIEW: Final = Reason("review", "The payer has to review this first.")
 
+# --- manual review of claims ------------------------------------------------------------------------------------------
+
+SUSPECTED_DUPLICATE: Final = Reason(
+    "suspected-duplicate",
+    "The same service may already have been billed for this day, so the payer has to review the claim.",
+)
+UNCHECKED: Final = Reason(
+    "unchecked", "The claim could not be fully checked for duplicates, so the payer has to review it."
+)
+
 # --- the claim cannot be adjudicated ----------------------------------------------------------------------------------
 
 CANCELLED: Final = Reason("cancelled", "The provider has cancelled the claim.")
@@ -135,8 +145,10 @@ REASONS: Final = {
         REVIEW,
         SHARE,
         SUMS_DIFFER,
+        SUSPECTED_DUPLICATE,
         TOO_LATE,
         TOO_SOON,
+        UNCHECKED,
         USED_UP,
     )
 }

@@ -183,6 +183,8 @@ def _require_fitting(bill: Bill, reply: Reply) -> None:
         raise SUMS_DIFFER(
             f"the response says that {said}, but the claim says {in_words(bill.total, bill.currency)}"
         )
+    if bill.use != "claim":
+        _require_units(bill, reply)
     if bill.use != "claim" and not bill.currency:
         return  # the authorisation request had no amounts
     asked = _by_number((line.number, line.net) for line in bill.lines)
@@ -192,6 +194,17 @@ def _require_fitting(bill: Bill, reply: Reply) -> None:
             _refuse_more(f"line {number}", paid, asked.get(number, 0), reply.currency)
     if reply.paid is not None and reply.paid > bill.total:
         _refuse_more("in all", reply.paid, bill.total, reply.currency)
+
+
+def _require_units(bill: Bill, reply: Reply) -> None:
+    """Check that a response authorises no more units of a service than were requested."""
+    for line in bill.lines:
+        answers = [one for one in reply.lines if one.number == line.number and not one.denied]
+        units = sum(line.units if one.units is None else one.units for one in answers)
+        if units > line.units:
+            raise MORE_THAN_BILLED(
+                f"line {line.number}: {units:f} units are authorised, but {line.units:f} were requested"
+            )
 
 
 def _by_number(sums: Iterable[tuple[int, int]]) -> dict[int, int]:

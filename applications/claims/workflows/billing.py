@@ -17,7 +17,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime
 from typing import Final
 
 from consilium.appkit import CONFLICT
@@ -40,6 +40,7 @@ from consilium.applications.claims.contract import (
 from consilium.applications.claims.errors import (
     AUTHORISATION_OVER,
     FOR_THE_FUTURE,
+    NO_SERVICE_DATE,
     NOT_COVERED,
     NUMBER_TAKEN,
     TOO_LATE,
@@ -48,13 +49,15 @@ from consilium.applications.claims.errors import (
     UNKNOWN_CLAIM,
 )
 from consilium.applications.claims.formats.fhir_explanation import original
+from consilium.applications.claims.formats.fhir_patients import is_same_patient, patient_of
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.adjudication import Used as Spent, last_day_to_bill, used
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import PresentedCard, ProviderView
 from consilium.applications.claims.model.documents import Bill, Insurance, Line, Names, same
-from consilium.applications.claims.model.nullifiers import mark_of, marked
+from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, SignedReply
+from consilium.applications.claims.model.services import EARLIEST_ZONE_LEAD, LATEST_ZONE_LAG
 from consilium.applications.claims.store import (
     ClaimsDatabase,
     DatabaseOutbox,
@@ -62,14 +65,11 @@ from consilium.applications.claims.store import (
     KnownCover,
     RelatedRecords,
 )
-from consilium.applications.claims.workflows import coverage_match
+from consilium.applications.claims.workflows import coverage_match, duplicates
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session, Wallet, require_not_erased
 from consilium.ledger.api import Refused
 
-EARLIEST_ZONE_LEAD: Final = timedelta(hours=14)
-LATEST_ZONE_LAG: Final = timedelta(hours=12)
-"""The extreme time zones: a date begins somewhere 14 hours before it does in UTC, and ends 12 hours after."""
 DIGITS: Final = 8
 """How many digits of each id an error shows if a name matches several claims."""
 
@@ -125,17 +125,23 @@ class Billing:
         after, earlier, shown = await self._earlier(bill)
         corrects, inherited = await self._corrects(bill)
         uses = await self._uses(bill, insurance, cover)
-        chain, person = self.session.chain_id, cover.text.person
-        is_for_money = bill.use == "claim"
-        proofs = (
-            await asyncio.to_thread(marked, self.session.wallet, chain, person, bill) if is_for_money else ()
-        )
         if handed is not None:
             evidence = client.evidence_of(handed, self.session.identity)
             handed = None if await client.is_confirmed(self.session, evidence) else handed
-        text = BillText(bill, proofs, earlier, evidence or inherited or shown)
+        person = cover.text.person
+        text = BillText(bill, (), earlier, evidence or inherited or shown)
+        text = await duplicates.with_marks(self.session, person, text)
         async with self._turns[cover.view.look]:
-            return await self._send(cover, text, after, corrects, uses, evidence, handed, is_seen)
+            try:
+                return await self._send(cover, text, after, corrects, uses, evidence, handed, is_seen)
+            except Refused as refusal:
+                if refusal.code not in (BILLED.code, BILLED_TO_ANOTHER.code):
+                    raise
+                related = {one for one in (after, corrects and corrects.claim) if one}
+                moved = await duplicates.past_similar_claims(self.session, self.book, person, text, related)
+                if moved is None:
+                    raise
+            return await self._send(cover, moved, after, corrects, uses, evidence, handed, is_seen)
 
     async def void(self, claim: KnownClaim) -> None:
         """Void a claim that was submitted in error."""
@@ -174,18 +180,35 @@ class Billing:
             known = known._replace(version=newer[0], text=newer[1])
             await self.book.keep_cover(known)
         await require_not_erased(self.session, known.text.person)
+        await self._require_patient(known, bill)
         coverage_match.require_covered(known, bill)
         return known
 
+    async def _require_patient(self, known: KnownCover, bill: Bill) -> None:
+        """Check that the claim is about the covered person. Raises Refused `claims.not_covered`.
+
+        If the documents have nothing to compare, the claim must refer to the same patient as the earlier claims.
+        """
+        cover = known.text.cover
+        is_same = is_same_patient(bill, cover)
+        if is_same is None and bill.patient and not same(bill.patient, cover.patient):
+            earlier = await self.book.on_cover(known.view.look)
+            references = {name for one in earlier for name in one.text.bill.patient} - {*cover.patient}
+            is_same = not references or not references.isdisjoint(bill.patient)
+        if is_same is False:
+            raise NOT_COVERED(
+                f"the claim's patient, {patient_of(bill)}, is not the covered person, {patient_of(cover)}"
+            )
+
     async def _require_time(self, bill: Bill, cover: KnownCover) -> None:
-        """Check that no billed service is in the future or past its filing deadline."""
+        """Check that every billed service has a date that is neither in the future nor past its filing deadline."""
         if bill.use != "claim":
             return
         now = datetime.fromtimestamp(self.session.clock_ms / 1000, UTC)
         for line in bill.lines:
             last = line.last_day or line.first_day
             if last is None:
-                continue
+                raise NO_SERVICE_DATE(f"line {line.number}")
             if last > (now + EARLIEST_ZONE_LEAD).date():
                 raise FOR_THE_FUTURE(str(last))
             plan = await self.plans.on(cover.text.plan, last)

@@ -35,13 +35,28 @@ from consilium.applications.claims.contract import (
     Entry,
     Money,
 )
-from consilium.applications.claims.errors import FORGED_MARK, NO_PLAN, NOT_SIGNED, UNKNOWN_CARD, UNKNOWN_CLAIM
+from consilium.applications.claims.errors import (
+    FORGED_MARK,
+    NO_PLAN,
+    NOT_SIGNED,
+    SUSPECTED_DUPLICATE,
+    UNKNOWN_CARD,
+    UNKNOWN_CLAIM,
+)
+from consilium.applications.claims.formats.fhir_patients import is_same_patient
 from consilium.applications.claims.model import cards, totals
 from consilium.applications.claims.model.adjudication import day_of, decide
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Cover, Names, Paid, Remittance, Reply, same
-from consilium.applications.claims.model.nullifiers import mark_of, verify_proofs
+from consilium.applications.claims.model.documents import (
+    WORD_CHARS_MAX,
+    Cover,
+    Names,
+    Paid,
+    Remittance,
+    Reply,
+    same,
+)
 from consilium.applications.claims.model.private_data import (
     BillText,
     CoverText,
@@ -50,6 +65,7 @@ from consilium.applications.claims.model.private_data import (
     signed,
     unseal,
 )
+from consilium.applications.claims.model.services import LATEST_ZONE_LAG
 from consilium.applications.claims.store import (
     ClaimsDatabase,
     DatabaseOutbox,
@@ -57,7 +73,8 @@ from consilium.applications.claims.store import (
     KnownCover,
     KnownPayment,
 )
-from consilium.applications.claims.workflows.billing import LATEST_ZONE_LAG, resume, used_on
+from consilium.applications.claims.workflows import duplicates
+from consilium.applications.claims.workflows.billing import resume, used_on
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import (
     Session,
@@ -67,6 +84,7 @@ from consilium.client import (
     require_not_erased,
 )
 from consilium.contracts.api import ID_BYTES
+from consilium.formats import bounded
 from consilium.ledger.api import Refused
 
 SLIPS_OF_A_DAY: Final = 16
@@ -171,9 +189,16 @@ class PayerService:
 
     # --- adjudication -------------------------------------------------------------------------------------------------
 
-    async def answer(self, reply: Reply, claim: KnownClaim | None = None) -> KnownClaim:
-        """Submit the response to a claim or an appeal. If `claim` is None, the response's reference identifies it."""
-        known = claim or await self._named(reply.claim, reply.patient)
+    async def answer(self, reply: Reply, claim: KnownClaim | None = None, *, reason: str = "") -> KnownClaim:
+        """Submit the response to a claim or an appeal. If `claim` is None, the response's reference identifies it.
+
+        Approving a suspected duplicate needs the reviewer's `reason`, which becomes part of the signed response.
+        """
+        known = claim or await self.named(reply.claim, reply.patient)
+        if reason := reason.strip():
+            reply = replace(
+                reply, reasons=bounded((f"|{reason.replace('|', '/')}"[:WORD_CHARS_MAX], *reply.reasons))
+            )
         await resume(self.session, self.book, known.id)
         (state,) = await client.look(self.session, [known.id])
         if state is None:
@@ -187,6 +212,10 @@ class PayerService:
         bill = known.text.bill
         if reply.outcome not in ("failed", "pended"):
             totals.require_reply(bill, reply, [one.reply for one in known.text.earlier])
+        if is_waiting and reply.outcome == "granted" and not reason:
+            held = await duplicates.suspicion(self.session, self.book, known, state)
+            if held is not None:
+                raise SUSPECTED_DUPLICATE(held.says)
         is_upheld = state.appealed is not None and reply.outcome in ("denied", "failed")
         units = [one.units for one in services(bill, reply)] if bill.use != "claim" else []
         said = signed(self.session.wallet, self.session.chain_id, known.id, reply)
@@ -203,10 +232,11 @@ class PayerService:
         await self.book.keep_claim(answered)
         return answered
 
-    async def decide(self, claim: KnownClaim, *, reviewed: bool = False) -> Reply:
+    async def decide(self, claim: KnownClaim, *, reviewed: bool = False, is_distinct: bool = False) -> Reply:
         """Adjudicate a claim under its plan without submitting the result. Raises Refused `claims.no_plan`.
 
-        A service that needs authorisation is pended unless `reviewed` is set.
+        A service that needs authorisation is pended unless `reviewed` is set. A suspected duplicate is pended unless
+        a person has found that it `is_distinct`.
         """
         bill, cover = claim.text.bill, await self.book.cover(claim.look)
         days = [day for line in bill.lines if (day := day_of(bill, line)) is not None]
@@ -219,6 +249,11 @@ class PayerService:
             if state is None
             else datetime.fromtimestamp(state.submitted_ms / 1000, UTC) - LATEST_ZONE_LAG
         )
+        held = (
+            await duplicates.suspicion(self.session, self.book, claim, state)
+            if state and not is_distinct
+            else None
+        )
         return replace(
             decide(
                 plan,
@@ -229,6 +264,8 @@ class PayerService:
                 evidence="" if claim.text.evidence is None else claim.text.evidence.name,
                 handed_in=None if sent is None else sent.date(),
                 reviewed=reviewed,
+                held=held,
+                is_other_patient=is_same_patient(bill, cover.text.cover) is False,
             ),
             number="" if bill.use == "claim" else claim.id.hex()[:NUMBER_CHARS].upper(),
             names=_name_of(claim),
@@ -269,7 +306,7 @@ class PayerService:
         if not part.claim and not part.answer:
             raise UNKNOWN_CLAIM("a line of the payment does not refer to a claim: pay it separately")
         answered = [] if part.claim else await self.book.claims(part.answer, "reply")
-        return answered[0] if len(answered) == 1 else await self._named(part.claim, ())
+        return answered[0] if len(answered) == 1 else await self.named(part.claim, ())
 
     async def due(self) -> list[AmountDue]:
         """Return the outstanding payments for approved claims, and the recoupments that are owed."""
@@ -365,9 +402,7 @@ class PayerService:
         keep = DatabaseOutbox(self.book, payment)
         await client.pay(session, payment.id, payment.provider, entries, payment.text, money, keep)
 
-    # --- internals ----------------------------------------------------------------------------------------------------
-
-    async def _named(self, names: Names, patient: Names) -> KnownClaim:
+    async def named(self, names: Names, patient: Names) -> KnownClaim:
         """Look up the claim to this payer that a document refers to. Raises Refused `claims.unknown_claim`."""
         found = [one for one in await self.book.claims(names) if one.payer == self.session.identity]
         if len(found) > 1:
@@ -375,6 +410,8 @@ class PayerService:
         if len(found) != 1:
             raise UNKNOWN_CLAIM(f"{', '.join(names) or 'no name'}: {len(found) or 'none'}")
         return found[0]
+
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     async def _card(self, claim: KnownClaim) -> Card:
         cover = await self.book.cover(claim.look)
@@ -389,12 +426,12 @@ class PayerService:
 
         Raises Refused `claims.forged_mark`, `claims.not_signed`.
         """
-        if state.use != text.bill.use or state.lines != [mark_of(proof) for proof in text.proofs]:
+        if state.use != text.bill.use or state.lines != text.marks():
             raise FORGED_MARK("the ledger has different values")
         if text.bill.use == "claim":
             chain, person = self.session.chain_id, cover.text.person
             point = await client.point_of(self.session, state.provider, claim)
-            if not await asyncio.to_thread(verify_proofs, text.proofs, point, chain, person, text.bill):
+            if not await asyncio.to_thread(text.is_proven, point, chain, person):
                 raise FORGED_MARK("the proofs were not made by this provider")
         earlier = await self._require_earlier(claim, state, text)
         if text.evidence is not None or state.evidence is not None:

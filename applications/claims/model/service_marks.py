@@ -1,0 +1,84 @@
+"""The inputs of a claim's nullifiers under version 2 of the contract (docs/adr/0120). They are frozen.
+
+An *exact* mark covers the whole identity of a service, so the ledger refuses an exact duplicate. A *shared* mark
+covers only the patient, the code and the day, and has an ordinal. If another claim holds a shared mark, the provider
+must take a later ordinal, which tells the payer that the service may be a duplicate. The nullifiers of version 1
+are shared marks too, so earlier claims still count.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import timedelta
+from itertools import chain, islice
+from typing import Final
+
+from consilium.applications.claims.contract import MARKS_MAX
+from consilium.applications.claims.errors import NO_SERVICE_DATE, TOO_MANY_LINES
+from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.services import BilledService, LineDetail, service_of, specific_codes
+from consilium.ledger.api import codec
+
+OFFSET_MAX: Final = 63
+"""The maximum number of ordinals that a shared mark can skip because other claims hold them."""
+
+_Key = tuple[object, ...]
+
+
+class ServiceMarks:
+    """The marks of one claim. `details` has one entry for each line.
+
+    Raises Refused `claims.no_service_date`, `claims.too_many_lines`.
+    """
+
+    def __init__(self, bill: Bill, details: Sequence[LineDetail]) -> None:
+        services = []
+        for line, detail in zip(bill.lines, details, strict=True):
+            if (service := service_of(line, detail)) is None:
+                raise NO_SERVICE_DATE(f"line {line.number}")
+            services.append(service)
+        self.exact = _numbered(("exact", *key) for one in services for key in one.exact_keys())
+        room = MARKS_MAX - len(self.exact)
+        if room < 0:
+            raise TOO_MANY_LINES(f"its services need {len(self.exact)} nullifiers; the limit is {MARKS_MAX}")
+        first_version = (
+            (code, tuple(sorted({*line.modifiers})), service.first_day.isoformat())
+            for line, service in zip(bill.lines, services, strict=True)
+            for code in specific_codes(line)
+        )
+        shared = _numbered(islice(chain(first_version, _daily_keys(services)), room + 1))
+        self.shared = shared[:room]
+        self.is_complete = len(shared) <= room
+        """Whether every day of every service has its marks within the limit of a claim."""
+
+    def inputs(self, chain_id: bytes, person: bytes, offsets: Sequence[int]) -> list[bytes]:
+        """Encode the exact marks, and then the shared marks, each with its offset added to its ordinal."""
+        shifted = [
+            (key, ordinal + offset) for (key, ordinal), offset in zip(self.shared, offsets, strict=True)
+        ]
+        return [codec.encode((chain_id, person, *key, ordinal)) for key, ordinal in (*self.exact, *shifted)]
+
+    @property
+    def has_repeats(self) -> bool:
+        """Whether two lines of the claim share a code and a day."""
+        return any(ordinal for _, ordinal in self.shared)
+
+
+def _daily_keys(services: Sequence[BilledService]) -> Iterator[_Key]:
+    """Yield the keys for the first day of every service, then for the second day, and so on."""
+    for elapsed in range(MARKS_MAX):
+        for service in services:
+            if elapsed <= (service.last_day - service.first_day).days:
+                day = (service.first_day + timedelta(days=elapsed)).isoformat()
+                yield from (("shared", *key, day) for key in service.similar_keys())
+
+
+def _numbered(keys: Iterable[_Key]) -> list[tuple[_Key, int]]:
+    """Pair each key with the number of equal keys before it."""
+    before: Counter[_Key] = Counter()
+    found = []
+    for key in keys:
+        found.append((key, before[key]))
+        before[key] += 1
+    return found

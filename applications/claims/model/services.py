@@ -1,0 +1,150 @@
+"""The identity of a billed service: its normalised codes, modifiers, dates, body sites and performers.
+
+Nullifiers depend on this normalisation, so it is frozen: version 2 of the contract adopts it, and a change needs
+another version. For the same reason, it uses no terminology that an institution or a release can change.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from datetime import UTC, date, datetime, timedelta
+from typing import Final, NamedTuple
+
+from consilium.applications.claims.model.documents import Line, Names, Word
+from consilium.ledger.api import codec
+
+SIDES: Final = ("LT", "RT")
+REPEATS: Final = frozenset({"76", "91"})
+"""The modifiers that declare a repeated procedure or laboratory test, which is a separate service."""
+EARLIEST_ZONE_LEAD: Final = timedelta(hours=14)
+LATEST_ZONE_LAG: Final = timedelta(hours=12)
+"""The extreme time zones: a date begins somewhere 14 hours before it does in UTC, and ends 12 hours after."""
+
+_OID: Final = r"^2\.16\.840\.1\.113883\.6\."
+_SYSTEMS: Final = {
+    "revenue": re.compile(rf"revenue|rev_cntr|{_OID}301\.3$"),
+    "hcpcs": re.compile(rf"hcpcs|(?<![a-z])(cpt|cdt)(?![a-z])|^(hc|c4)$|{_OID}(12|13|14|285)$"),
+    "ndc": re.compile(rf"(?<![a-z])ndc(?![a-z])|{_OID}69$"),
+    "snomed": re.compile(rf"snomed|^sct$|{_OID}96$"),
+    "loinc": re.compile(rf"loinc|^ln$|{_OID}1$"),
+    "rxnorm": re.compile(rf"rxnorm|{_OID}88$"),
+    "icd10pcs": re.compile(rf"icd-?10-?pcs|cms\.gov/medicare/coding/icd10$|{_OID}4$"),
+}
+"""The spellings of each code system. CPT and CDT codes are part of HCPCS."""
+_SCHEME: Final = re.compile(r"^(?:urn:oid:|https?://(?:www\.)?)")
+_HCPCS: Final = re.compile(r"(?:HC:)?([A-Z][0-9]{4}|[0-9]{4}[0-9A-Z])((?:[-: ]+[A-Z0-9]{2})*)")
+_NDC: Final = re.compile(r"([0-9]{4,5})-([0-9]{3,4})-([0-9]{1,2})")
+_PUNCTUATION: Final = re.compile(r"[\W_]+")
+
+
+class LineDetail(codec.Wire, frozen=True):
+    """Where on the body, by whom and when a line's service was given. `start` is empty unless it has an offset."""
+
+    sites: Names = ()
+    performers: Names = ()
+    start: Word = ""
+
+
+class BilledService(NamedTuple):
+    """A line in normalised form. Each code is a pair of system and code."""
+
+    codes: tuple[tuple[str, str], ...]
+    modifiers: tuple[str, ...]
+    sites: tuple[str, ...]
+    performers: tuple[str, ...]
+    first_day: date
+    last_day: date
+    start: datetime | None
+
+    def exact_keys(self) -> list[tuple[object, ...]]:
+        """Return the keys that an exact duplicate shares with this service: by first day, and by instant."""
+        times = [self.first_day.isoformat()]
+        if self.start is not None:
+            times.append(self.start.astimezone(UTC).isoformat(timespec="minutes"))
+        return [
+            (*code, self.modifiers, self.sites, self.performers, time)
+            for code in self.codes
+            for time in times
+        ]
+
+    def similar_keys(self) -> list[tuple[object, ...]]:
+        """Return the keys that a suspected duplicate on the same day shares with this service.
+
+        They omit the code system, so an unknown spelling cannot hide a duplicate. A service that names no side
+        counts for both, so adding a side cannot hide one either.
+        """
+        sides = [one for one in SIDES if one in self.modifiers] or SIDES
+        is_repeat = not REPEATS.isdisjoint(self.modifiers)
+        return [
+            (code, side, is_repeat) for code in sorted({code for _, code in self.codes}) for side in sides
+        ]
+
+    def resembles(self, other: BilledService) -> bool:
+        """Return whether two services share a code and may have been given on the same day."""
+        is_similar = not set(self.similar_keys()).isdisjoint(other.similar_keys())
+        return is_similar and (self._overlaps(other) or other._overlaps(self))
+
+    def _overlaps(self, other: BilledService) -> bool:
+        days = [max(self.first_day, other.first_day)] if other.first_day <= self.last_day else []
+        if self.start is not None and other.start is not None:
+            days.append(self.start.astimezone(other.start.tzinfo).date())
+        elif self.start is not None and not self.start.utcoffset():
+            # A time in UTC does not say which day it was at the place of service.
+            days += [(self.start - LATEST_ZONE_LAG).date(), (self.start + EARLIEST_ZONE_LEAD).date()]
+        return any(other.first_day <= day <= other.last_day for day in days)
+
+
+def service_of(line: Line, detail: LineDetail) -> BilledService | None:
+    """Normalise a line, or return None if it has no date of service."""
+    days = [day for day in (line.first_day, line.last_day) if day is not None]
+    if not days:
+        return None
+    codes = [_code(name) for name in specific_codes(line)]
+    modifiers = {*_values(line.modifiers), *(one for _, _, appended in codes for one in appended)}
+    return BilledService(
+        codes=tuple(sorted({(system, code) for system, code, _ in codes})),
+        modifiers=tuple(sorted(modifiers)),
+        sites=_values(detail.sites),
+        performers=_values(detail.performers),
+        first_day=min(days),
+        last_day=max(days),
+        start=instant(detail.start),
+    )
+
+
+def specific_codes(line: Line) -> list[str]:
+    """Return a line's codes as written. A revenue code names a department, so it counts only if it stands alone."""
+    specific = {name for name in line.service if _code(name)[0] != "revenue"}
+    return sorted(specific or {*line.service}) or [""]
+
+
+def instant(text: str) -> datetime | None:
+    """Parse a date and time with an offset, or return None if the text is anything else."""
+    try:
+        found = datetime.fromisoformat(text)
+    except ValueError:
+        return None
+    return found if found.tzinfo is not None and date.min.year < found.year < date.max.year else None
+
+
+def _code(name: str) -> tuple[str, str, list[str]]:
+    """Split `system|code` into the normalised system, the normalised code and any modifiers appended to the code."""
+    written, _, code = unicodedata.normalize("NFKC", name).rpartition("|")
+    written, code = (
+        _SCHEME.sub("", written.partition("|")[0].strip().lower()).rstrip("/"),
+        code.strip().upper(),
+    )
+    system = next((known for known, pattern in _SYSTEMS.items() if pattern.search(written)), written)
+    if system in ("", "hcpcs") and (found := _HCPCS.fullmatch(code)):
+        return "hcpcs", found[1], _PUNCTUATION.sub(" ", found[2]).split()
+    if system == "ndc" and (found := _NDC.fullmatch(code)):
+        return system, f"{found[1]:0>5}{found[2]:0>4}{found[3]:0>2}", []
+    plain = _PUNCTUATION.sub("", code)
+    return system, plain.zfill(4) if system == "revenue" else plain, []
+
+
+def _values(names: Names) -> tuple[str, ...]:
+    """Return the sorted codes or identifiers without their systems, case and punctuation."""
+    values = (unicodedata.normalize("NFKC", name).rpartition("|")[2].upper() for name in names)
+    return tuple(sorted({_PUNCTUATION.sub("", one) for one in values}))
