@@ -78,7 +78,7 @@ MORE_THAN_ALLOWED: Final = Refusal(
 )
 MORE_THAN_BILLED: Final = Refusal(
     "claims.more_than_billed",
-    "The payer's response approves more than was billed.",
+    "The payer's response approves more than was billed, or more units than were requested.",
     "The payer should check its response against the claim. If the provider billed too little, it should "
     "replace the claim.",
 )

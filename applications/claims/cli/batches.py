@@ -26,6 +26,7 @@ class ItemOutcome(NamedTuple):
     value: Json
     line: int | None = None
     refusal: Refused | None = None
+    file: str = ""
 
 
 async def each(
@@ -78,7 +79,9 @@ async def each_part(
     done = await each(parts.all, one, lambda part: part.called, subject)
     return [
         outcome._replace(
-            called=outcome.called or part.called, line=None if outcome.refusal is None else parts.line(part)
+            called=outcome.called or part.called,
+            file=parts.name,
+            line=None if outcome.refusal is None else parts.line(part),
         )
         for part, outcome in zip(parts.all, done, strict=True)
     ]
@@ -93,7 +96,7 @@ def answer(done: Sequence[ItemOutcome], what: str) -> Answer:
         return Answer([done[0].value], done[0].said)
     if len(done) == 1 and done[0].refusal is not None:
         refusal = done[0].refusal
-        raise Refused(refusal.code, _why(refusal, done[0].line), refusal.entry)
+        raise Refused(refusal.code, _why(refusal, done[0]), refusal.entry)
     refused = sum(one.refusal is not None for one in done)
     rows = [(one.called, _said(one)) for one in done]
     title = f"{len(done)} {what}" + (f", {refused} refused" if refused else "")
@@ -106,16 +109,17 @@ def _value(outcome: ItemOutcome) -> Json:
     if refusal is None:
         return outcome.value
     told = {"code": refusal.code, "detail": refusal.detail, "remedy": refusal.entry.remedy}
-    return {"called": outcome.called, "line": outcome.line, "error": told}
+    return {"called": outcome.called, "file": outcome.file, "line": outcome.line, "error": told}
 
 
 def _said(outcome: ItemOutcome) -> str:
     refusal = outcome.refusal
     if refusal is not None:
-        return f"{refusal.code}: {_why(refusal, outcome.line)}"
+        return f"{refusal.code}: {_why(refusal, outcome)}"
     return outcome.said.removeprefix(f"{outcome.called}: ")  # the first column already shows it
 
 
-def _why(refusal: Refused, line: int | None) -> str:
-    """Return the error's text, prefixed with the line number if it is known."""
-    return refusal.words if line is None else f"line {line}: {refusal.words}"
+def _why(refusal: Refused, outcome: ItemOutcome) -> str:
+    """Return the error's text, prefixed with the file and the line number if they are known."""
+    place = ", ".join(filter(None, (outcome.file, "" if outcome.line is None else f"line {outcome.line}")))
+    return f"{place}: {refusal.words}" if place else refusal.words

@@ -21,7 +21,7 @@ from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Reply
 from consilium.applications.claims.store import BOOK_FILE, ClaimsDatabase, KnownClaim, Side
-from consilium.applications.claims.workflows import billing
+from consilium.applications.claims.workflows import billing, duplicates
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.applications.claims.workflows.sync import SyncResult, catch_up
@@ -95,6 +95,22 @@ class ClaimsContext:
         with suppress(Refused):
             return await self.paying.decide(seen.claim, reviewed=True)
         return None
+
+    async def needs_review(self, seen: ClaimStatus) -> bool:
+        """Return whether this payer has pended a claim, or must not approve it without a review."""
+        if not seen.waits or seen.state is None or seen.claim.payer != self.session.identity:
+            return False
+        is_pended = seen.state.state == "pended"
+        return (
+            is_pended
+            or await duplicates.suspicion(self.session, self.book, seen.claim, seen.state) is not None
+        )
+
+    async def similar(self, seen: ClaimStatus) -> list[KnownClaim]:
+        """Return the earlier claims that an undecided claim may duplicate."""
+        if not seen.waits or seen.state is None:
+            return []
+        return await duplicates.similar_claims(self.session, self.book, seen.claim, seen.state)
 
     async def over(self, time_ms: int) -> list[bytes]:
         """Return the ids of local claims and payments whose retention period on the ledger has ended."""

@@ -16,6 +16,7 @@ from consilium.applications.claims.errors import NOTHING_ASKED
 from consilium.applications.claims.formats import fhir_builders as write
 from consilium.applications.claims.formats.fhir import read_bills, read_covers
 from consilium.applications.claims.formats.fhir_explanation import original
+from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.adjudication import Plan, listed_price
 from consilium.applications.claims.model.documents import (
@@ -36,7 +37,6 @@ from consilium.ledger.api import Refused, Tag
 PERSON: Final = "urn:consilium:person"
 COVERAGE: Final = "urn:consilium:coverage"
 CLAIM: Final = "urn:consilium:claim"
-INSTITUTION: Final = "urn:consilium:institution"
 NUMBER_CHARS: Final = 10
 
 _OF_ONE_PAYER: Final = frozenset(
@@ -90,7 +90,7 @@ def coverage(payer: bytes, person: bytes, name: str, first_day: date | None, las
         "identifier": [{"system": COVERAGE, "value": _number((payer, person))}],
         "status": "active",
         "beneficiary": {"identifier": {"system": PERSON, "value": person.hex()}, "display": name},
-        "payor": [{"identifier": {"system": INSTITUTION, "value": payer.hex()}}],
+        "payor": [institution_reference(payer)],
         "period": write.period(first_day, last_day),
     }
     (cover,) = read_covers(encoded(lean(said)))
@@ -132,7 +132,7 @@ def claim(
         "use": "claim" if use == "claim" else "preauthorization",
         "priority": {"coding": [{"code": "stat" if use == "urgent" else "normal"}]},
         "created": today.isoformat(),
-        "provider": {"identifier": {"system": INSTITUTION, "value": provider.hex()}},
+        "provider": institution_reference(provider),
         "item": [item],
     }
     return _bill(asked, cover, [insurance], number or _number(about))

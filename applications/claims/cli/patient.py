@@ -24,6 +24,7 @@ from consilium.appkit import (
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import context, parsers
 from consilium.applications.claims.formats.fhir_explanation import write_explanation
+from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.explanations import day_in_words
@@ -118,7 +119,11 @@ def _called(who: bytes) -> str:
 def _statements(found: Sequence[PatientClaim]) -> bytes:
     """Return a FHIR Bundle with an ExplanationOfBenefit for each adjudicated claim."""
     statements = [
-        write_explanation(one.bill.bill, one.reply.reply)
+        write_explanation(
+            one.bill.bill,
+            one.reply.reply,
+            institution_reference(one.state.payer, naming.current().called(one.state.payer)),
+        )
         for one in found
         if one.bill is not None and one.reply is not None
     ]

@@ -34,22 +34,25 @@ from consilium.applications.claims.errors import NO_PLAN
 from consilium.applications.claims.formats.fhir_coverages import cover_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.formats.fhir_payments import remittance_of
+from consilium.applications.claims.formats.fhir_resource import Resource
 from consilium.applications.claims.formats.fhir_responses import reply_of
 from consilium.applications.claims.formats.input_items import InputItems
-from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Cover, Remittance, Reply
+from consilium.applications.claims.model.documents import Cover, Remittance, Reply
 from consilium.applications.claims.model.plan_terms import read as read_plan
 from consilium.applications.claims.model.totals import formatted_amounts
 from consilium.applications.claims.plans import examples
 from consilium.applications.claims.store import KnownClaim, KnownPayment
-from consilium.applications.claims.workflows.payer import TOGETHER_MAX, Account, AmountDue
+from consilium.applications.claims.workflows.payer import TOGETHER_MAX, Account, AmountDue, review_reason
+from consilium.applications.claims.workflows.payer_match import require_own_coverage
 from consilium.client import Session, free_path, published_documents as documents, read_given, write_new
 from consilium.contracts.api import DOCUMENT_BYTES_MAX, document_digest
-from consilium.formats import money
+from consilium.formats import money, strict
 from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
 
 JSON: Final = "application/json"
+RESPONSES: Final = ("ClaimResponse", "ExplanationOfBenefit")
 
 
 # --- plans ----------------------------------------------------------------------------------------------------------
@@ -195,6 +198,12 @@ async def cover(
         Path | None,
         option("--print FILE", "Write the member cards to a printable HTML page.", parser=free_path),
     ] = None,
+    payor: Annotated[
+        str | None,
+        option(
+            "--payor NAME", "Your institution's name in the file, if it differs from that on the network."
+        ),
+    ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -207,6 +216,7 @@ async def cover(
         covered: list[IssuedCard] = []
 
         async def act(said: Cover) -> ItemOutcome:
+            require_own_coverage(said, session.identity, payor)
             done = await _cover(office, said, patient, digest)
             covered.append(done)
             return ItemOutcome("", f"code for providers: {done.card.shown.code}", printout.value(done))
@@ -221,7 +231,7 @@ async def cover(
                     "cli.bad_value",
                     f"{file} already gives the names and dates: omit --name, --from and --until",
                 )
-            parts = InputItems(read_given(file, TRANSFER_BYTES_MAX), cover_of, "Coverage")
+            parts = InputItems.of_file(file, cover_of, "Coverage")
             done = await batches.each_part(parts, act, lambda one: one.names)
             answer = batches.answer(done, "coverages")
             answer = answer if len(done) > 1 else printout.answer(covered[0])
@@ -280,6 +290,7 @@ async def _typed_cover(
     epilog=example(
         "consilium claims answer responses.json --node demo/node-1",
         "consilium claims answer --all --by-plan --node demo/node-1",
+        "consilium claims answer 4712 --by-plan --reason 'A second tooth was treated.' --node demo/node-1",
         "consilium claims answer 4711 --deny 'The treatment was cosmetic.' --node demo/node-1",
     ),
 )
@@ -306,6 +317,10 @@ async def answer(
     ] = False,
     grant: Annotated[bool, option("--grant", "Approve the claim in full.")] = False,
     deny: Annotated[str | None, option("--deny REASON", "Deny the claim for this reason.")] = None,
+    reason: Annotated[
+        str | None,
+        option("--reason TEXT", "Why a claim that was held as a suspected duplicate should be paid."),
+    ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -319,9 +334,18 @@ async def answer(
             "cli.bad_value",
             "give either response files, or claims (or --all) with one of --by-plan, --grant, --deny",
         )
+    reason = _reason(reason, is_allowed=not everything and deny is None)
     async with opened(session, chosen, book) as office:
         if not any(ways):
-            done = [one for file in what or () for one in await _answer_file(office, Path(file))]
+            files = [InputItems.of_file(Path(one), _response, *RESPONSES) for one in what or ()]
+            if reason and sum(len(one.all) for one in files) > 1:
+                raise Refused("cli.bad_value", "--reason applies to a file with only one response")
+            submit = partial(_answer_document, office, reason)
+            done = [
+                one
+                for file in files
+                for one in await batches.each_part(file, submit, lambda one: one[0].claim)
+            ]
             return batches.answer(done, "answers")
         claims = await office.to_answer() if everything else [await office.claim(one) for one in what or ()]
         if not claims:
@@ -329,24 +353,42 @@ async def answer(
 
         async def act(claim: KnownClaim) -> ItemOutcome:
             if by_plan:
-                reply = await office.paying.decide(claim, reviewed=reviewed)
+                reply = await office.paying.decide(claim, reviewed=reviewed, is_distinct=bool(reason))
             else:
                 reply = parsers.reply(claim, deny, office.today)
-            return await _answer(office, reply, claim)
+            return await _answer(office, reply, claim, reason)
 
         done = await batches.each(claims, act, tables.called, lambda one: one.look)
         return batches.answer(done, "claims")
 
 
-async def _answer_file(office: ClaimsContext, file: Path) -> list[ItemOutcome]:
-    parts = InputItems(
-        read_given(file, TRANSFER_BYTES_MAX), reply_of, "ClaimResponse", "ExplanationOfBenefit"
-    )
-    return await batches.each_part(parts, partial(_answer, office), lambda one: one.claim)
+def _reason(text: str | None, *, is_allowed: bool) -> str:
+    """Check a reviewer's reason. Raises Refused `cli.bad_value`."""
+    if text is not None and not is_allowed:
+        raise Refused("cli.bad_value", "--reason approves the claims that you name: omit --all and --deny")
+    return "" if text is None else review_reason(text)
 
 
-async def _answer(office: ClaimsContext, reply: Reply, claim: KnownClaim | None = None) -> ItemOutcome:
-    known = await office.paying.answer(reply, claim)
+def _response(resource: Resource) -> tuple[Reply, Resource]:
+    """Parse a response, and keep its resource in case it must be read again in the claim's currency."""
+    resource.may_omit_currency = True
+    return reply_of(resource), resource
+
+
+async def _answer_document(
+    office: ClaimsContext, reason: str, response: tuple[Reply, Resource]
+) -> ItemOutcome:
+    reply, resource = response
+    claim = await office.paying.named(reply.claim, reply.patient)
+    if resource.has_omitted_currency and claim.text.bill.currency:
+        resource.currency = claim.text.bill.currency
+        reply = reply_of(resource)
+        strict.note("A response that states no currency was read in the currency of its claim.")
+    return await _answer(office, reply, claim, reason)
+
+
+async def _answer(office: ClaimsContext, reply: Reply, claim: KnownClaim, reason: str) -> ItemOutcome:
+    known = await office.paying.answer(reply, claim, reason=reason)
     (state,) = await office.session.states(CLAIMS, [known.id])
     seen = tables.ClaimStatus(known, state)
     time_ms = await office.session.tip_ms()
@@ -392,7 +434,7 @@ async def pay(
         raise Refused("cli.bad_value", "give a file, or --all")
     async with opened(session, chosen, book) as office:
         if file is not None:
-            parts = InputItems(read_given(file, TRANSFER_BYTES_MAX), remittance_of, "PaymentReconciliation")
+            parts = InputItems.of_file(file, remittance_of, "PaymentReconciliation")
             done = await batches.each_part(
                 parts, partial(_pay_document, office, source), lambda one: one.payer
             )

@@ -300,7 +300,7 @@ async def submit(
     look = context.shown_card(card) if card is not None else None if handed is None else handed.look
     async with opened(session, chosen, book) as office:
         if isinstance(what, Path):
-            parts = InputItems(read_given(what, TRANSFER_BYTES_MAX), bill_of, "Claim")
+            parts = InputItems.of_file(what, bill_of, "Claim")
             if (look is not None or handed is not None) and len(parts.all) > 1:
                 raise Refused(
                     "cli.bad_value",

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from consilium.appkit import Answer, Node, anybody, argument, example, group, option, signed
+from consilium.appkit import Answer, Node, anybody, argument, example, group, naming, option, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, opened
@@ -16,6 +16,7 @@ from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import CLEARED_MAX
 from consilium.applications.claims.errors import UNKNOWN_PAYMENT
 from consilium.applications.claims.formats.fhir_export import write_remittance, write_reply
+from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.client import SECRET_MODE, Session, free_path, private_folder, write_new
 
@@ -50,6 +51,9 @@ async def list_(
             "Export the other parties' documents as FHIR R4, one file each. Existing files are skipped.",
         ),
     ] = None,
+    review: Annotated[
+        bool, option("--review", "List only the claims that await your manual review.")
+    ] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -62,6 +66,8 @@ async def list_(
         time_ms = await session.tip_ms()
         if overdue:
             found = [one for one in found if one.is_overdue(time_ms)]
+        if review:
+            found = [one for one in found if await office.needs_review(one)]
         return tables.listed(found, session.identity, time_ms, await office.book.unread())
 
 
@@ -85,7 +91,8 @@ def _theirs(claim: KnownClaim, who: bytes) -> bytes:
     """Return the other party's document: the claim for a payer, or the response (empty if pending) for a provider."""
     if claim.provider != who:
         return claim.text.bill.document
-    return b"" if claim.reply is None else write_reply(claim.text.bill, claim.reply.reply)
+    insurer = institution_reference(claim.payer, naming.current().called(claim.payer))
+    return b"" if claim.reply is None else write_reply(claim.text.bill, claim.reply.reply, insurer)
 
 
 @app.command(
@@ -105,9 +112,10 @@ async def show(
         (seen,) = await office.seen([known.id])
         appeal = await office.appeal(seen)
         by_plan = await office.by_plan(seen)
+        similar = await office.similar(seen)
     if fhir is not None:
         write_new(fhir, _theirs(known, session.identity) or known.text.bill.document, SECRET_MODE)
-    return tables.shown(seen, await session.tip_ms(), appeal, by_plan)
+    return tables.shown(seen, await session.tip_ms(), appeal, by_plan, similar)
 
 
 @app.command(

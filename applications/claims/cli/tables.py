@@ -11,10 +11,13 @@ from rich.text import Text
 
 from consilium.appkit import Answer, folded, naming, one_line, output, plural
 from consilium.applications.claims.contract import Claim, units_left
+from consilium.applications.claims.formats.fhir_details import details_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.adjudication import day_of, patient_pays
 from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply
+from consilium.applications.claims.model.reasons import SUSPECTED_DUPLICATE, UNCHECKED
+from consilium.applications.claims.model.services import LineDetail
 from consilium.applications.claims.model.totals import in_words, require_reply
 from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import called as called
@@ -121,6 +124,10 @@ def summary(seen: ClaimStatus, time_ms: int) -> str:
     said = explanations.summary(
         claim.text.bill, state, None if claim.reply is None else claim.reply.reply, time_ms
     )
+    if state.state == "pended" and claim.reply and SUSPECTED_DUPLICATE.name in claim.reply.reply.reasons:
+        return f"{said}; held for review as a suspected duplicate"
+    if state.state == "pended" and claim.reply and UNCHECKED.name in claim.reply.reply.reasons:
+        return f"{said}; held for review because it could not be checked for duplicates"
     if state.use != "claim" and state.state == "granted":
         return f"{said}, {' and '.join(map(str, units_left(state))) or 'nothing'} left"
     return f"{said}; its payment is owed back to the payer" if state.owed else said
@@ -129,18 +136,28 @@ def summary(seen: ClaimStatus, time_ms: int) -> str:
 # --- one claim ------------------------------------------------------------------------------------------------------
 
 
-def shown(seen: ClaimStatus, time_ms: int, appeal: str | None, by_plan: Reply | None) -> Answer:
+def shown(
+    seen: ClaimStatus,
+    time_ms: int,
+    appeal: str | None,
+    by_plan: Reply | None,
+    similar: Sequence[KnownClaim] = (),
+) -> Answer:
     """Format a claim in full. A payer also sees the plan's adjudication of an undecided claim."""
     claim = seen.claim
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
     answers = {one.number: one for one in reply.lines} if reply else {}
-    lines = [_line(bill, line, answers.get(line.number)) for line in bill.lines]
+    lines = [
+        _line(bill, line, answers.get(line.number)) | _detail(detail)
+        for line, detail in zip(bill.lines, details_of(bill), strict=True)
+    ]
     found = value(seen, time_ms) | {
         "lines": lines,
         "reasons": [explanations.explained(one) for one in (reply.reasons if reply else ())],
         "appeal": appeal,
         "by_plan": None if by_plan is None else _by_plan(by_plan),
         "fault": _fault(claim),
+        "similar": [called(one) for one in similar],
     }
     provider, payer = claim.provider.hex(), claim.payer.hex()
     title = (
@@ -150,7 +167,13 @@ def shown(seen: ClaimStatus, time_ms: int, appeal: str | None, by_plan: Reply | 
     )
     rows = [
         (
-            one["service"],
+            ", ".join(
+                (
+                    one["service"],
+                    *(f"site {site}" for site in one["sites"]),
+                    *(f"by {who}" for who in one["performers"]),
+                )
+            ),
             one["day"] or "",
             one["billed"],
             one["accepted"] or "",
@@ -176,6 +199,8 @@ def _notes(found: Json, seen: ClaimStatus) -> Iterator[str]:
             f"Under the plan it is {found['by_plan']}: `consilium claims answer {called(seen.claim)} "
             "--by-plan`."
         )
+    if found["similar"]:
+        yield f"It may duplicate claim {', '.join(found['similar'])}."
     if found["fault"]:
         yield f"The response is inconsistent with itself or with the claim. {found['fault']}"
     if found["owed"]:
@@ -185,7 +210,8 @@ def _notes(found: Json, seen: ClaimStatus) -> Iterator[str]:
 
 def _by_plan(reply: Reply) -> str:
     """Summarise the plan's adjudication: outcome, amount and reasons."""
-    why = " ".join(dict.fromkeys(explanations.explained(one) for line in reply.lines for one in line.reasons))
+    codes = (*reply.reasons, *(one for line in reply.lines for one in line.reasons))
+    why = " ".join(dict.fromkeys(map(explanations.explained, codes)))
     pays = (
         ""
         if reply.paid is None or reply.outcome != "granted"
@@ -210,6 +236,13 @@ def _line(bill: Bill, line: Line, answer: Decided | None) -> Json:
         **{name: _written(units, bill.currency) for name, units in sums.items()},
         "denied": answer is not None and answer.denied,
         "reasons": [] if answer is None else [explanations.explained(one) for one in answer.reasons],
+    }
+
+
+def _detail(detail: LineDetail) -> Json:
+    return {
+        "sites": [one.rpartition("|")[2] for one in detail.sites],
+        "performers": [one.rpartition("|")[2] for one in detail.performers],
     }
 
 

@@ -12,6 +12,8 @@ All functions raise Refused `claims.bad_document`, `claims.bad_member`, `claims.
 
 from __future__ import annotations
 
+from functools import partial
+
 from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_coverages import cover_of
 from consilium.applications.claims.formats.fhir_payments import noticed, remittance_of
@@ -22,17 +24,17 @@ from consilium.applications.claims.model.documents import Bill, Cover, Remittanc
 
 def read_covers(raw: bytes) -> list[Cover]:
     """Parse every Coverage in a file."""
-    return [cover_of(one) for one in Source(raw).resources("Coverage")]
+    return [one.read(cover_of) for one in Source(raw).resources("Coverage")]
 
 
 def read_bills(raw: bytes) -> list[Bill]:
     """Parse every Claim in a file. A predetermination is treated as a prior authorisation request."""
-    return [bill_of(one) for one in Source(raw).resources("Claim")]
+    return [one.read(bill_of) for one in Source(raw).resources("Claim")]
 
 
 def read_replies(raw: bytes) -> list[Reply]:
     """Parse every ClaimResponse and ExplanationOfBenefit in a file."""
-    return [reply_of(one) for one in Source(raw).resources("ClaimResponse", "ExplanationOfBenefit")]
+    return [one.read(reply_of) for one in Source(raw).resources("ClaimResponse", "ExplanationOfBenefit")]
 
 
 def read_remittances(raw: bytes) -> list[Remittance]:
@@ -44,4 +46,6 @@ def read_remittances(raw: bytes) -> list[Remittance]:
     for notice in source.resources("PaymentNotice"):
         payment = source.document.follow(notice.said["payment"].value, notice.found)
         notices.get(id(payment), alone).append(notice)
-    return [remittance_of(one, notices[id(one.found)]) for one in payments] + [noticed(one) for one in alone]
+    return [one.read(partial(remittance_of, notices=notices[id(one.found)])) for one in payments] + [
+        one.read(noticed) for one in alone
+    ]

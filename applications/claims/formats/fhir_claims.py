@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from consilium.applications.claims.contract import How, Use
+from consilium.applications.claims.formats.fhir_details import line_details
 from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX, lines_of, require_few
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.documents import NAMES_MAX, Bill, Insurance, Names, Related
@@ -26,6 +27,8 @@ def bill_of(resource: Resource) -> Bill:
     said = resource.said
     use = use_of(said)
     lines, total = lines_of(resource, is_for_money=use == "claim" and resource.found.kind == "Claim")
+    if resource.found.kind == "Claim":
+        line_details(resource)  # The marks need them later, so a malformed one must be refused now.
     return Bill(
         document=resource.taken(("Claim", "PaymentReconciliation")),
         names=resource.names(),

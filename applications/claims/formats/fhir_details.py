@@ -10,6 +10,7 @@ from consilium.applications.claims.formats.fhir_resource import Resource, resour
 from consilium.applications.claims.model.documents import Bill, Names
 from consilium.applications.claims.model.services import LineDetail, instant
 from consilium.formats import Member, bounded
+from consilium.ledger.api import Refused
 
 NOT_PERFORMING: Final = frozenset({"ordering", "pcp", "prescribing", "referring", "supervisor"})
 """The care team roles of people who did not give the service."""
@@ -19,7 +20,10 @@ NPI: Final = ("us-npi|", "2.16.840.1.113883.4.6|")
 def details_of(bill: Bill) -> tuple[LineDetail, ...]:
     """Return one detail for each line of a claim, from its original document."""
     resource = resource_in(bill.document, "Claim", bill.names)
-    found = () if resource is None else line_details(resource)
+    try:
+        found = () if resource is None else line_details(resource)
+    except Refused:  # An earlier release stored the claim without reading these elements.
+        found = ()
     return found if len(found) == len(bill.lines) else (LineDetail(),) * len(bill.lines)
 
 

@@ -50,10 +50,10 @@ NETWORK: Final = {
 """The adjudication that says provider networks do not affect the benefit. CARIN requires it on each line."""
 
 
-def write_explanation(bill: Bill, reply: Reply) -> bytes:
+def write_explanation(bill: Bill, reply: Reply, insurer: Json | None = None) -> bytes:
     """Return an ExplanationOfBenefit for a claim and its response.
 
-    It uses the claim's number if the payer gave none.
+    It uses the claim's number if the payer gave none. `insurer` refers to the institution that signed the response.
     """
     if contains_resource("ExplanationOfBenefit", reply.document):
         return reply.document
@@ -76,7 +76,9 @@ def write_explanation(bill: Bill, reply: Reply) -> bytes:
         "patient": known.get("patient") or write.reference(bill.patient),
         "billablePeriod": known.get("billablePeriod") or _period(bill),
         **write.moment("created", reply.written),
-        "insurer": (known.get("insurer") if same(payer, bill.payer) else None) or write.reference(payer),
+        "insurer": insurer
+        or (known.get("insurer") if same(payer, bill.payer) else None)
+        or write.reference(payer),
         "provider": known.get("provider") or write.reference(bill.provider),
         "claim": write.reference(reply.claim or bill.names),
         "claimResponse": write.reference(reply.names) if reply.names else None,

@@ -33,8 +33,8 @@ ACTIONS: Final = "https://codesystem.x12.org/005010/306"
 """The X12 review action codes: A1 approved, A3 denied, A4 pended, A6 modified, NA no authorisation required."""
 
 
-def write_reply(bill: Bill, reply: Reply) -> bytes:
-    """Return the ClaimResponse for a claim or a prior authorisation request."""
+def write_reply(bill: Bill, reply: Reply, insurer: Json | None = None) -> bytes:
+    """Return the ClaimResponse for a claim or a prior authorisation request. `insurer` refers to its signer."""
     if contains_resource("ClaimResponse", reply.document):
         return reply.document
     is_request = reply.use != "claim"
@@ -48,7 +48,7 @@ def write_reply(bill: Bill, reply: Reply) -> bytes:
         "use": "preauthorization" if is_request else "claim",
         "patient": write.reference(reply.patient or bill.patient),
         **write.moment("created", reply.written),
-        "insurer": write.reference(reply.payer or bill.payer),
+        "insurer": insurer or write.reference(reply.payer or bill.payer),
         "requestor": write.reference(bill.provider),
         "request": write.reference(reply.claim or bill.names),
         "outcome": write.OUTCOMES.get(reply.outcome, "complete"),

@@ -17,7 +17,7 @@ from consilium.applications.claims.contract import LINES_MAX
 from consilium.applications.claims.errors import TOO_MANY_LINES
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in
 from consilium.applications.claims.model.documents import Line, Names
-from consilium.formats import Member, bounded, digits_of
+from consilium.formats import Member, bounded, digits_of, strict
 from consilium.ledger.api import UINT_MAX, Refused
 
 SEQUENCE_MAX: Final = 2**31 - 1
@@ -37,7 +37,7 @@ def lines_of(resource: Resource, *, is_for_money: bool) -> tuple[tuple[Line, ...
     """
     said = resource.said
     items = billed_items(resource)
-    period = _days(said, "billable")
+    period = service_days(said, "billable")
     lines = [_line(resource, one, place, period) for place, one in enumerate(items, 1)]
     known, total = sum(line.net for line in lines), resource.sum(said["total"])
     silent = [
@@ -79,11 +79,13 @@ def _line(resource: Resource, item: Member, place: int, period: Days | None) -> 
     details = tuple(_line(resource, one, number, None) for number, one in enumerate(parts, 1))
     said, factor = item["quantity"]["value"].number(), item["factor"].number()
     units = _ONE if said is None else said
+    if said is None and period is not None and resource.found.kind == "Claim":
+        strict.note("A line without a quantity counts as one unit, as FHIR defines it.")
     price = resource.price(item["unitPrice"])
     price = price if price is None or factor is None else price * factor
     # A detail can be negative because it can be a discount. A line cannot.
     net = resource.sum(item["net"], may_be_negative=period is None)
-    days = _days(item, "serviced")
+    days = service_days(item, "serviced")
     days = (period or NO_DAYS) if days == NO_DAYS else days
     service = item["productOrService"].codes()
     if not service or all(name.startswith(ABSENT) for name in service):
@@ -121,12 +123,15 @@ def _require_bounded(member: Member, units: int) -> int:
     return units
 
 
-def _days(said: Member, name: str) -> Days:
+def service_days(said: Member, name: str) -> Days:
     """Return the first and last day of `servicedDate`, `servicedPeriod` or `billablePeriod`."""
     day, period = said[f"{name}Date"], said[f"{name}Period"]
     if day:
         return day_in(day), day_in(day, last=True)
-    return day_in(period["start"]), day_in(period["end"], last=True)
+    first, last = day_in(period["start"]), day_in(period["end"], last=True)
+    if first and last and (first - last).days > 1:  # The two ends may be in different time zones.
+        raise period.refuse(f"it ends on {last}, before its start on {first}")
+    return first, last
 
 
 def _called(concept: Member) -> str:

@@ -25,10 +25,11 @@ def remittance_of(resource: Resource, notices: Sequence[Resource] = ()) -> Remit
     details = list(said["detail"])
     if len(details) > PARTS_MAX:
         raise TOO_MANY_LINES(f"{said.path} has {len(details)} details; the limit is {PARTS_MAX}")
+    said["outcome"].word(("complete",))  # A payment that is queued, partial or failed has settled nothing.
     payee: Names = ()
     noticed: int | None = None
     names = [*resource.names(), *said["paymentIdentifier"].names()]
-    for notice in notices:
+    for notice in (one for one in notices if not one.is_cancelled()):
         payee = payee or notice.referred(notice.said["payee"])
         noticed = resource.sum(notice.said["amount"], may_be_negative=True)
         names += notice.names()

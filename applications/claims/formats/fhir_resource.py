@@ -5,13 +5,14 @@ from __future__ import annotations
 import hashlib
 import re
 import unicodedata
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from datetime import date
 from decimal import Decimal
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from consilium.applications.claims.errors import BAD_DOCUMENT, BAD_MEMBER, OTHER_CURRENCY, TOO_LONG
+from consilium.applications.claims.formats.harmless import CANCELLATIONS, HARMLESS
 from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, Names, same
 from consilium.formats import (
     YEARS,
@@ -22,6 +23,10 @@ from consilium.formats import (
     currency_code,
     digits_of,
     minor_units,
+    parts,
+    read_resource,
+    recognition,
+    strict,
     typed_dates,
 )
 from consilium.ledger.api import Refused
@@ -43,6 +48,7 @@ OVER: Final = frozenset({"cancelled", "entered-in-error"})
 """The statuses of a resource that is no longer valid."""
 STATES: Final = OVER | {"", "active"}
 
+_T = TypeVar("_T")
 _AS_FHIR: Final = re.compile(r"[0-9]{4}(?:-[0-9]{2}){0,2}(?:[T ].*)?")
 _TYPED: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+)/([^/]+)")
 _VERSION: Final = re.compile(r"/_history/[^/]*\Z")
@@ -52,6 +58,7 @@ class Source:
     """A parsed FHIR file. Raises Refused `claims.bad_document`, or `bundle.*` for malformed JSON or XML."""
 
     def __init__(self, raw: bytes) -> None:
+        recognition.refuse_other_formats(raw, expected="FHIR R4 in JSON or XML")
         self.document = Document(raw, BAD_DOCUMENT)
         self.about_claims = len(self.among(self.document.found))
         """The number of claims resources in the file."""
@@ -65,6 +72,15 @@ class Source:
     def resources(self, *kinds: str) -> list[Resource]:
         """Return all resources of the given types."""
         return [Resource(self, one) for kind in kinds for one in self.document.of(kind)]
+
+    def note_omissions(self, kinds: Collection[str]) -> None:
+        """Report the claims resources that are not of the given types, and a search result's further pages."""
+        for one in self.among(self.document.found):
+            if one.kind not in kinds:
+                strict.note(f"This command does not import the file's {one.kind} resources.")
+        for bundle in (one for one in self.document.found if one.kind == "Bundle"):
+            if any(link.get("relation") == "next" for link in parts(bundle.value.get("link"))):
+                strict.note("The file is one page of a search result. Download the other pages too.")
 
     @cached_property
     def mark(self) -> str:
@@ -85,6 +101,22 @@ class Resource:
         self.said = Member(found.value, found.kind, BAD_MEMBER)
         self.currency = ""
         """The resource's currency, which is empty until an amount has been read."""
+        self.may_omit_currency = False
+        """Whether amounts are accepted even if the resource states no currency at all."""
+        self.has_omitted_currency = False
+
+    def read(self, reader: Callable[[Resource], _T]) -> _T:
+        """Apply a reader under the strict reading rule, which reports or refuses the elements that it skips."""
+        plain, kind = self.said, self.found.kind
+        understood = CANCELLATIONS if kind == "Claim" else ()
+        try:
+            with read_resource(
+                self.found.value, BAD_MEMBER, HARMLESS[kind], understood=understood
+            ) as self.said:
+                self.said["identifier"].names()
+                return reader(self)
+        finally:
+            self.said = plain
 
     def is_cancelled(self) -> bool:
         """Return whether the resource is cancelled or entered in error.
@@ -174,10 +206,11 @@ class Resource:
             said = unicodedata.normalize("NFKC", said).strip(" .")
         if not said:
             said = self.currency or next(_currencies(self.found.value), "")
-            if not said:
+            if not said and not self.may_omit_currency:
                 raise Refused(
                     "money.bad_currency", f"{money.path}: no amount in the document states a currency"
                 )
+        self.has_omitted_currency |= not said
         if said != self.currency:
             try:
                 code = currency_code(said)

@@ -42,13 +42,18 @@ STATUS: Final = "/C4BBPayerAdjudicationStatus|"
 _SUMS: Final = {
     "allowed": "allowed",
     "benefit": "paid",
+    "drugcost": "drug_cost",
     "eligible": "allowed",
     "memberliability": "patient_pays",
+    "paidbypatient": "patient_paid",
     "paidtopatient": "handed",
     "paidtoprovider": "handed",
     "submitted": "submitted",
 }
 """The amount that each adjudication category states."""
+_SHARES: Final = frozenset({"coinsurance", "copay", "deductible"})
+_NOT_REASONS: Final = ("/carr_line_rdcd_pmt_phys_astn_c|0", "/drug_cvrg_stus_cd|C")
+"""The codes with which Medicare's Blue Button says that nothing was reduced, and that a medication is covered."""
 _UNITS: Final = frozenset({"allowedunits", "authorised", "authorized"})
 
 
@@ -238,21 +243,41 @@ def _number(item: Member, place: int) -> int:
 def _read_adjudications(resource: Resource, adjudications: Member) -> _Adjudications:
     """Combine a list of adjudications or totals."""
     found = _Adjudications()
+    shares: dict[str, int] = {}
     for one in adjudications:
         category, amount = words(one["category"]), resource.sum(one["amount"])
         for name in {_SUMS[word] for word in category if word in _SUMS} if amount is not None else ():
             found.sums[name] = (amount or 0) + (found.sums.get(name, 0) if name == "handed" else 0)
+        for name in _SHARES & category:
+            shares[name] = shares.get(name, 0) + (amount or 0)
         if "denied" in category:
             found.decision = "denied"
         if _UNITS & category:
             found.units = one["value"].number()
         for reason in one["reason"].codes():
+            if reason.endswith(_NOT_REASONS):
+                continue
             if STATUS not in reason:
                 found.reasons.append(reason)
             elif reason.endswith("|denied"):
                 found.decision = "denied"
         _review(found, one)
+    _derive_patient_share(found.sums, shares)
     return found
+
+
+def _derive_patient_share(sums: dict[str, int], shares: Mapping[str, int]) -> None:
+    """Derive the patient's share from CARIN's categories if the member's liability is not stated.
+
+    For a medication, it is what the patient paid: Blue Button labels other Part D amounts as coinsurance.
+    """
+    cost, paid = sums.pop("drug_cost", None), sums.pop("patient_paid", None)
+    if cost is not None:
+        sums.setdefault("allowed", cost)
+        if paid is not None:
+            sums.setdefault("patient_pays", paid)
+    elif "coinsurance" in shares:
+        sums.setdefault("patient_pays", sum(shares.values()))
 
 
 def _review(found: _Adjudications, member: Member) -> None:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cached_property
+from pathlib import Path
 from typing import Generic, NamedTuple, TypeVar
 
 from consilium.applications.claims.formats.fhir_resource import Resource, Source
+from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX
 from consilium.applications.claims.model.json_positions import lines_of
+from consilium.client import read_given
 from consilium.formats import as_utf8
 from consilium.ledger.api import Refused
 
@@ -28,11 +31,23 @@ class InputItems(Generic[_T]):
     Raises Refused `claims.bad_document` if there are none, `bundle.*`.
     """
 
-    def __init__(self, raw: bytes, read: Callable[[Resource], _T], *kinds: str) -> None:
+    def __init__(self, raw: bytes, read: Callable[[Resource], _T], *kinds: str, name: str = "") -> None:
         source = Source(raw)
         source.document.require(*kinds)
+        source.note_omissions(kinds)
         self.all = [_part(one, read) for one in source.resources(*kinds)]
+        self.name = name
         self._raw = raw
+
+    @classmethod
+    def of_file(cls, path: Path, read: Callable[[Resource], _T], *kinds: str) -> InputItems[_T]:
+        """Read a file, and name it in the error if it is unusable as a whole."""
+        raw = read_given(path, TRANSFER_BYTES_MAX)
+        try:
+            return cls(raw, read, *kinds, name=str(path))
+        except Refused as refusal:
+            refusal.detail = f"{path}: {refusal.words}"
+            raise
 
     def line(self, part: Part[_T]) -> int | None:
         """Return a resource's one-based line number, or None if it is unavailable, as in XML."""
@@ -46,7 +61,7 @@ class InputItems(Generic[_T]):
 def _part(resource: Resource, read: Callable[[Resource], _T]) -> Part[_T]:
     said: _T | Refused
     try:
-        said = read(resource)
+        said = resource.read(read)
     except Refused as refusal:
         said = refusal
     numbers = [one.rpartition("|")[2] for one in _numbers(resource)]

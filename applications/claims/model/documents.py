@@ -14,6 +14,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from consilium.applications.claims.contract import LINES_MAX, How, Use
+from consilium.formats import terminology
 from consilium.ledger.api import codec
 
 DOCUMENT_BYTES_MAX: Final = 1024 * 1024 - 64 * 1024
@@ -204,6 +205,13 @@ class Remittance(codec.Wire, frozen=True, kw_only=True):
 def same(some: Names, others: Names) -> bool:
     """Return whether two sets of names share a name and so denote the same resource."""
     return not frozenset(some).isdisjoint(others)
+
+
+def spellings(service: Names) -> Names:
+    """Return a service's codes with normalised systems, both as written and normalised, for comparison."""
+    parts = [name.rpartition("|") for name in service]
+    codes = [(terminology.Code.of(system, code), code) for system, _, code in parts]
+    return tuple(f"{normal.system}|{one}" for normal, written in codes for one in (written, normal.code))
 
 
 def differ(some: Names, others: Names) -> bool:

@@ -21,7 +21,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.applications.claims.errors import BAD_PLAN
-from consilium.applications.claims.model.documents import Names, Word
+from consilium.applications.claims.model.documents import Names, Word, spellings
 from consilium.applications.claims.model.json_positions import lines_of
 from consilium.contracts.api import DOCUMENT_BYTES_MAX
 from consilium.formats import money, read_json
@@ -106,6 +106,7 @@ class Plan(
 
         The first wins a tie.
         """
+        service = spellings(service)
         exact = [self._codes[name] for name in service if name in self._codes]
         if exact:
             return min(exact)
@@ -123,7 +124,14 @@ class Plan(
 
     @cached_property
     def _codes(self) -> dict[str, int]:
-        return {code: place for place, one in enumerate(self.services) for code in one.codes}
+        entries = reversed(list(enumerate(self.services)))
+        return {
+            code: place
+            for place, one in entries
+            for name in one.codes
+            for code in spellings((name,))
+            if code.endswith("*") == name.endswith("*")
+        }
 
     @cached_property
     def _beginnings(self) -> dict[str, tuple[int, int]]:

@@ -54,7 +54,7 @@ from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.adjudication import Used as Spent, last_day_to_bill, used
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import PresentedCard, ProviderView
-from consilium.applications.claims.model.documents import Bill, Insurance, Line, Names, same
+from consilium.applications.claims.model.documents import Bill, Insurance, Line, Names, same, spellings
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, SignedReply
 from consilium.applications.claims.model.services import EARLIEST_ZONE_LEAD, LATEST_ZONE_LAG
@@ -66,6 +66,7 @@ from consilium.applications.claims.store import (
     RelatedRecords,
 )
 from consilium.applications.claims.workflows import coverage_match, duplicates
+from consilium.applications.claims.workflows.payer_match import PayerCheck
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session, Wallet, require_not_erased
 from consilium.ledger.api import Refused
@@ -83,6 +84,7 @@ class Billing:
         self.session = session
         self.book = book
         self.plans = Plans(session)
+        self._payers = PayerCheck(session)
         self._turns: defaultdict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def take(self, shown: PresentedCard, called: Names = ()) -> KnownCover:
@@ -181,6 +183,7 @@ class Billing:
             await self.book.keep_cover(known)
         await require_not_erased(self.session, known.text.person)
         await self._require_patient(known, bill)
+        await self._payers.require(bill, known.view.payer)
         coverage_match.require_covered(known, bill)
         return known
 
@@ -423,7 +426,7 @@ def _used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:
     if reply is None or not same(asked.patient, bill.patient):
         return None
     for place, one in enumerate(services(asked, reply.reply)):
-        if not same(one.names, line.service):
+        if not same(spellings(one.names), spellings(line.service)):
             continue
         for day in (line.first_day, line.last_day):
             is_early = day is not None and one.first_day is not None and day < one.first_day

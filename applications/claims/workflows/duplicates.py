@@ -119,8 +119,7 @@ async def similar_claims(
     return [
         one
         for one, other in zip(found, await client.look(session, ids), strict=True)
-        if one.id in active
-        and (other is None or (other.submitted_ms, one.id) < order or other.state in ("granted", "paid"))
+        if one.id in active and (other is None or (other.submitted_ms, one.id) < order)
     ]
 
 

@@ -98,7 +98,7 @@ class Eligibility(codec.Wire, frozen=True, kw_only=True):
 
 def read_questions(raw: bytes) -> list[Question]:
     """Parse every CoverageEligibilityRequest in a file. Raises Refused as `fhir.read_bills` does."""
-    return [_question(one) for one in Source(raw).resources("CoverageEligibilityRequest")]
+    return [one.read(_question) for one in Source(raw).resources("CoverageEligibilityRequest")]
 
 
 def judge(

@@ -38,6 +38,7 @@ from consilium.applications.claims.contract import (
 from consilium.applications.claims.errors import (
     FORGED_MARK,
     NO_PLAN,
+    NOT_COVERED,
     NOT_SIGNED,
     SUSPECTED_DUPLICATE,
     UNKNOWN_CARD,
@@ -55,6 +56,7 @@ from consilium.applications.claims.model.documents import (
     Paid,
     Remittance,
     Reply,
+    differ,
     same,
 )
 from consilium.applications.claims.model.private_data import (
@@ -75,6 +77,7 @@ from consilium.applications.claims.store import (
 )
 from consilium.applications.claims.workflows import duplicates
 from consilium.applications.claims.workflows.billing import resume, used_on
+from consilium.applications.claims.workflows.payer_match import PayerCheck
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import (
     Session,
@@ -124,6 +127,7 @@ class PayerService:
         self.session = session
         self.book = book
         self.plans = Plans(session)
+        self._payers = PayerCheck(session)
 
     # --- coverages ----------------------------------------------------------------------------------------------------
 
@@ -135,6 +139,7 @@ class PayerService:
             plan: The digest of the published benefit plan.
         """
         await require_not_erased(self.session, person)
+        await self._payers.require(cover, self.session.identity)
         known = next((one for one in await self.book.covers(cover.names) if one.card is not None), None)
         card = cards.new(self.session.identity) if known is None or known.card is None else known.card
         text = _text(card, cover, person, plan)
@@ -195,10 +200,12 @@ class PayerService:
         Approving a suspected duplicate needs the reviewer's `reason`, which becomes part of the signed response.
         """
         known = claim or await self.named(reply.claim, reply.patient)
-        if reason := reason.strip():
-            reply = replace(
-                reply, reasons=bounded((f"|{reason.replace('|', '/')}"[:WORD_CHARS_MAX], *reply.reasons))
-            )
+        if reason:
+            reply = replace(reply, reasons=bounded((f"|{review_reason(reason)}", *reply.reasons)))
+        if reply.document:
+            await self._payers.require(reply, self.session.identity)
+        if differ(reply.patient, known.text.bill.patient):
+            raise NOT_COVERED("the response is about another patient than its claim")
         await resume(self.session, self.book, known.id)
         (state,) = await client.look(self.session, [known.id])
         if state is None:
@@ -465,6 +472,14 @@ class PayerService:
                 raise NOT_SIGNED(f"{one.hex()} is about other services")
             found += [known] if is_about else []
         return found
+
+
+def review_reason(text: str) -> str:
+    """Return a reviewer's reason in the form that a response stores. Raises Refused `cli.bad_value`."""
+    reason = " ".join(text.replace("|", "/").split())
+    if not 0 < len(reason) < WORD_CHARS_MAX:
+        raise Refused("cli.bad_value", f"give a reason of 1 to {WORD_CHARS_MAX - 1} characters")
+    return reason
 
 
 def _name_of(claim: KnownClaim) -> Names:

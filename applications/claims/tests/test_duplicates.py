@@ -1,0 +1,271 @@
+"""A service is paid once however it is written, and a service that only resembles another goes to review."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from consilium.applications.claims import client, privacy
+from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.formats import fhir
+from consilium.applications.claims.formats.fhir_details import details_of
+from consilium.applications.claims.model import reasons
+from consilium.applications.claims.model.private_data import BillText, DetailedBillText
+from consilium.applications.claims.model.service_marks import ServiceMarks
+from consilium.applications.claims.store import KnownClaim
+from consilium.applications.claims.tests.resources import Json, coded, party, raw
+from consilium.applications.claims.tests.town import (
+    CLINIC,
+    OTHER,
+    PAT,
+    PLAN,
+    TODAY,
+    Town,
+    billed,
+    covered,
+    day,
+    town,
+    visit,
+)
+from consilium.applications.claims.workflows import duplicates
+from consilium.client.operations.network import documents
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import network
+
+HCPCS = "https://www.cms.gov/Medicare/Coding/HCPCSReleaseCodeSets"
+OID = "urn:oid:2.16.840.1.113883.6.285"
+REVENUE = {"system": "https://www.nubc.org/CodeSystem/RevenueCodes", "code": "0510"}
+EVERYTHING = {
+    "form": 1,
+    "name": "Everything",
+    "version": 1,
+    "from": f"{TODAY.year - 1}-01-01",
+    "currency": "USD",
+    "services": [{"title": "Anything", "pays_percent": 100}],
+}
+TO_OTHER = {"cover": "cov2", "insurer": party("other")}
+
+
+def line(code: str = "G0402", system: str = HCPCS, *modifiers: str, **other: Any) -> Json:
+    listed = {"modifier": [coded(one, HCPCS) for one in modifiers]} if modifiers else {}
+    return visit(**({"productOrService": coded(code, system)} | listed | other))
+
+
+def period(start: str, end: str) -> Json:
+    return line(servicedDate=None, servicedPeriod={"start": start, "end": end})
+
+
+def tooth(number: str) -> Json:
+    return line("D2140", bodySite=coded(number, "http://terminology.hl7.org/CodeSystem/ex-tooth"))
+
+
+def team(npi: str, role: str = "primary") -> Json:
+    provider = {"identifier": {"system": "http://hl7.org/fhir/sid/us-npi", "value": npi}}
+    return {"careTeam": [{"sequence": 1, "provider": provider, "role": coded(role)}]}
+
+
+def with_revenue(code: str) -> Json:
+    return visit(productOrService={"coding": [*coded(code, HCPCS)["coding"], REVENUE]})
+
+
+EVENING = period(f"{day(3)}T22:15:00-06:00", f"{day(3)}T22:45:00-06:00")
+PAIRS: dict[str, tuple[Json, Json, str]] = {
+    "an OID": (billed("1", line()), billed("2", line(system=OID)), "refused"),
+    "another URL": (billed("1", line()), billed("2", line("g0402", "HTTP://cms.gov/hcpcs/")), "refused"),
+    "no system": (billed("1", line()), billed("2", line(system="")), "refused"),
+    "an unknown system": (billed("1", line()), billed("2", line(system="urn:local")), "review"),
+    "the same instant in UTC": (
+        billed("1", EVENING),
+        billed("2", period(f"{day(2)}T04:15:00Z", f"{day(2)}T04:45:00Z")),
+        "refused",
+    ),
+    "the next evening": (
+        billed("1", EVENING),
+        billed("2", period(f"{day(2)}T22:15:00-06:00", f"{day(2)}T22:45:00-06:00")),
+        "separate",
+    ),
+    "a day within a period": (
+        billed("1", period(day(5), day(2))),
+        billed("2", line(servicedDate=day(3))),
+        "review",
+    ),
+    "a day after a period": (billed("1", period(day(5), day(2))), billed("2", line()), "separate"),
+    "a waiver": (billed("1", line()), billed("2", line("G0402", HCPCS, "GA")), "review"),
+    "a waiver in the code": (
+        billed("1", line("G0402", HCPCS, "GA")),
+        billed("2", line("G0402-GA")),
+        "refused",
+    ),
+    "a side added": (billed("1", line()), billed("2", line("G0402", HCPCS, "RT")), "review"),
+    "both sides": (
+        billed("1", line("G0402", HCPCS, "LT")),
+        billed("2", line("G0402", HCPCS, "RT")),
+        "separate",
+    ),
+    "a repeated procedure": (billed("1", line()), billed("2", line("G0402", HCPCS, "76")), "separate"),
+    "a repeated test": (billed("1", line()), billed("2", line("G0402", HCPCS, "91")), "separate"),
+    "another tooth": (billed("1", tooth("14")), billed("2", tooth("15")), "review"),
+    "the same tooth": (billed("1", tooth("14")), billed("2", tooth("14")), "refused"),
+    "another doctor": (billed("1", line(), **team("11")), billed("2", line(), **team("22")), "review"),
+    "another referrer": (
+        billed("1", line(), **team("11", "referring")),
+        billed("2", line(), **team("22", "referring")),
+        "refused",
+    ),
+    "one department": (billed("1", with_revenue("G0402")), billed("2", with_revenue("G0403")), "separate"),
+}
+
+
+def marks_of(claim: Json) -> ServiceMarks:
+    (bill,) = fhir.read_bills(raw(claim))
+    return ServiceMarks(bill, details_of(bill))
+
+
+@pytest.mark.parametrize("name", PAIRS)
+def test_the_marks_tell_duplicates_from_similar_and_separate_services(name: str) -> None:
+    *claims, expected = PAIRS[name]
+    first, second = map(marks_of, claims)
+    shares_exact, shares_any = (
+        bool({*getattr(first, kind)} & {*getattr(second, kind)}) for kind in ("exact", "shared")
+    )
+    assert ("refused" if shares_exact else "review" if shares_any else "separate") == expected
+
+
+def test_the_inputs_of_the_marks_are_frozen() -> None:
+    site = coded("14", "urn:teeth")
+    item = line("g0402-ga", OID, "lt", servicedDate="2026-03-02T21:30:00-05:00", bodySite=site)
+    exact = (b"c", b"p", "exact", "hcpcs", "G0402", ("GA", "LT"), ("14",), ("11",))
+    assert marks_of(billed("1", item, **team("11"))).inputs(b"c", b"p", (0, 3)) == [
+        codec.encode((*exact, "2026-03-02", 0)),
+        codec.encode((*exact, "2026-03-03T02:30+00:00", 0)),
+        codec.encode((b"c", b"p", f"{OID}|g0402-ga", (f"{HCPCS}|lt",), "2026-03-02", 0)),
+        codec.encode((b"c", b"p", "shared", "G0402", "LT", False, "2026-03-02", 3)),
+    ]
+
+
+def test_repeated_lines_and_very_long_claims_are_flagged() -> None:
+    assert marks_of(billed("1", tooth("14"), tooth("15"))).has_repeats
+    assert marks_of(billed("1", period(day(100), day(1)))).is_complete
+    assert not marks_of(billed("1", period(day(200), day(1)))).is_complete
+
+
+# --- on a network -----------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+async def there(tmp_path: Path) -> AsyncIterator[Town]:
+    """Both payers cover Pat Example for everything."""
+    async with network() as care, town(tmp_path, care) as found:
+        patient = {**party("pat"), "display": "Pat Example"}
+        for place, name, payer in ((PLAN, "cov", "plan"), (OTHER, "cov2", "other")):
+            session = found.sessions[place]
+            plan, _ = await documents.publish(session, raw(EVERYTHING), "all", 1, "application/json")
+            await found.cover(covered(name, payer, beneficiary=patient, period=None), place, plan)
+        yield found
+
+
+async def outcomes(there: Town, place: int = PLAN) -> dict[str, str]:
+    decided = await there.decide(place)
+    return {one.text.bill.numbers[0][-1]: one.reply.reply.outcome for one in decided if one.reply}
+
+
+async def send_as_version_1(there: Town, claim: Json, monkeypatch: pytest.MonkeyPatch) -> KnownClaim:
+    async def first_version(*_: object) -> int:
+        return 1
+
+    with monkeypatch.context() as patch:
+        patch.setattr(duplicates, "contract_version", first_version)
+        known = await there.send(claim)
+    assert type(known.text) is BillText
+    return known
+
+
+async def test_an_exact_duplicate_is_refused_for_every_payer(there: Town) -> None:
+    await there.send(billed("1", line()))
+    with pytest.raises(Refused, match=r"billed_before.*billed in 1"):
+        await there.send(billed("2", line(system=OID)))
+    with pytest.raises(Refused, match="billed_to_another_payer"):
+        await there.send(billed("3", line(system=OID), **TO_OTHER))
+    assert await outcomes(there) == {"1": "granted"}
+
+
+async def test_a_suspected_duplicate_is_paid_only_with_a_reviewers_reason(there: Town) -> None:
+    await there.send(billed("1", tooth("14")))
+    sent = await there.send(billed("2", tooth("15")))
+    assert await outcomes(there) == {"1": "granted", "2": "pended"}
+    payer = there.payer()
+    held = await payer.read(sent.id)
+    assert held.reply.reply.reasons == (reasons.SUSPECTED_DUPLICATE.name,)
+    assert (await payer.decide(held, reviewed=True)).outcome == "pended"
+    approval = await payer.decide(held, is_distinct=True)
+    for reply in (approval, parsers.reply(held, None, TODAY)):
+        with pytest.raises(Refused, match="suspected_duplicate"):
+            await payer.answer(reply, held)
+    assert len(await payer.due()) == 1
+    await payer.answer(approval, held, reason="The X-ray shows two fillings.")
+    assert len(await payer.due()) == 2
+    assert (await there.clinic.read_reply(sent)).reply.reply.reasons == ("|The X-ray shows two fillings.",)
+    exported = await there.books[PLAN]._read(lambda tables: list(privacy.export(tables._transaction, PAT)))
+    assert "two fillings" in str(exported)
+
+
+async def test_another_performer_goes_to_review_at_another_insurer(there: Town) -> None:
+    await there.send(billed("1", line(), **team("11")))
+    sent = await there.send(billed("2", line(), **team("22"), **TO_OTHER))
+    assert await outcomes(there, OTHER) == {"2": "pended"}
+    (state,) = await client.look(there.sessions[CLINIC], [sent.id])
+    assert isinstance(sent.text, DetailedBillText)
+    assert sent.text.marks() == state.lines
+    session = there.sessions[CLINIC]
+    for offsets in ((0,) * len(sent.text.offsets), ()):
+        assert not replace(sent.text, offsets=offsets).is_proven(session.wallet.point, session.chain_id, PAT)
+
+
+async def test_a_day_in_another_zone_goes_to_review(there: Town) -> None:
+    await there.send(billed("1", line(servicedDate=day(3))))
+    await there.care.tick()
+    await there.send(billed("2", period(f"{day(2)}T04:15:00Z", f"{day(2)}T04:45:00Z")))
+    assert sorted((await outcomes(there)).values()) == ["granted", "pended"]
+
+
+async def test_marks_of_version_1_still_count(there: Town, monkeypatch: pytest.MonkeyPatch) -> None:
+    await send_as_version_1(there, billed("1", tooth("14")), monkeypatch)
+    with pytest.raises(Refused, match="billed_to_another_payer"):
+        await there.send(billed("2", tooth("14"), **TO_OTHER))
+    await there.send(billed("3", tooth("15"), **TO_OTHER))
+    assert await outcomes(there, OTHER) == {"3": "pended"}
+    # This network had already adopted version 2, so the old marks alone cannot get a claim paid.
+    (unchecked,) = await there.decide()
+    assert unchecked.reply.reply.reasons == (reasons.UNCHECKED.name,)
+
+
+async def test_a_claim_without_a_date_or_for_another_patient_is_refused(there: Town) -> None:
+    with pytest.raises(Refused, match="no_service_date"):
+        await there.send(billed("1", line(servicedDate=None)))
+    (cover,) = fhir.read_covers(raw(covered()))
+    await there.clinic.take(there.cards[PLAN].shown, cover.names)
+    with pytest.raises(Refused, match="Kim Example, is not the covered person"):
+        await there.send(billed("2", patient={"reference": "Patient/8", "display": "Kim Example"}))
+    await there.send(billed("3", patient={"reference": "Patient/7", "display": "EXAMPLE, Pat"}))
+    with pytest.raises(Refused, match="not the covered person"):
+        await there.send(billed("4", line(), patient={"reference": "Patient/8"}))
+    known = await there.send(billed("5", line(), patient={"reference": "Patient/7"}))
+    assert await outcomes(there) == {"3": "granted", "5": "granted"}
+
+    (other,) = fhir.read_bills(raw(billed("5", line(), patient={"display": "Kim Example"})))
+    changed = known._replace(text=replace(known.text, bill=replace(known.text.bill, document=other.document)))
+    (denied,) = (await there.payer().decide(changed)).lines
+    assert denied.reasons == (reasons.ANOTHER_PERSON.name,)
+
+
+async def test_a_document_that_names_another_institution_as_payer_is_refused(there: Town) -> None:
+    west = party(there.sessions[OTHER].identity.hex())
+    with pytest.raises(Refused, match="not_the_payer"):
+        await there.cover({**covered("cov3"), "payor": [west]})
+    with pytest.raises(Refused, match="not_the_payer"):
+        await there.send(billed("1", insurer={"display": there.sessions[OTHER].identity.hex()}))
