@@ -69,7 +69,10 @@ def _is_taken_out(item: Member) -> bool:
     for one in changes:
         if not one["url"].text().endswith(("infoCancelled", "infoCancelledFlag")):
             raise one.refuse("this modifier extension changes the line's meaning and is not supported")
-    return any(one["valueBoolean"].truth() for one in changes)
+    is_cancelled = any(one["valueBoolean"].truth() for one in changes)
+    if is_cancelled:
+        strict.use(item.value)
+    return is_cancelled
 
 
 def _line(resource: Resource, item: Member, place: int, period: Days | None) -> Line:

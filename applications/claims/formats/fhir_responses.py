@@ -225,7 +225,7 @@ def _answer(
         patient_pays=said.sums.get("patient_pays"),
         denied=denied,
         reasons=bounded(said.reasons or filter(None, noted)),
-        units=_units(item) if said.units is None else said.units,
+        units=next((one for one in (said.units, _units(item)) if one is not None), None),
         first_day=day_in(period["start"]),
         last_day=day_in(period["end"], last=True),
         authorisation=said.number or next(_numbers(item), ""),

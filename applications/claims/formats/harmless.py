@@ -12,7 +12,7 @@ CANCELLATIONS: Final = tuple(
 )
 """The modifier extensions with which an updated request cancels a line."""
 
-_COMMON: Final = ("*identifier.type", "*identifier.use", "*identifier.assigner", "*.text")
+_COMMON: Final = ("*identifier.type", "*identifier.use", "*identifier.assigner", "*.text", "_created")
 _CLINICAL: Final = (
     *(
         "type",

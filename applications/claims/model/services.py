@@ -12,6 +12,7 @@ from datetime import UTC, date, datetime, timedelta
 from typing import Final, NamedTuple
 
 from consilium.applications.claims.model.documents import Line, Names, Word
+from consilium.formats import dates
 from consilium.ledger.api import codec
 
 SIDES: Final = ("LT", "RT")
@@ -33,6 +34,7 @@ _SYSTEMS: Final = {
 }
 """The spellings of each code system. CPT and CDT codes are part of HCPCS."""
 _SCHEME: Final = re.compile(r"^(?:urn:oid:|https?://(?:www\.)?)")
+_OFFSET: Final = re.compile(r"T[0-9:.]+(?:Z|[+-][0-9]{2}:[0-9]{2})\Z")
 _HCPCS: Final = re.compile(r"(?:HC:)?([A-Z][0-9]{4}|[0-9]{4}[0-9A-Z])((?:[-: ]+[A-Z0-9]{2})*)")
 _NDC: Final = re.compile(r"([0-9]{4,5})-([0-9]{3,4})-([0-9]{1,2})")
 _PUNCTUATION: Final = re.compile(r"[\W_]+")
@@ -121,11 +123,13 @@ def specific_codes(line: Line) -> list[str]:
 
 def instant(text: str) -> datetime | None:
     """Parse a date and time with an offset, or return None if the text is anything else."""
+    if not _OFFSET.search(text):
+        return None
     try:
-        found = datetime.fromisoformat(text)
+        found = dates.parse_datetime(text)
     except ValueError:
         return None
-    return found if found.tzinfo is not None and date.min.year < found.year < date.max.year else None
+    return found if date.min.year < found.year < date.max.year else None
 
 
 def _code(name: str) -> tuple[str, str, list[str]]:

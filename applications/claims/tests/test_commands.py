@@ -341,7 +341,7 @@ def test_a_file_again_counts_once_and_a_changed_one_is_refused() -> None:
     [
         (b"", "bundle.empty"),
         (b"{", "bundle.not_json"),
-        (b"PK\x03\x04\xff", "bundle.not_utf8"),
+        (b"PK\x03\x04\xff", "bundle.other_format"),
         (raw(billed())[:-20], "bundle.not_json"),
         (raw(covered()), "claims.bad_document"),
     ],

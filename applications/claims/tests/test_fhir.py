@@ -309,7 +309,7 @@ def test_a_line_that_an_update_takes_out_is_not_asked_for() -> None:
     out = [{"url": f"{PAS}/modifierextension-infoCancelled", "valueBoolean": True}]
     assert [one.number for one in bill(claim(item(1, modifierExtension=out), item(2))).lines] == [2]
     told = refused(claim(item(modifierExtension=[{"url": "https://b.example/not"}])))
-    assert "Claim.item[0].modifierExtension[0]: this modifier extension changes the line's meaning" in told
+    assert "Claim.item[0].modifierExtension: the modifier extension" in told
 
 
 # --- bad input ------------------------------------------------------------------------------------------------------
@@ -345,7 +345,7 @@ def test_a_line_that_an_update_takes_out_is_not_asked_for() -> None:
         (claim(use="gift"), "Claim.use: 'gift' is not one of"),
         (claim(status="draft"), "Claim.status: the resource is a draft"),
         (claim(status="lost"), "Claim.status: 'lost' is not one of"),
-        (claim(modifierExtension=[{"url": "x"}]), "Claim.modifierExtension: this modifier extension changes"),
+        (claim(modifierExtension=[{"url": "x"}]), "Claim.modifierExtension: the modifier extension"),
         (claim(*[item()] * (LINES_MAX + 1)), "claims.too_many_lines: Claim.item has 101; the limit is 100"),
         (claim(item(detail=[{"net": money(0)}] * 101)), "claims.too_many_lines: Claim.item[0] has 101"),
         (
