@@ -14,8 +14,8 @@ BAD_ENTRY: Final = Refusal(
 BAD_FILE: Final = Refusal(
     "vaccination.bad_file",
     "The file contains no vaccinations in a supported format.",
-    "Use a FHIR R4 Immunization (JSON or XML) with its patient, or a table with a header row such as name, "
-    "born, vaccine, dose, day.",
+    "Use a FHIR R4 Immunization (JSON or XML) with its patient, an HL7 v2 VXU message, or a table with a "
+    "header row such as name, born, vaccine, dose, day.",
 )
 NO_CERTIFICATE: Final = Refusal(
     "vaccination.no_certificate",

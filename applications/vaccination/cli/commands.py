@@ -109,7 +109,7 @@ async def certify(
         Path | None,
         argument(
             "[FILE]",
-            "An export from your system: FHIR R4 (JSON or XML) or CSV.",
+            "An export from your system: FHIR R4 (JSON or XML), HL7 v2 VXU or CSV.",
             show_default="use the options",
         ),
     ] = None,

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 from consilium.appkit import in_utf8, option
 from consilium.applications.vaccination.errors import BAD_ENTRY
-from consilium.applications.vaccination.formats import cells, fhir, qr_codes, tables
+from consilium.applications.vaccination.formats import cells, qr_codes, readers, tables
 from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import certificate, fields
 from consilium.applications.vaccination.model.certificate import Certificate
@@ -73,8 +73,10 @@ class VaccinationOptions:
         return replace(one, vaccine=vaccine)
 
     def _days(self, one: Vaccination, today: date) -> Vaccination:
-        born = cells.day_of(self.born, today) if self.born else one.born
-        return replace(one, born=born, day=cells.day_of(self.day, today) if self.day else one.day)
+        if self.born:
+            born, precision = cells.birth_of(self.born, today)
+            one = replace(one, born=born, born_precision=precision)
+        return replace(one, day=cells.day_of(self.day, today) if self.day else one.day)
 
 
 def _text_or_default(text: str | None, before: str) -> str:
@@ -85,7 +87,7 @@ def given(
     name: Annotated[
         str | None, option("--name NAME", "The patient's name, as on their identity document.")
     ] = None,
-    born: Annotated[str | None, option("--born DAY", "The birth date: 1985-03-02.")] = None,
+    born: Annotated[str | None, option("--born DAY", "The birth date, or only its month or year: 1985-03-02.")] = None,
     code: Annotated[
         str | None,
         option("--code CODE", "The vaccine's CVX, ATC or SNOMED CT code: cvx|208, J07BN01."),
@@ -105,9 +107,12 @@ def given(
 
 
 def entries(path: Path, today: date) -> list[ParsedEntry]:
-    """Read the vaccinations in a FHIR or CSV file. Raises `vaccination.bad_file`, `cli.*` or `bundle.*`."""
+    """Read the vaccinations in a FHIR, HL7 v2 or CSV file. Raises `vaccination.bad_file`, `cli.*` or `bundle.*`."""
     raw = read_given(path, tables.FILE_BYTES_MAX)
-    return tables.read(raw, today) if tables.is_table(raw) else fhir.read(raw)
+    try:
+        return readers.read(raw, today)
+    except Refused as refusal:
+        raise Refused(refusal.code, f"{path}: {refusal.detail}") from None
 
 
 def scanned(given_: Sequence[str]) -> Certificate:

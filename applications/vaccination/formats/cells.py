@@ -6,16 +6,19 @@ All functions raise ValueError with the reason.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from datetime import date
 from typing import Final
 
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import YEARS_MAX
+from consilium.applications.vaccination.model.entry import YEARS_MAX, BirthPrecision, precision_of
 from consilium.applications.vaccination.model.vaccines import Code
-from consilium.formats import typed_dates
+from consilium.formats import dates, strict, typed_dates
 
 SHOWN_CHARS: Final = 40
 
+_YEAR_OR_MONTH: Final = re.compile(r"[0-9]{4}(?:-[0-9]{2})?")
+_MONTH_FIRST: Final = re.compile(r"([0-9]{1,2})[-/.]([0-9]{4})")
 _DOSE: Final = re.compile(
     r"(?:dose|dosis|nr\.?|no\.?|#)? *([0-9]{1,3})(?:\.|st|nd|rd|th)?(?: *(?:/|of|von|de|sur|out of) *([0-9]{1,3}))?"
     r" *(?:doses?|dosen|dosis)?",
@@ -33,6 +36,42 @@ def day_of(text: str, today: date, *, day_first: bool | None = None, since: date
         )  # The rest of the cell may be a second date, which must not be ignored.
     window = since or date(today.year - YEARS_MAX, 1, 1), today
     return typed_dates.parse_day(day, day_first=day_first, window=window)
+
+
+def birth_of(text: str, today: date, *, day_first: bool | None = None) -> tuple[date, BirthPrecision]:
+    """Parse a birth date, which may be only a year or a month, into its first day and its precision."""
+    if (partial := _year_or_month(text)) is not None:
+        return partial.start.date(), precision_of(partial.precision)
+    return day_of(text, today, day_first=day_first), "day"
+
+
+def expiry_of(text: str, *, day_first: bool | None = None) -> date:
+    """Parse a lot's last day. A lot that is marked with a month lasts until the end of that month."""
+    if (partial := _year_or_month(text)) is not None:
+        return partial.last_day
+    since, until = typed_dates.THIS_CENTURY
+    return day_of(text, until, day_first=day_first, since=since)
+
+
+def _year_or_month(text: str) -> dates.Timestamp | None:
+    text = text.strip()
+    if match := _MONTH_FIRST.fullmatch(text):
+        text = f"{match[2]}-{match[1]:0>2}"
+    elif month := typed_dates.parse_month(text):
+        text = month.isoformat()[:7]
+    return dates.parse(text) if _YEAR_OR_MONTH.fullmatch(text) else None
+
+
+def least_complete(series: Sequence[tuple[int | None, int | None]]) -> tuple[int | None, int | None]:
+    """Choose among the dose numbers of a combination vaccine, so that it is complete only if all its series are."""
+    stated = [one for one in dict.fromkeys(series) if one != (None, None)]
+    if len(stated) > 1:
+        strict.note("A dose counts in several series. Its certificate states the least complete one.")
+
+    def progress(one: tuple[int | None, int | None]) -> float:
+        return -0.5 if one[0] is None or one[1] is None else one[0] - one[1]
+
+    return min(stated, key=progress, default=(None, None))
 
 
 def dose_of(text: str) -> tuple[int | None, int | None]:

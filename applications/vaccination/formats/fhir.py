@@ -11,23 +11,38 @@ from datetime import date
 from typing import Any, Final
 
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
-from consilium.applications.vaccination.formats import cells
+from consilium.applications.vaccination.formats import cells, validity
 from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.applications.vaccination.model.entry import Vaccination, precision_of
 from consilium.applications.vaccination.model.vaccines import SYSTEMS, Code
-from consilium.formats import Document, Found, Member, encode_document as encoded
+from consilium.formats import Document, Found, Member, dates, encode_document as encoded, read_resource, strict
 from consilium.ledger.api import Refused
 
-STATES: Final = frozenset({"", "completed", "entered-in-error", "not-done"})
+STATES: Final = frozenset({"completed", "entered-in-error", "not-done"})
 YEARS: Final = range(1880, 2201)
 DAY_CHARS: Final = 10
+HARMLESS: Final = (
+    *("identifier", "encounter", "recorded", "site", "route", "performer", "education", "reasonCode"),
+    *("reasonReference", "programEligibility", "fundingSource", "doseQuantity.unit", "doseQuantity.system"),
+    *("doseQuantity.code", "protocolApplied.series", "protocolApplied.authority", "*.type", "*.identifier"),
+    *("protocolApplied.targetDisease.coding.system", "protocolApplied.targetDisease.coding.code"),
+)
+"""Elements of an Immunization that a certificate does not state and that cannot make a dose invalid."""
+HARMLESS_OF_PATIENT: Final = (
+    *("identifier", "telecom", "gender", "address", "maritalStatus", "multipleBirth*", "photo", "contact"),
+    *("communication", "generalPractitioner", "managingOrganization", "extension", "name"),
+)
 
 
 def read(raw: bytes) -> list[ParsedEntry]:
     """Read all vaccinations in a JSON or XML file. Raises `vaccination.bad_file` or `bundle.*`."""
     document = Document(raw, BAD_FILE)
-    return [_read(document, one) for one in document.require("Immunization")]
+    found = document.require("Immunization")
+    retracted = {
+        one.id for one in found if one.id and not one.container and one.value.get("status") == "entered-in-error"
+    }
+    return [_read(document, one, is_retracted=one.id in retracted and not one.container) for one in found]
 
 
 def write(one: Vaccination) -> bytes:
@@ -58,42 +73,86 @@ def write(one: Vaccination) -> bytes:
         "resourceType": "Patient",
         "id": "patient",
         "name": [{"text": one.name}],
-        "birthDate": one.born.isoformat(),
+        "birthDate": one.birth_date,
     }
     return encoded({**immunization, "contained": [patient]})
 
 
-def _read(document: Document, found: Found) -> ParsedEntry:
-    said = Member(found.value, "Immunization", BAD_ENTRY)
+def _read(document: Document, found: Found, *, is_retracted: bool) -> ParsedEntry:
     where = found.place or "Immunization"
     try:
-        return ParsedEntry(where, _vaccination(document, found, said))
+        with read_resource(found.value, BAD_ENTRY, HARMLESS) as said:
+            _require_given(said)
+            if is_retracted:
+                raise said.refuse(f"another version of it is entered-in-error: {validity.RETRACTED}")
+            person = document.follow(said["patient"].value, found)
+            if person is None:
+                raise said["patient"].refuse("the file does not have the patient: export both together")
+            with read_resource(person.value, BAD_ENTRY, HARMLESS_OF_PATIENT) as patient:
+                one = _vaccination(document, found, said, patient)
+                _require_possible(said, patient, one.day)
+        return ParsedEntry(where, one)
     except Refused as refusal:
         return ParsedEntry(where, None, refusal)
 
 
-def _vaccination(document: Document, found: Found, said: Member) -> Vaccination:
+def _require_given(said: Member) -> None:
+    """Refuse a dose that was not given, not given in full, or given by another provider."""
     status = said["status"].word(STATES)
-    if status in ("entered-in-error", "not-done"):
-        raise said["status"].refuse(f"it is {status}: nothing was given")
+    if not status:
+        raise said["status"].refuse("missing, so the file does not say that the dose was given")
+    if status != "completed":
+        reason = validity.NOT_GIVEN if status == "not-done" else validity.RETRACTED
+        raise said["status"].refuse(f"it is {status}: {reason}")
+    for name, reason in (
+        ("notGiven", validity.NOT_GIVEN),  # FHIR STU3
+        ("wasNotGiven", validity.NOT_GIVEN),  # FHIR DSTU2
+        ("isSubpotent", validity.NOT_VALID),
+    ):
+        if said[name].truth():
+            raise said[name].refuse(f"it is true: {reason}")
+    if said["subpotentReason"].value and said["isSubpotent"].truth() is None:
+        raise said["subpotentReason"].refuse(validity.NOT_VALID)
     if said["primarySource"].truth() is False:
-        raise said["primarySource"].refuse("another provider gave this vaccination and must certify it")
-    person = document.follow(said["patient"].value, found)
-    if person is None:
-        raise said["patient"].refuse("the file does not have the patient: export both together")
-    patient = Member(person.value, "Patient", BAD_ENTRY)
+        raise said["primarySource"].refuse(validity.OTHER_PROVIDER)
+    if said["reportOrigin"].value and said["primarySource"].truth() is None:
+        raise said["reportOrigin"].refuse(f"the record is second-hand: {validity.OTHER_PROVIDER}")
+    if said["doseQuantity"]["value"].number() == 0:
+        raise said["doseQuantity"].refuse(f"it is 0: {validity.NOT_GIVEN}")
+
+
+def _require_possible(said: Member, patient: Member, day: date) -> None:
+    """Refuse a dose from an expired lot, or for a patient who had died or whose record is not in use."""
+    for element, check in (
+        (said["expirationDate"], validity.require_unexpired),
+        (patient["deceasedDateTime"], validity.require_alive),
+    ):
+        try:
+            check(element.day(last=True, years=YEARS), day)
+        except ValueError as error:
+            raise element.refuse(str(error)) from None
+    if patient["active"].truth() is False or patient["deceasedBoolean"].truth():
+        strict.note("A patient is marked as inactive or deceased. That does not invalidate an earlier dose.")
+
+
+def _vaccination(document: Document, found: Found, said: Member, patient: Member) -> Vaccination:
     codes, others = _codes(said["vaccineCode"])
-    protocol = next(iter(said["protocolApplied"]), said["protocolApplied"])
-    illnesses = [_called(one) for one in protocol["targetDisease"]]
+    protocols = list(said["protocolApplied"])
+    illnesses = [_called(one) for protocol in protocols for one in protocol["targetDisease"]]
+    dose, doses = cells.least_complete([_series(one) for one in protocols])
+    born = patient["birthDate"].day(years=YEARS)
+    if born is None:
+        raise patient["birthDate"].refuse("missing")
     return Vaccination(
         name=_name(patient["name"]),
-        born=_day(patient["birthDate"]),
+        born=born,
+        born_precision=precision_of(dates.parse(patient["birthDate"].text()[:DAY_CHARS]).precision),
         day=_day(said["occurrenceDateTime"]),
         vaccine=_called(said["vaccineCode"]),
         codes=codes,
         against=tuple(dict.fromkeys(_plain(one) for one in illnesses if one)),
-        dose=_dose(protocol, "doseNumber"),
-        doses=_dose(protocol, "seriesDoses"),
+        dose=dose,
+        doses=doses,
         product=others or _referred(document, found, said["manufacturer"]),
         lot=said["lotNumber"].text(),
         place=_referred(document, found, said["location"]),
@@ -126,10 +185,11 @@ def _called(concept: Member) -> str:
 
 
 def _name(names: Member) -> str:
-    """Return the patient's name, preferring the official one."""
+    """Return the patient's name, preferring the official one, and then a current one."""
     several = list(names)
     official = [one for one in several if one["use"].text() == "official"]
-    for one in official or several:
+    current = [one for one in several if one["use"].text() not in ("old", "maiden", "nickname")]
+    for one in official or current or several:
         parts = [*(given.text() for given in one["given"]), one["family"].text()]
         written = " ".join(filter(None, parts)) or one["text"].text()
         if written:
@@ -147,11 +207,17 @@ def _day(said: Member) -> date:
     return day
 
 
-def _dose(protocol: Member, name: str) -> int | None:
-    """Parse a dose number from its integer or string element."""
-    said = protocol[f"{name}PositiveInt"] or protocol[f"{name}String"]
+def _series(protocol: Member) -> tuple[int | None, int | None]:
+    """Return the dose number and the series length. A dose number that is a string may give both, as in `2/3`."""
+    dose, doses = _dose(protocol, "doseNumber")
+    return dose, _dose(protocol, "seriesDoses")[0] or doses
+
+
+def _dose(protocol: Member, name: str) -> tuple[int | None, int | None]:
+    """Parse a dose number from its integer or string element. FHIR R5 has only a string, without a suffix."""
+    said = protocol[f"{name}PositiveInt"] or protocol[f"{name}String"] or protocol[name]
     try:
-        return cells.dose_of(said.text())[0]
+        return cells.dose_of(said.text())
     except ValueError as error:
         raise said.refuse(str(error)) from None
 

@@ -1,20 +1,20 @@
 """Read vaccinations from a table with one row each, as practices export them.
 
-Columns are recognised by their headings in several languages and in any order, and unknown ones are ignored. Title
-rows and empty rows are skipped. Each row is accepted or rejected independently.
+Columns are recognised by their headings in several languages and in any order, and unknown ones are reported.
+Title rows and empty rows are skipped. Each row is accepted or rejected independently.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import date
 from typing import Final, NamedTuple
 
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
-from consilium.applications.vaccination.formats import cells
+from consilium.applications.vaccination.formats import cells, validity
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import Vaccination
-from consilium.formats import as_utf8, csv_reader, typed_dates
+from consilium.applications.vaccination.model.entry import Vaccination, folded
+from consilium.formats import as_utf8, csv_reader, strict, typed_dates
 from consilium.ledger.api import Refused
 
 ROWS_MAX: Final = 10_000
@@ -41,11 +41,37 @@ HEADINGS: Final = {
     "doses": "doses|of|number of doses|series doses|total doses|dosen|anzahl dosen|nombre de doses|total dosis",
     "lot": "lot|lot number|lot no|batch|batch number|batch no|charge|chargennummer|chargen nr|ch b|lote|numero de lot",
     "place": "place|location|site|clinic|ort|impfort|praxis|lieu|lugar",
+    "expiry": "expiry|expiry date|expires|expiration|expiration date|exp|exp date|lot expiry|lot expiry date"
+    "|lot expiration|lot expiration date|lot exp|lot exp date|vaccine expiration date|vaccine expiry date"
+    "|substance expiration date|batch expiry|batch expiry date|use by|verfall|verfallsdatum|verfalldatum"
+    "|verwendbar bis|haltbar bis|peremption|date de peremption|caducidad|fecha de caducidad",
 }
+CHECKS: Final[dict[Callable[[str], None], str]] = {
+    validity.require_given: "status|completion status|completion|administration status|admin status|dose status"
+    "|vaccination status|immunization status|immunisation status|vaccine status|validity|dose validity|valid"
+    "|was given|vaccine given|dose given|completed|impfstatus|geimpft|verabreicht|statut|estado",
+    validity.require_not_refused: "refused|declined|refusal|refusal reason|reason refused|reason for refusal"
+    "|substance refusal reason|not given|not administered|reason not given|not given reason|entered in error"
+    "|deleted|void|voided|abgelehnt|ablehnungsgrund|refus|motif de refus|rechazo",
+    validity.require_potent: "subpotent|is subpotent|sub potent|subpotent reason|partial|partial dose|invalid"
+    "|compromised|compromised dose",
+    validity.require_current: "action code",
+    validity.require_own: "information source|record source",
+    validity.require_not_historical: "historical|is historical|administered historical",
+    validity.require_amount: "amount|administered amount|dose amount|dose volume|volume|dosage|menge",
+}
+"""The columns that decide whether a dose counts. Every such column of a table is checked."""
+VAGUE: Final = frozenset({"date", "datum", "fecha", "day", "patient", "site", "vaccinated", "administered", "given"})
+"""Headings that yield to a more specific one for the same field."""
 
 _NAMED: Final = {
     csv_reader.column_key(name): field for field, names in HEADINGS.items() for name in names.split("|")
 }
+_CHECKED: Final = {
+    csv_reader.column_key(name): check for check, names in CHECKS.items() for name in names.split("|")
+}
+_ANSWERS: Final = frozenset({"given", "vaccinated", "administered"})
+"""Headings of a name or a date, under which other tables answer yes or no."""
 
 
 class ParsedEntry(NamedTuple):
@@ -61,6 +87,16 @@ def is_table(raw: bytes) -> bool:
     return as_utf8(raw).lstrip()[:1] not in (b"{", b"[", b"<")
 
 
+def has_header(raw: bytes) -> bool:
+    """Return whether a table has columns for a birth date and a vaccine."""
+    try:
+        (_, header), *_ = csv_reader.read_sheet(raw, _NAMED, known_min=KNOWN_MIN).rows
+    except ValueError:
+        return False
+    fields = _columns(header, ()).keys()
+    return "born" in fields and not fields.isdisjoint({"vaccine", "cvx", "atc", "snomed", "lot", "dose"})
+
+
 def read(raw: bytes, today: date) -> list[ParsedEntry]:
     """Parse all rows, resolving two-digit years against `today`. Raises `vaccination.bad_file`."""
     if len(raw) > FILE_BYTES_MAX:
@@ -69,7 +105,8 @@ def read(raw: bytes, today: date) -> list[ParsedEntry]:
         (_, header), *rows = csv_reader.read_sheet(raw, _NAMED, known_min=KNOWN_MIN, rows_max=ROWS_MAX).rows
     except ValueError as error:
         raise BAD_FILE(str(error)) from None
-    columns = _columns(header)
+    rows = [(line, row) for line, row in rows if row != header]
+    columns = _columns(header, [row for _, row in rows])
     if len(columns) < KNOWN_MIN:
         first = ", ".join(header)[:80]
         raise BAD_FILE(f"no row names the columns, such as name, born, cvx, dose, day; the first is: {first}")
@@ -80,28 +117,41 @@ def read(raw: bytes, today: date) -> list[ParsedEntry]:
     ]
     if missing:
         raise BAD_FILE(f"it has no column for: {', '.join(missing)}")
-    data = [
-        (line, {field: row[place] for field, place in columns.items() if place < len(row)})
-        for line, row in rows
-        if row != header
-    ]
-    if not data:
+    if not rows:
         raise BAD_FILE("there are no rows below the header")
-    day_first = typed_dates.is_day_first(row.get(one, "") for _, row in data for one in ("born", "day"))
-    too_long = {line for line, row in rows if any(row[len(header) :])}
-    return [
-        ParsedEntry(f"line {line}", None, BAD_ENTRY(csv_reader.UNNAMED_VALUE))
-        if line in too_long
-        else _read(f"line {line}", row, today, day_first)
-        for line, row in data
-    ]
+    dated = [columns[one] for one in ("born", "day", "expiry") if one in columns]
+    day_first = typed_dates.is_day_first(row[at] for _, row in rows for at in dated if at < len(row))
+    entries = []
+    for line, row in rows:
+        try:
+            _require_valid(header, row, columns)
+            said = {field: row[place] for field, place in columns.items() if place < len(row)}
+            entries.append(ParsedEntry(f"line {line}", _vaccination(said, today, day_first)))
+        except ValueError as error:
+            entries.append(ParsedEntry(f"line {line}", None, BAD_ENTRY(str(error))))
+    return entries
 
 
-def _read(where: str, row: Mapping[str, str], today: date, day_first: bool | None) -> ParsedEntry:
-    try:
-        return ParsedEntry(where, _vaccination(row, today, day_first))
-    except ValueError as error:
-        return ParsedEntry(where, None, BAD_ENTRY(str(error)))
+def _require_valid(header: Sequence[str], row: Sequence[str], columns: Mapping[str, int]) -> None:
+    """Check the cells that are not details of the vaccination, and report those that no check understands."""
+    if any(row[len(header) :]):
+        raise ValueError(csv_reader.UNNAMED_VALUE)
+    details = set(columns.values())
+    for place, heading in enumerate(header):
+        cell, key = row[place] if place < len(row) else "", csv_reader.column_key(heading)
+        check = _CHECKED.get(key)
+        if place in details:
+            continue
+        if key in _ANSWERS and validity.truth(cell) is not None:
+            check = validity.require_given
+        try:
+            (check or validity.require_no_objection)(cell)
+        except ValueError as error:
+            raise ValueError(f"{heading[: cells.SHOWN_CHARS] or f'column {place + 1}'}: {error}") from None
+        if cell and check is None:
+            strict.skipped(f"column {heading or place + 1}")
+        elif not cell and check is validity.require_given:
+            strict.note(f"Rows in which the column {heading} is empty were read as given doses.")
 
 
 def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) -> Vaccination:
@@ -113,16 +163,22 @@ def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) ->
         codes += cells.codes_of(said["vaccine"])
     dose, doses = cells.dose_of(said.get("dose", ""))
     if said.get("doses"):
-        doses = cells.dose_of(said["doses"])[0]
+        stated, doses = doses, cells.dose_of(said["doses"])[0]
+        if stated not in (None, doses):
+            raise ValueError(f"one column says that the series has {stated} doses, and another says {doses}")
     for one, called in (("born", "birth date"), ("day", "day of the vaccination")):
         if not said.get(one):
             raise ValueError(f"the {called} is missing")
-    born = cells.day_of(said["born"], today, day_first=day_first)
+    born, precision = cells.birth_of(said["born"], today, day_first=day_first)
+    day = cells.day_of(said["day"], today, day_first=day_first, since=born)
+    if said.get("expiry"):
+        validity.require_unexpired(cells.expiry_of(said["expiry"], day_first=day_first), day)
     against = tuple(filter(None, (one.strip() for one in said.get("against", "").split(","))))
     return Vaccination(
-        name=said.get("name") or " ".join(filter(None, (said.get("given"), said.get("family")))),
+        name=_name(said),
         born=born,
-        day=cells.day_of(said["day"], today, day_first=day_first, since=born),
+        born_precision=precision,
+        day=day,
         vaccine=said.get("vaccine") or said.get("product") or ", ".join(against),
         codes=tuple(dict.fromkeys(codes)),
         against=against,
@@ -134,11 +190,23 @@ def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) ->
     )
 
 
-def _columns(row: Sequence[str]) -> dict[str, int]:
-    """Return the column index of each recognised field, using the first of any duplicates."""
+def _name(said: Mapping[str, str]) -> str:
+    """Return the full name. Beside a given name, a column `Name` may hold only the family name, as in German."""
+    name, given, family = (said.get(one, "") for one in ("name", "given", "family"))
+    if name and given and not family and not set(folded(given)) <= set(folded(name)):
+        return f"{given} {name}"
+    return name or " ".join(filter(None, (given, family)))
+
+
+def _columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> dict[str, int]:
+    """Return the column index of each recognised field. Of several, the first with a specific heading is used."""
     found: dict[str, int] = {}
-    for place, cell in enumerate(row):
-        field = _NAMED.get(csv_reader.column_key(cell))
-        if field is not None:
-            found.setdefault(field, place)
+    keys = list(map(csv_reader.column_key, header))
+    for place, key in sorted(enumerate(keys), key=lambda one: one[1] in VAGUE):
+        if key in _ANSWERS:
+            filled = [row[place] for row in rows if place < len(row) and row[place]]
+            if filled and all(validity.truth(cell) is not None for cell in filled):
+                continue
+        if key in _NAMED:
+            found.setdefault(_NAMED[key], place)
     return found

@@ -13,7 +13,7 @@ import re
 import unicodedata
 from dataclasses import dataclass
 from datetime import date
-from typing import Final
+from typing import Final, Literal
 
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.model import vaccines
@@ -27,7 +27,12 @@ DOSES_MAX: Final = 50
 YEARS_MAX: Final = 130
 """The maximum plausible age."""
 FIRST_DAY: Final = date(1900, 1, 1)
+BOOSTER_DISEASE: Final = "COVID-19"
+"""The EU's COVID-19 certificates write a booster after a one-dose series as 2/1, 3/1 and so on."""
 
+BirthPrecision = Literal["year", "month", "day"]
+
+_DATE_CHARS: Final = {"year": 4, "month": 7, "day": 10}
 _SAME: Final = Tag("consilium/vaccination/same/1")
 _WORD: Final = re.compile(r"[^\W_]+")
 _SPELLED: Final = (("ae", "a"), ("oe", "o"), ("ue", "u"))
@@ -37,7 +42,10 @@ _TITLES: Final = frozenset(("dr", "frau", "herr", "miss", "mr", "mrs", "ms", "pr
 
 @dataclass(frozen=True, slots=True)
 class Vaccination:
-    """A patient's vaccination. `against` lists any stated target diseases, and `dose` is its number out of `doses`."""
+    """A patient's vaccination. `against` lists any stated target diseases, and `dose` is its number out of `doses`.
+
+    If only the year or month of birth is known, `born` is its first day, and `born_precision` says so.
+    """
 
     name: str
     born: date
@@ -50,6 +58,12 @@ class Vaccination:
     product: str = ""
     lot: str = ""
     place: str = ""
+    born_precision: BirthPrecision = "day"
+
+    @property
+    def birth_date(self) -> str:
+        """The birth date as far as it is known: `1950`, `1950-03` or `1950-03-02`."""
+        return self.born.isoformat()[: _DATE_CHARS[self.born_precision]]
 
     @property
     def illnesses(self) -> tuple[str, ...]:
@@ -58,13 +72,18 @@ class Vaccination:
 
     @property
     def is_complete(self) -> bool | None:
-        """Whether this is the last dose of the series, or None if the series length is unknown."""
-        return None if self.doses is None or self.dose is None else self.dose == self.doses
+        """Whether this is the last dose of the series or a booster, or None if the series length is unknown."""
+        return None if self.doses is None or self.dose is None else self.dose >= self.doses
 
     @property
     def about(self) -> str:
         """The target diseases as text, or else the vaccine's name."""
         return ", ".join(self.illnesses) or self.vaccine
+
+
+def precision_of(precision: str) -> BirthPrecision:
+    """Return the precision of a birth date for that of a timestamp, which may include a time of day."""
+    return "year" if precision == "year" else "month" if precision == "month" else "day"
 
 
 def require_plausible(one: Vaccination, today: date) -> None:
@@ -85,7 +104,7 @@ def identity_digest(one: Vaccination) -> Digest:
     """
     known = next(filter(None, map(vaccines.against, one.codes)), None) or (str(one.codes[0]),)
     return _SAME.digest(
-        codec.encode((folded(one.name), one.born.isoformat(), one.day.isoformat(), list(known)))
+        codec.encode((folded(one.name), one.birth_date, one.day.isoformat(), list(known)))
     )
 
 
@@ -120,11 +139,11 @@ def _days(one: Vaccination, today: date) -> list[str]:
         reasons.append(f"{one.day} is too long ago: check the year")
     if one.born > one.day:
         reasons.append(
-            f"the birth date {one.born} is after the vaccination on {one.day}: the dates may be swapped"
+            f"the birth date {one.birth_date} is after the vaccination on {one.day}: the dates may be swapped"
         )
     elif one.day.year - one.born.year > YEARS_MAX:
         reasons.append(
-            f"a person born on {one.born} would be older than {YEARS_MAX} on {one.day}: check the years"
+            f"a person born on {one.birth_date} would be older than {YEARS_MAX} on {one.day}: check the years"
         )
     return reasons
 
@@ -134,7 +153,8 @@ def _doses(one: Vaccination) -> list[str]:
         return [] if one.doses is None else [f"which of {one.doses} doses? Write 1 of {one.doses}"]
     if not 1 <= one.dose <= DOSES_MAX or (one.doses is not None and not 1 <= one.doses <= DOSES_MAX):
         return [f"doses are counted from 1 to {DOSES_MAX}"]
-    if one.doses is not None and one.dose > one.doses:
+    is_eu_booster = one.doses == 1 and BOOSTER_DISEASE in one.illnesses
+    if one.doses is not None and one.dose > one.doses and not is_eu_booster:
         return [f"there is no dose {one.dose} of {one.doses}: a booster is dose {one.dose} of {one.dose}"]
     return []
 

@@ -12,7 +12,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.applications.vaccination.model.entry import Vaccination, precision_of
 from consilium.applications.vaccination.model.vaccines import Code
 from consilium.formats import dates
 from consilium.ledger.api import Digest, Tag, codec
@@ -52,7 +52,7 @@ def texts_of(one: Vaccination) -> dict[str, str]:
         "name": one.name,
         "complete": complete,
         "against": ", ".join(one.illnesses),
-        "born": one.born.isoformat(),
+        "born": one.birth_date,
         "vaccine": one.vaccine,
         "code": " ".join(map(str, one.codes)),
         "dose": dose if one.doses is None else f"{dose} of {one.doses}",
@@ -66,9 +66,11 @@ def texts_of(one: Vaccination) -> dict[str, str]:
 def vaccination_of(texts: Mapping[str, str]) -> Vaccination:
     """Rebuild a vaccination from all its field texts. Raises ValueError or KeyError if they are malformed."""
     dose, _, doses = texts["dose"].partition(" of ")
+    born = dates.parse(texts["born"])
     return Vaccination(
         name=texts["name"],
-        born=dates.parse_day(texts["born"]),
+        born=born.start.date(),
+        born_precision=precision_of(born.precision),
         day=dates.parse_day(texts["day"]),
         vaccine=texts["vaccine"],
         codes=tuple(Code(*one.split("|", 1)) for one in texts["code"].split()),

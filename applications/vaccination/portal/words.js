@@ -1,7 +1,7 @@
 // What a certificate says, in sentences and as a list.
 
 import { html, nothing } from "lit";
-import { day, t } from "consilium-web/portal/parts/language.js";
+import { recordedDay, t } from "consilium-web/portal/parts/language.js";
 
 const DAYS = new Set(["born", "day"]);
 const INCOMPLETE = "no";
@@ -15,7 +15,7 @@ export function claim({ name, complete, against, vaccine }) {
 }
 
 /** A field as the reader writes it. @param {string} name @param {string} text */
-const written = (name, text) => (DAYS.has(name) && text ? day(Date.parse(text)) : text);
+const written = (name, text) => (DAYS.has(name) && text ? recordedDay(text) : text);
 
 /** All that is shown. @param {Record<string, string>} texts */
 export const listed = (texts) => html`<dl>${Object.entries(texts).map(([name, text]) =>

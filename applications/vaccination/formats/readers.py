@@ -1,0 +1,55 @@
+"""Choose the reader for a file of vaccinations, and show what it reads for `consilium convert`."""
+
+from __future__ import annotations
+
+from datetime import date
+from pathlib import Path
+from typing import Any, Final
+
+from consilium.appkit import wall_ms
+from consilium.applications.vaccination.errors import BAD_FILE
+from consilium.applications.vaccination.formats import fhir, tables, vxu
+from consilium.applications.vaccination.formats.tables import FILE_BYTES_MAX, ParsedEntry
+from consilium.applications.vaccination.model import entry, fields
+from consilium.formats import as_utf8, dates, recognition
+from consilium.ledger.api import Refused
+
+EXPECTED: Final = "FHIR R4 Immunization resources, HL7 v2 VXU messages and CSV"
+LATEST_ZONE_MS: Final = 14 * 3_600_000
+"""The largest offset from UTC, so that a dose given today in any zone is not in the future."""
+
+
+def read(raw: bytes, today: date) -> list[ParsedEntry]:
+    """Read the vaccinations in a file. Raises `vaccination.bad_file` or `bundle.*`."""
+    if len(raw) > FILE_BYTES_MAX:
+        raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
+    recognition.refuse_other_formats(raw, ("hl7v2",), EXPECTED)
+    if recognition.recognise(raw) is not None:
+        return vxu.read(raw)
+    return tables.read(raw, today) if tables.is_table(raw) else fhir.read(raw)
+
+
+def convert(path: Path) -> dict[str, Any] | None:
+    """Return what `certify` would certify and refuse, or None if the file has no vaccinations."""
+    with path.open("rb") as file:
+        raw = file.read(FILE_BYTES_MAX + 1)
+    if len(raw) > FILE_BYTES_MAX or not _has_vaccinations(raw):
+        return None
+    today = dates.day_of(wall_ms() + LATEST_ZONE_MS)
+    found, refused = [], []
+    for one in read(raw, today):
+        try:
+            if one.found is not None:
+                entry.require_plausible(one.found, today)
+                found.append({"where": one.where, **fields.texts_of(one.found)})
+            elif one.refusal is not None:
+                raise one.refusal
+        except Refused as refusal:
+            refused.append({"where": one.where, "code": refusal.code, "detail": refusal.detail})
+    return {"vaccinations": found, "refused": refused}
+
+
+def _has_vaccinations(raw: bytes) -> bool:
+    if (known := recognition.recognise(raw)) is not None:
+        return known.key == "hl7v2" and b"VXU" in as_utf8(raw)[: recognition.HEAD_BYTES]
+    return tables.has_header(raw) if tables.is_table(raw) else b"Immunization" in as_utf8(raw)

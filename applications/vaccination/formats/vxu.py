@@ -1,0 +1,262 @@
+"""Read vaccinations from HL7 v2 VXU messages, which clinics send to immunisation registries.
+
+Each RXA segment is one entry. Its dose number comes from the OBX segments that follow it, because RXA-2 is only a
+counter.
+
+Source: HL7 v2.5.1 chapter 4.17, and CDC's implementation guide for immunization messaging, release 1.5.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import date
+from typing import Any, Final, TypeVar
+
+from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
+from consilium.applications.vaccination.formats import cells, validity
+from consilium.applications.vaccination.formats.tables import ROWS_MAX, ParsedEntry
+from consilium.applications.vaccination.model import vaccines
+from consilium.applications.vaccination.model.entry import Vaccination, identity_digest, precision_of
+from consilium.formats import dates, strict, text_files
+
+MESSAGE_CHARS_MAX: Final = 64 * 1024
+"""The parser builds an object for each delimiter, so this limit bounds its memory."""
+DOSE_NUMBER: Final = "30973-2"
+SERIES_DOSES: Final = "59782-3"
+DOSE_VALIDITY: Final = "59781-5"
+HARMLESS: Final = (
+    *("MSH-*", "PD1-*", "NK1-*", "PV1-*", "IN1-*", "IN2-*", "GT1-*", "ORC-*", "RXR-*"),
+    *(f"PID-{number}" for number in (1, 2, 3, 4, 6, *range(8, 29))),
+    *("RXA-1", "RXA-2", "RXA-4", "RXA-7", "RXA-10", "RXA-22"),
+)
+"""Routing, demographics, insurance, staff and injection details, none of which a certificate states."""
+CHECKS: Final = (
+    (21, validity.require_current),
+    (20, validity.require_given),
+    (18, validity.require_not_refused),
+    (9, validity.require_own),
+    (6, validity.require_amount),
+)
+"""The fields of RXA that decide whether the dose counts."""
+
+_BATCH_SEGMENTS: Final = ("FHS", "BHS", "BTS", "FTS")
+_DATE: Final = re.compile(r"([0-9]{4})(?:([0-9]{2})(?:([0-9]{2})(?:[0-9]{2}){0,3}(?:\.[0-9]+)?)?)?(?:[+-][0-9]{4})?")
+_T = TypeVar("_T")
+
+
+class _Segment:
+    """A parsed segment that remembers which of its fields were read."""
+
+    def __init__(self, parsed: Any, message: Any) -> None:
+        self.name = str(parsed[0])
+        self._message = message
+        self.fields = strict.track({f"{self.name}-{at}": str(one) for at, one in enumerate(parsed) if at})
+
+    def repetitions(self, number: int) -> list[list[str]]:
+        """Return the components of each repetition of a field. A component gives only its first subcomponent."""
+        _, _, repetition, component, subcomponent = self._message.separators
+        return [
+            [self._text(part.partition(subcomponent)[0]) for part in one.split(component)]
+            for one in self.fields.get(f"{self.name}-{number}", "").split(repetition)
+        ]
+
+    def text(self, number: int, component: int = 1) -> str:
+        """Return a component of a field's first repetition."""
+        return _at(self.repetitions(number)[0], component)
+
+    def parse(self, number: int, parser: Callable[[str], _T]) -> _T:
+        """Apply a function to a field's first component, and name the field in its ValueError."""
+        try:
+            return parser(self.text(number))
+        except ValueError as error:
+            raise ValueError(f"{self.name}-{number}: {error}") from None
+
+    def _text(self, source: str) -> str:
+        # The library drops the text after an escape character that has no partner.
+        text = source if source.count(self._message.esc) % 2 else self._message.unescape(source)
+        return "" if text == '""' else " ".join(text.split())
+
+
+@dataclass(slots=True)
+class _Dose:
+    """An RXA segment with its message header, patient and observations."""
+
+    where: str
+    header: _Segment
+    patient: _Segment | None
+    rxa: _Segment
+    observations: list[_Segment] = field(default_factory=list)
+
+
+def read(raw: bytes) -> list[ParsedEntry]:
+    """Read all doses in a file of one or more messages. Raises `vaccination.bad_file`."""
+    entries: list[ParsedEntry] = []
+    positions: dict[bytes, list[int]] = {}
+    for number, text in enumerate(_messages(raw), start=1):
+        segments = _segments(text, f"message {number}")
+        for dose in _doses(segments, f"message {number}"):
+            if len(entries) >= ROWS_MAX:
+                raise BAD_FILE(f"it has more than {ROWS_MAX} doses: split the file")
+            entry = _entry(dose)
+            if entry.found is not None and entry.found.codes:
+                positions.setdefault(identity_digest(entry.found), []).append(len(entries))
+            for position in positions.pop(_deleted(dose), ()):
+                refusal = BAD_ENTRY(f"{dose.where} deletes this record")
+                entries[position] = ParsedEntry(entries[position].where, None, refusal)
+            entries.append(entry)
+        if all(one.found for one in entries[-sum(each.name == "RXA" for each in segments) :]):
+            for segment in segments:
+                if segment.name != "OBX":
+                    strict.report_unread(segment.fields, "", HARMLESS)
+    if not entries:
+        raise BAD_FILE("its messages have no RXA segment, so they report no vaccination")
+    return entries
+
+
+def _messages(raw: bytes) -> list[str]:
+    """Split a file into messages, without MLLP framing and batch segments."""
+    try:
+        lines = re.split(r"[\n\x0b\x1c\ufeff]", text_files.decode_lines(raw))
+    except ValueError as error:
+        raise BAD_FILE(str(error)) from None
+    messages: list[list[str]] = []
+    for line in filter(None, map(str.strip, lines)):
+        if line.startswith("MSH"):
+            messages.append([line])
+        elif messages and not line.startswith(_BATCH_SEGMENTS):
+            messages[-1].append(line)
+        if len(messages) > ROWS_MAX:
+            raise BAD_FILE(f"it has more than {ROWS_MAX} messages: split the file")
+    return ["\r".join(one) for one in messages]
+
+
+def _segments(text: str, where: str) -> list[_Segment]:
+    import hl7  # noqa: PLC0415 (only this format needs it)
+
+    if len(text) > MESSAGE_CHARS_MAX:
+        raise BAD_FILE(f"{where} has more than {MESSAGE_CHARS_MAX} characters")
+    marks = text[3:8]
+    if len(set(marks)) < 5 or not re.fullmatch(r"[!-/:-@\[-`{-~]+", marks) or text[8:9] not in (marks[0], "#"):
+        raise BAD_FILE(f"{where}, MSH-2: expected four encoding characters, such as ^~\\&")
+    for number, line in enumerate(text.split("\r"), start=1):
+        if not re.match(rf"[A-Z][A-Z0-9]{{2}}(?:{re.escape(marks[0])}|$)", line):
+            raise BAD_FILE(f"{where}: line {number} is not a segment; a field may contain a line break")
+    message = hl7.parse(text)
+    segments = [_Segment(one, message) for one in message]
+    if (kind := segments[0].text(9)) != "VXU":
+        raise BAD_FILE(f"{where}, MSH-9: it is an HL7 v2 message of type {kind[:10]!r}; export VXU messages")
+    return segments
+
+
+def _doses(segments: list[_Segment], where: str) -> list[_Dose]:
+    patient = current = None
+    doses: list[_Dose] = []
+    for segment in segments:
+        if segment.name == "PID":
+            patient, current = segment, None
+        elif segment.name == "ORC":
+            current = None
+        elif segment.name == "RXA":
+            current = _Dose(f"{where}, RXA {len(doses) + 1}", segments[0], patient, segment)
+            doses.append(current)
+        elif segment.name == "OBX" and current is not None:
+            current.observations.append(segment)
+        elif segment.name == "OBX":
+            strict.skipped(f"OBX {segment.text(3)}")
+    return doses
+
+
+def _entry(dose: _Dose) -> ParsedEntry:
+    try:
+        if dose.header.text(11) in ("T", "D"):
+            raise ValueError("MSH-11: the message is for training or debugging, not production")
+        for number, check in CHECKS:
+            dose.rxa.parse(number, check)
+        found = _vaccination(dose)
+        dose.rxa.parse(16, lambda text: validity.require_unexpired(_last_day(text), found.day))
+        if dose.patient is not None:
+            dose.patient.parse(29, lambda text: validity.require_alive(_last_day(text), found.day))
+    except ValueError as error:
+        return ParsedEntry(dose.where, None, BAD_ENTRY(str(error)))
+    return ParsedEntry(dose.where, found)
+
+
+def _deleted(dose: _Dose) -> bytes:
+    """Return the identity of the vaccination that an RXA deletes, or empty bytes if it deletes none."""
+    if dose.rxa.text(21).upper() == "D":
+        with suppress(ValueError):
+            found = _vaccination(dose)
+            return identity_digest(found) if found.codes else b""
+    return b""
+
+
+def _vaccination(dose: _Dose) -> Vaccination:
+    patient, rxa = dose.patient, dose.rxa
+    if patient is None:
+        raise ValueError("no PID segment names the patient")
+    born = patient.parse(7, _timestamp)
+    codings = [(rxa.text(5, first), rxa.text(5, first + 2)) for first in (1, 4) if rxa.text(5, first)]
+    codes = rxa.parse(5, lambda _: [vaccines.code_of(system, code) for code, system in codings])
+    number, total = _series(dose.observations)
+    return Vaccination(
+        name=_name(patient),
+        born=born.start.date(),
+        born_precision=precision_of(born.precision),
+        day=rxa.parse(3, _full_day),
+        vaccine=rxa.text(5, 2) or rxa.text(5, 5),
+        codes=tuple(dict.fromkeys(one for one in codes if one is not None)),
+        dose=number,
+        doses=total,
+        product=rxa.text(17, 2) or rxa.text(17),
+        lot=", ".join(one[0] for one in rxa.repetitions(15) if one[0]),
+        place=rxa.text(11, 4),
+    )
+
+
+def _series(observations: list[_Segment]) -> tuple[int | None, int | None]:
+    """Return the dose number and series length. Observations that share OBX-4 describe one vaccine component."""
+    components: dict[str, dict[str, int | None]] = {}
+    for one in observations:
+        code = one.text(3)
+        if code not in (DOSE_NUMBER, SERIES_DOSES, DOSE_VALIDITY) or one.text(11) not in ("", "F", "C"):
+            strict.skipped(f"OBX {code}")
+        elif code != DOSE_VALIDITY:
+            components.setdefault(one.text(4), {})[code] = one.parse(5, cells.dose_of)[0]
+        elif validity.truth(one.text(5)) is False:
+            raise ValueError(f"OBX {DOSE_VALIDITY}: {validity.NOT_VALID}")
+    series = [(one.get(DOSE_NUMBER), one.get(SERIES_DOSES)) for one in components.values()]
+    if len(series) == 2 and series[0][1] is None and series[1][0] is None:
+        return series[0][0], series[1][1]  # Some senders give every observation its own OBX-4.
+    return cells.least_complete(series)
+
+
+def _name(patient: _Segment) -> str:
+    """Return the legal name, or else the first one."""
+    names = patient.repetitions(5)
+    name = next((one for one in names if _at(one, 7) == "L"), names[0])
+    return " ".join(filter(None, (_at(name, 2), _at(name, 3), _at(name, 1))))
+
+
+def _at(components: list[str], number: int) -> str:
+    return components[number - 1] if number <= len(components) else ""
+
+
+def _timestamp(text: str) -> dates.Timestamp:
+    if match := _DATE.fullmatch(text):
+        with suppress(ValueError):
+            return dates.parse("-".join(filter(None, match.groups())))
+    raise ValueError(f"{text[: cells.SHOWN_CHARS]!r} is not a date such as 20260302" if text else "missing")
+
+
+def _full_day(text: str) -> date:
+    found = _timestamp(text)
+    if found.precision != "day":
+        raise ValueError(f"{text!r} is not a full date")
+    return found.last_day
+
+
+def _last_day(text: str) -> date | None:
+    return _timestamp(text).last_day if text else None
