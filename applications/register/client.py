@@ -82,7 +82,8 @@ async def enter(
     """Register trials as their owner, accepting or rejecting each one independently.
 
     A registration that matches one of this institution's trials by registry or sponsor number becomes a new version,
-    unless it is already recorded. If `trial` is given, all registrations are versions of that trial.
+    unless it is already recorded. A partial one removes nothing. If `trial` is given, all registrations are
+    versions of that trial.
 
     Args:
         registrations: The registrations.

@@ -9,7 +9,7 @@ from consilium.contracts.api import Refusal, declared
 BAD_FILE: Final = Refusal(
     "register.bad_file",
     "The file is not a trial registration in a supported format.",
-    "Use ClinicalTrials.gov JSON or XML, a FHIR ResearchStudy, or AACT tables. You can also create a "
+    "Use ClinicalTrials.gov JSON, XML or CSV, a FHIR ResearchStudy, or AACT tables. You can also create a "
     "registration with `consilium register draft`.",
 )
 BAD_MEMBER: Final = Refusal(

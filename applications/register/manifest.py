@@ -11,4 +11,5 @@ APPLICATION = Application(
     errors="errors",
     portal="portal",
     demo="demo",
+    converter="formats.converter",
 )

@@ -12,4 +12,5 @@ APPLICATION = Application(
     hooks="hooks",
     portal="portal",
     demo="demo",
+    converter="formats.readers",
 )

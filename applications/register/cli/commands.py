@@ -188,10 +188,11 @@ async def export(
     """
     known = await parsers.trial(session.rpc, trial)
     said = known.said(version or (known.facts.current if known.facts else 1))
-    if form == "ctgov":
+    whole = next((one.registration for one in known.heard if one.version == said.number), None)
+    if form == "ctgov" and (version is not None or whole == said.registration):
         files = {"": await client.read(session.rpc, said)}
-    elif said.registration is not None:
-        files = readers.written([said.registration], form)
+    elif whole is not None:
+        files = readers.written([whole], form)
     else:
         raise contract.UNKNOWN(f"version {said.number} is not a readable registration")
     paths = [out if len(files) == 1 else free_path(f"{out}{ending}") for ending in files]
@@ -303,7 +304,7 @@ async def enter(
         list[Path],
         argument(
             "FILE...",
-            "From `draft`, ClinicalTrials.gov (JSON, XML), AACT (both tables) or a hospital's system (FHIR).",
+            "From `draft`, ClinicalTrials.gov (JSON, XML, CSV), AACT (both tables) or a hospital's system (FHIR).",
         ),
     ],
 ) -> Answer:
@@ -311,7 +312,7 @@ async def enter(
 
     Publication is permanent and cannot be withdrawn.
     """
-    found = readers.read(_files(files))
+    found = readers.read(_files(files), [str(one) for one in files])
     return output.taken(list(zip(found, await client.enter(session, found), strict=True)))
 
 
@@ -457,7 +458,7 @@ def _to_open_later(file: Path, paper: Paper) -> bytes:
         Refused: `register.not_in_form` if a registration is not in the canonical form that `draft` writes.
     """
     content, _ = parsers.paper(file)
-    if paper == "registration" and registration.written(readers.read([content])[0]) != content:
+    if paper == "registration" and registration.written(readers.read_published(content)) != content:
         raise NOT_IN_FORM(str(file))
     return content
 

@@ -78,8 +78,8 @@ def _in(phase: str) -> str:
 
 def sentences(known: TrialHistory, found: Facts) -> Iterator[str]:
     """Yield a sentence for each fact about a trial's timing and changes."""
-    current = known.said(found.current).registration
-    if current is None:  # `current` always refers to a readable registration
+    current = known.current
+    if current is None:  # There are facts only if a registration is readable.
         return
     if current.is_on_record and current.status.study_first_submit_date:
         yield f"It was registered on {found.registered.day}{relative_to_start(found.registered, current)}"
@@ -92,6 +92,10 @@ def sentences(known: TrialHistory, found: Facts) -> Iterator[str]:
         yield outcome(change, dates.day_of(known.said(change.version).version.said_ms))
     if found.steps and not found.outcome_changes:
         yield "No version changed the primary outcome."
+    if partial := [
+        str(one.number) for one in known.versions if one.registration and one.registration.is_partial
+    ]:
+        yield f"A partial record changes only the fields that it states. That applies to version {', '.join(partial)}."
     for paper in found.papers:
         yield f"The registry has published the {line(paper.paper)} of {paper.day}, which is {_in(paper.phase)}."
     for one in known.versions:

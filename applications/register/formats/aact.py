@@ -1,6 +1,6 @@
 """Read and write the pipe-separated `studies` and `design_outcomes` tables of AACT, a ClinicalTrials.gov database.
 
-Columns are matched by name in any order, and unknown ones are ignored. AACT pads a month to a full date, so the
+Columns are matched by name in any order, and unknown ones are reported. AACT pads a month to a full date, so the
 original value (such as `start_month_year`) takes precedence.
 
 Source: https://aact.ctti-clinicaltrials.org/schema.
@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from consilium.applications.register.errors import BAD_FILE
 from consilium.applications.register.formats.registry_codes import code, text
-from consilium.applications.register.model import registration
+from consilium.applications.register.model import partial, registration
 from consilium.applications.register.model.dates import iso
 from consilium.applications.register.model.registration import Outcome, Registration
-from consilium.formats import csv_reader, csv_writer
+from consilium.formats import csv_reader, csv_writer, strict
 
 ROWS_MAX: Final = 100_000
 STUDIES: Final = frozenset({"nct_id", "overall_status"})
@@ -44,6 +44,15 @@ KINDS: Final = {
     "other": "otherOutcomes",
     "post-hoc": "otherOutcomes",
 }
+HARMLESS: Final = (
+    "id",
+    "created_at",
+    "updated_at",
+    "start_date",
+    "completion_date",
+    "primary_completion_date",
+)
+"""AACT's own bookkeeping, and the padded dates that the original values replace."""
 
 Row = Mapping[str, str]
 
@@ -67,7 +76,8 @@ def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
     """Return the registrations in the tables, in study order. Raises `register.bad_file` or `register.bad_member`."""
     studies: list[Row] = []
     outcomes: dict[str, dict[str, list[dict[str, str]]]] = defaultdict(lambda: defaultdict(list))
-    for table in tables:
+    tracked = [strict.track(list(table)) for table in tables]
+    for table in tracked:
         if table and "overall_status" in table[0]:
             studies += table
             continue
@@ -79,7 +89,11 @@ def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
             outcomes[row["nct_id"]][kind].append({**said, "description": row.get("description", "")})
     if not studies:
         raise BAD_FILE("the table of studies is missing: pass `studies` together with `design_outcomes`")
-    return [_registration(row, outcomes[row["nct_id"]]) for row in studies]
+    found = [partial.with_all_outcomes(_registration(row, outcomes[row["nct_id"]])) for row in studies]
+    for table in tracked:
+        for row in table:
+            strict.report_unread(row, "", HARMLESS)
+    return found
 
 
 def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:

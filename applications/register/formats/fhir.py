@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from consilium.applications.register.errors import BAD_FILE, BAD_MEMBER
 from consilium.applications.register.formats.registry_codes import code
-from consilium.applications.register.model import registration
+from consilium.applications.register.model import partial, registration
 from consilium.applications.register.model.registration import ACTUAL, ESTIMATED, Registration
 from consilium.applications.register.model.registry_numbers import number_of, numbers_in
-from consilium.formats import Document, Found, Member
+from consilium.formats import Document, Found, Member, read_resource
 
 KIND: Final = "ResearchStudy"
 NAMESPACE: Final = b"http://hl7.org/fhir"
@@ -70,6 +70,17 @@ PHASES: Final = {
     "phase-3": ["PHASE3"],
     "phase-4": ["PHASE4"],
 }
+NOT_PUBLISHED: Final = frozenset({"draft", "entered-in-error", "retired"})
+PUBLICATION_STATES: Final = NOT_PUBLISHED | {"unknown"}
+HARMLESS: Final = (
+    "contact",
+    "principalInvestigator",
+    "*.coding",
+    "identifier.use",
+    "identifier.type",
+    "*.reference",
+)
+"""People, whom a registration omits on purpose, and other ways to state a concept or reference that was read."""
 PEOPLE_MAX: Final = 100_000_000
 
 _TIMED: Final = re.compile(r"(.*?)\s*\[\s*Time Frame:\s*(.*?)\s*\]\s*", re.DOTALL | re.IGNORECASE)
@@ -84,16 +95,29 @@ def read(raw: bytes) -> list[Registration]:
     document = Document(raw, BAD_FILE)
     # Skip contained studies, which describe the sites of their parent study.
     found = [one for one in document.require(KIND) if one.container is None]
-    return [_Study(document, one).registration() for one in found]
+    return [_read(document, one) for one in found]
+
+
+def _read(document: Document, found: Found) -> Registration:
+    with read_resource(found.value, BAD_MEMBER, HARMLESS) as study:
+        if study["status"].word({*STATES, *PUBLICATION_STATES}) in NOT_PUBLISHED:
+            raise study["status"].refuse(
+                f"it is {study['status'].text()}, and a registration cannot be withdrawn"
+            )
+        made = _Study(document, found, study).registration()
+        if any(one["code"].text() == "SUBSETTED" for one in study["meta"]["tag"]):
+            return partial.marked(made)
+        # The resource has no place for many of the registry's fields.
+        return partial.with_all_outcomes(made) if made.is_on_record else made
 
 
 class _Study:
     """Converts one ResearchStudy and the resources that it refers to."""
 
-    def __init__(self, document: Document, found: Found) -> None:
+    def __init__(self, document: Document, found: Found, study: Member) -> None:
         self._document = document
         self._found = found
-        self._study = Member(found.value, KIND, BAD_MEMBER)
+        self._study = study
         self._is_r5 = not R5_ALONE.isdisjoint(found.value)
 
     def registration(self) -> Registration:

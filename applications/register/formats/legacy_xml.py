@@ -9,7 +9,7 @@ Source: https://clinicaltrials.gov/ct2/html/images/info/public.xsd, as archived,
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 from xml.sax.saxutils import escape, quoteattr
@@ -21,7 +21,7 @@ from consilium.applications.register.formats.registry_codes import code, text
 from consilium.applications.register.model import registration
 from consilium.applications.register.model.dates import in_words, iso
 from consilium.applications.register.model.registration import Registration
-from consilium.formats import parse_xml as parse, xml_parser_for as parser_for
+from consilium.formats import parse_xml as parse, strict, xml_parser_for as parser_for
 from consilium.ledger.api import Refused
 
 ROOT: Final = "clinical_study"
@@ -303,6 +303,18 @@ PEOPLE: Final = (
     *("responsible_party/investigator_full_name", "responsible_party/name_title"),
 )
 """The paths of elements that name people."""
+HARMLESS: Final = (
+    *(
+        "required_header",
+        "overall_official",
+        "overall_contact",
+        "overall_contact_backup",
+        "responsible_party",
+    ),
+    *("location/contact", "location/contact_backup", "location/investigator", "location_countries"),
+    *("condition_browse", "intervention_browse", "number_of_arms", "number_of_groups", "study_design"),
+)
+"""People, what the registry derives from other elements, and the line that `_modernise` reads."""
 IN_A_LINE: Final = {
     "allocation": "Allocation",
     "intervention_model": "Intervention Model",
@@ -324,10 +336,29 @@ def read(raw: bytes) -> Registration:
         raise BAD_FILE(f"its root element is {root.name:.40}, and not {ROOT}")
     _modernise(root)
     found = _members(root, ROWS)
+    _report_unread(root, "", {*_paths(ROWS, ""), *PEOPLE, *HARMLESS})
     found["hasResults"] = bool(root.all("clinical_results"))
     return registration.build_registration(
         found, people=[one.line for path in PEOPLE for one in root.all(path)]
     )
+
+
+def _paths(rows: Rows, prefix: str) -> Iterator[str]:
+    for path, _, kind in rows:
+        yield from [prefix + path] if isinstance(kind, Kind) else _paths(kind, f"{prefix}{path}/")
+
+
+def _report_unread(element: Element, prefix: str, known: Collection[str]) -> None:
+    """Report the outermost elements that neither are nor contain a known one."""
+    for one in {child.name: child for child in element.children}.values():
+        path = prefix + one.name
+        if path in known:
+            continue
+        if any(each.startswith(f"{path}/") for each in known):
+            inner = [child for same in element.all(one.name) for child in same.children]
+            _report_unread(Element(one.name, children=inner), f"{path}/", known)
+        else:
+            strict.skipped(path)
 
 
 def _modernise(root: Element) -> None:

@@ -15,7 +15,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from consilium.applications.register.model import dates as days
+from consilium.applications.register.model import dates as days, partial
 from consilium.applications.register.model.dates import Span, compare
 from consilium.applications.register.model.registration import (
     ACTUAL,
@@ -171,8 +171,18 @@ def facts(said: Sequence[RecordedRegistration]) -> Facts:
 
 
 def in_order(said: Sequence[RecordedRegistration]) -> list[RecordedRegistration]:
-    """Sort versions by their own dates, so that an old version recorded late does not become the current one."""
-    return sorted(said, key=lambda one: (one.day.first, one.version))
+    """Sort versions by their own dates, so that an old version recorded late does not become the current one.
+
+    Each partial version is completed from the one before it.
+    """
+    ordered: list[RecordedRegistration] = []
+    for one in sorted(said, key=lambda one: (one.day.first, one.version)):
+        ordered.append(_filled(one, ordered[-1]) if ordered else one)
+    return ordered
+
+
+def _filled(one: RecordedRegistration, other: RecordedRegistration) -> RecordedRegistration:
+    return one._replace(registration=partial.filled(one.registration, other.registration))
 
 
 # --- before or after the start ----------------------------------------------------------------------------------------
@@ -185,6 +195,10 @@ def registered(ordered: Sequence[RecordedRegistration]) -> Timing:
     if day is None:
         first = days.day_of(min(one.said_ms for one in ordered))
         day = Span(first, first)
+        if current.is_partial and current.is_on_record:
+            # The registry's date is unknown, but it cannot be later than the first posting or the entry here.
+            found = timing(current, days.span(current.status.study_first_post_date_struct.date) or day)
+            return Timing("cannot tell", found.day) if found.verdict == "after" else found
     return timing(current, day)
 
 
@@ -259,13 +273,14 @@ def compared(before: Registration, after: Registration) -> tuple[tuple[Change, .
 
 
 def step(before: RecordedRegistration, after: RecordedRegistration) -> Step:
-    """Return the differences between any two versions."""
-    changes, also = compared(before.registration, after.registration)
+    """Return the differences between any two versions. A field that the earlier one omitted has not changed."""
+    changes, also = compared(_filled(before, after).registration, after.registration)
     return Step(after.version, before.version, written(after.day), changes, also)
 
 
 def _outcome_changes(ordered: Sequence[RecordedRegistration]) -> Iterator[OutcomeChange]:
-    for before, after in pairwise(ordered):
+    for earlier, after in pairwise(ordered):
+        before = _filled(earlier, after)
         old, new = before.registration.outcomes, after.registration.outcomes
         was, now = _list_difference(*([text_of(one) for one in each.primary_outcomes] for each in (old, new)))
         if not was and not now:

@@ -278,9 +278,14 @@ class Derived(_Part, frozen=True):
 
 
 class Registration(_Part, frozen=True):
-    """A trial registration. `source` gives the data's origin, date and omissions, as the registry's terms require."""
+    """A trial registration. `source` gives the data's origin, date and omissions, as the registry's terms require.
+
+    If `is_partial` is set, a missing field is unknown and not removed, unless `stated_empty` has its path.
+    """
 
     source: str = ""
+    is_partial: bool = False
+    stated_empty: tuple[str, ...] = ()
     protocol_section: Protocol = Protocol()
     document_section: DocumentSection = DocumentSection()
     derived_section: Derived = Derived()
@@ -333,7 +338,9 @@ class Registration(_Part, frozen=True):
         return self._said() == other._said()
 
     def _said(self) -> Registration:
-        return msgspec.structs.replace(self, source="", derived_section=Derived())
+        return msgspec.structs.replace(
+            self, source="", is_partial=False, stated_empty=(), derived_section=Derived()
+        )
 
 
 # --- reading and writing ----------------------------------------------------------------------------------------------

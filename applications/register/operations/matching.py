@@ -11,10 +11,15 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from consilium.applications.register import contract
+from consilium.applications.register.model import facts, partial
+from consilium.applications.register.model.facts import RecordedRegistration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import registry_of
 from consilium.applications.register.operations.queries import Source, TrialHistory, entries, look
 from consilium.ledger.api import Tag
+
+PENDING_MS: Final = 7_258_118_400_000
+"""A time in the year 2200, which sorts a version that is not on the ledger yet after those that are."""
 
 _TRIAL: Final = Tag("consilium/register-trial/1")
 
@@ -38,12 +43,12 @@ class _Own:
     is_entered: bool = False
     versions: int = 0
     numbers: list[str] = field(default_factory=list)
-    said: list[tuple[int, Registration]] = field(default_factory=list)
+    said: list[RecordedRegistration] = field(default_factory=list)
 
     @property
     def firsts(self) -> set[str]:
         """The primary registry numbers of the trial's registrations."""
-        return {one.numbers[0] for _, one in self.said if one.numbers}
+        return {one.numbers[0] for _, _, one in self.said if one.numbers}
 
     def has_number_of(self, found: Registration) -> bool:
         """Return whether either one's primary number is among the other's numbers.
@@ -52,6 +57,23 @@ class _Own:
         """
         return not self.firsts.isdisjoint(found.numbers) or not set(found.numbers[:1]).isdisjoint(
             self.numbers
+        )
+
+    def version_of(self, found: Registration) -> int | None:
+        """Return the version that a registration repeats, or None if it says something new."""
+        for version, _, said in self.said:
+            # A record that removes fields is new, even if a partial one that kept them has the same content.
+            removes_more = said.is_partial and (
+                not found.is_partial or found.stated_empty != said.stated_empty
+            )
+            if said.is_same(found) and not removes_more:
+                return version
+        if not found.is_partial:
+            return None
+        day = RecordedRegistration(0, PENDING_MS, found).day
+        earlier = [one for one in facts.in_order(self.said) if one.day.first <= day.first]
+        return (
+            earlier[-1].version if earlier and partial.adds_nothing(found, earlier[-1].registration) else None
         )
 
     def may_be(self, found: Registration) -> bool:
@@ -70,7 +92,11 @@ class TrialMatcher:
                 True,
                 one.trial.versions,
                 list(one.trial.numbers),
-                [(said.number, said.registration) for said in one.versions if said.registration is not None],
+                [
+                    RecordedRegistration(said.number, said.version.said_ms, said.registration)
+                    for said in one.versions
+                    if said.registration is not None
+                ],
             )
             for one in known
         }
@@ -79,15 +105,14 @@ class TrialMatcher:
         """Assign a registration to its version, reserving a new one if needed, in `trial` or the matching trial."""
         trial = trial or self._trial(found)
         own = self._trials.setdefault(trial, _Own())
-        for version, said in own.said:
-            if said.is_same(found):
-                return VersionAssignment(trial, version, False, None)
+        if (version := own.version_of(found)) is not None:
+            return VersionAssignment(trial, version, False, None)
         more = added(own.numbers, found)
         numbers = more if more or not own.is_entered else None
         own.is_entered = True
         own.versions += 1
         own.numbers += more
-        own.said.append((own.versions, found))
+        own.said.append(RecordedRegistration(own.versions, PENDING_MS, found))
         return VersionAssignment(trial, own.versions, True, numbers)
 
     def _trial(self, found: Registration) -> bytes:

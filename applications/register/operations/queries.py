@@ -152,7 +152,7 @@ async def all_trials(source: Source) -> list[bytes]:
 def registration_of(content: bytes) -> Registration | None:
     """Parse a published registration, or return None if the content is invalid. It still counts as a version."""
     try:
-        (found,) = readers.read([content])
+        found = readers.read_published(content)
     except (Refused, ValueError):
         return None
     return found

@@ -3,6 +3,8 @@
 //
 // A day is its number since 1970; a date means a span of them, for a month may stand without its day.
 
+import { canonical, filled } from "./partial.ts";
+
 const DAY_MS = 86_400_000;
 const DATE = /^(\d{4})(?:-(\d{2})(?:-(\d{2}))?)?(?:T[\d:.Z+-]*)?$/;
 const YEARS = [1900, 2200];
@@ -80,8 +82,22 @@ function dayOfVersion({ saidMs, registration }) {
 }
 
 /** By the days that they are of. @param {Heard[]} said */
-export const inOrder = (said) =>
-  said.toSorted((one, other) => dayOfVersion(one).first - dayOfVersion(other).first || one.version - other.version);
+export function inOrder(said) {
+  const ordered = said.toSorted((one, other) => dayOfVersion(one).first - dayOfVersion(other).first || one.version - other.version);
+  for (let at = 1; at < ordered.length; at++) ordered[at] = completed(ordered[at], ordered[at - 1]);
+  return ordered;
+}
+
+/** Completes a partial version from another one. @param {Heard} one @param {Heard} other @returns {Heard} */
+const completed = (one, other) => ({ ...one, registration: filled(one.registration, other.registration) });
+
+/** Compares the registration date with the start. @param {Record<string, any>} registration @param {Span} here */
+function registered(registration, here) {
+  const submitted = isOnRecord(registration) && span(status(registration).studyFirstSubmitDate);
+  if (submitted || !isOnRecord(registration) || registration.isPartial !== true) return timing(registration, submitted || here);
+  const found = timing(registration, span(dated(registration, "studyFirstPostDateStruct")) ?? here);
+  return found.verdict === "after" ? { verdict: "cannot tell", day: found.day, days: null } : found;
+}
 
 /** All facts about a trial, with the members that `consilium register show --json` has. @param {Heard[]} said at least one */
 export function facts(said) {
@@ -89,10 +105,10 @@ export function facts(said) {
   const { version, registration } = ordered[ordered.length - 1];
   const entered = dayOf(Math.min(...said.map((one) => one.saidMs)));
   const here = { first: entered, last: entered };
-  const pairs = ordered.slice(1).map((after, at) => /** @type {[Heard, Heard]} */ ([ordered[at], after]));
+  const pairs = ordered.slice(1).map((after, at) => /** @type {[Heard, Heard]} */ ([completed(ordered[at], after), after]));
   return {
     current: version,
-    registered: timing(registration, (isOnRecord(registration) && span(status(registration).studyFirstSubmitDate)) || here),
+    registered: registered(registration, here),
     entered: timing(registration, here),
     steps: pairs.map(([before, after]) => step(before, after)),
     outcome_changes: pairs.flatMap(([before, after]) => outcomeChange(before, after)),
@@ -219,5 +235,5 @@ const textOf = (outcome) => `${nameOf(outcome)}${line(outcome.description ?? "")
 /** A part of a registration, however its lines were broken. */
 function bare(registration, module) {
   const { enrollmentInfo, ...part } = registration.protocolSection?.[module] ?? {};
-  return line(JSON.stringify(part).replaceAll("\\n", " "));
+  return line(canonical(part).replaceAll("\\n", " "));
 }

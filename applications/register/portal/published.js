@@ -16,6 +16,8 @@ const OUTCOMES = [{ measure: text, timeFrame: text, description: text }];
 const DATED = { date, type: text };
 const FORM = {
   source: text,
+  isPartial: (value) => typeof value === "boolean",
+  statedEmpty: [text],
   protocolSection: {
     identificationModule: { nctId: text, briefTitle: text },
     statusModule: {
@@ -23,6 +25,7 @@ const FORM = {
       startDateStruct: DATED,
       primaryCompletionDateStruct: DATED,
       studyFirstSubmitDate: date,
+      studyFirstPostDateStruct: DATED,
       lastUpdateSubmitDate: date,
     },
     designModule: { enrollmentInfo: { count, type: text } },

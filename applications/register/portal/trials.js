@@ -7,7 +7,7 @@ import { verified, when } from "consilium-web/portal/parts/marks.js";
 import { nodeAddress } from "consilium-web/portal/parts/node.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
-import { facts, isOnRecord, nameOf } from "./facts.js";
+import { facts, inOrder, isOnRecord, nameOf } from "./facts.js";
 import { trialsOf } from "./reading.js";
 
 const DAY_MS = 86_400_000;
@@ -70,7 +70,7 @@ class TrialsPage extends Page {
     const said = known.versions.flatMap(({ number, version, registration }) =>
       registration ? [{ version: number, saidMs: version.said_ms, registration }] : []);
     const found = said.length ? facts(said) : null;
-    const current = said.find((one) => one.version === found?.current)?.registration;
+    const current = inOrder(said).at(-1)?.registration;
     return html`<section class="trial">
       <h2>${current?.protocolSection?.identificationModule?.briefTitle || t("trials.untitled")}</h2>
       <p class="soft">${known.trial.numbers.join(", ")} ${sentence("trials.owner", { who: name(this.session, known.trial.owner) })}</p>

@@ -14,7 +14,7 @@ from fhir.resources.researchstudy import ResearchStudy as StudyOfR5
 
 from consilium.applications.register.formats import readers
 from consilium.applications.register.formats.readers import Form
-from consilium.applications.register.model import dates, registration, registry_numbers
+from consilium.applications.register.model import dates, partial, registration, registry_numbers
 from consilium.applications.register.model.facts import facts
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.tests.samples import drawn, heard, made, study
@@ -187,7 +187,8 @@ def test_the_other_registrations_are_named_too() -> None:
         (b"{", "bundle.not_json"),
         (b"<clinical_study>", "bundle.not_xml"),
         (b"<!DOCTYPE a><clinical_study/>", "bundle.not_xml"),
-        (b"<ODM/>", "register.bad_file"),
+        (b"<ODM/>", "bundle.other_format"),
+        (b"<study/>", "register.bad_file"),
         (b"{}", "register.bad_file"),
         (b'{"studies": []}', "register.bad_file"),
         (b'{"resourceType": "Patient"}', "register.bad_file"),
@@ -223,7 +224,7 @@ def test_every_form_is_read_again(form: Form) -> None:
         if form == "ctgov":
             assert registration.written(again) == registration.written(found) or again.source != found.source
         if form in ("ctgov", "xml", "tables"):
-            assert facts(heard(again)) == facts(heard(found))
+            assert facts(heard(again)) == facts(heard(partial.marked(found) if again.is_partial else found))
         assert [each.measure.split() for each in again.outcomes.primary_outcomes] == [
             each.measure.split() for each in found.outcomes.primary_outcomes
         ]

@@ -87,7 +87,9 @@ def given(
     name: Annotated[
         str | None, option("--name NAME", "The patient's name, as on their identity document.")
     ] = None,
-    born: Annotated[str | None, option("--born DAY", "The birth date, or only its month or year: 1985-03-02.")] = None,
+    born: Annotated[
+        str | None, option("--born DAY", "The birth date, or only its month or year: 1985-03-02.")
+    ] = None,
     code: Annotated[
         str | None,
         option("--code CODE", "The vaccine's CVX, ATC or SNOMED CT code: cvx|208, J07BN01."),

@@ -16,7 +16,15 @@ from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination, precision_of
 from consilium.applications.vaccination.model.vaccines import SYSTEMS, Code
-from consilium.formats import Document, Found, Member, dates, encode_document as encoded, read_resource, strict
+from consilium.formats import (
+    Document,
+    Found,
+    Member,
+    dates,
+    encode_document as encoded,
+    read_resource,
+    strict,
+)
 from consilium.ledger.api import Refused
 
 STATES: Final = frozenset({"completed", "entered-in-error", "not-done"})
@@ -40,7 +48,9 @@ def read(raw: bytes) -> list[ParsedEntry]:
     document = Document(raw, BAD_FILE)
     found = document.require("Immunization")
     retracted = {
-        one.id for one in found if one.id and not one.container and one.value.get("status") == "entered-in-error"
+        one.id
+        for one in found
+        if one.id and not one.container and one.value.get("status") == "entered-in-error"
     }
     return [_read(document, one, is_retracted=one.id in retracted and not one.container) for one in found]
 
@@ -86,7 +96,7 @@ def _read(document: Document, found: Found, *, is_retracted: bool) -> ParsedEntr
             if is_retracted:
                 raise said.refuse(f"another version of it is entered-in-error: {validity.RETRACTED}")
             person = document.follow(said["patient"].value, found)
-            if person is None:
+            if person is None or person.kind != "Patient":
                 raise said["patient"].refuse("the file does not have the patient: export both together")
             with read_resource(person.value, BAD_ENTRY, HARMLESS_OF_PATIENT) as patient:
                 one = _vaccination(document, found, said, patient)

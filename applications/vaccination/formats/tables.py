@@ -6,6 +6,7 @@ Title rows and empty rows are skipped. Each row is accepted or rejected independ
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from datetime import date
 from typing import Final, NamedTuple
@@ -19,6 +20,7 @@ from consilium.ledger.api import Refused
 
 ROWS_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
+HEAD_BYTES: Final = 8_192
 KNOWN_MIN: Final = 3
 """The number of recognised headings that identifies the header row."""
 HEADINGS: Final = {
@@ -61,7 +63,9 @@ CHECKS: Final[dict[Callable[[str], None], str]] = {
     validity.require_amount: "amount|administered amount|dose amount|dose volume|volume|dosage|menge",
 }
 """The columns that decide whether a dose counts. Every such column of a table is checked."""
-VAGUE: Final = frozenset({"date", "datum", "fecha", "day", "patient", "site", "vaccinated", "administered", "given"})
+VAGUE: Final = frozenset(
+    {"date", "datum", "fecha", "day", "patient", "site", "vaccinated", "administered", "given"}
+)
 """Headings that yield to a more specific one for the same field."""
 
 _NAMED: Final = {
@@ -89,12 +93,11 @@ def is_table(raw: bytes) -> bool:
 
 def has_header(raw: bytes) -> bool:
     """Return whether a table has columns for a birth date and a vaccine."""
-    try:
-        (_, header), *_ = csv_reader.read_sheet(raw, _NAMED, known_min=KNOWN_MIN).rows
-    except ValueError:
-        return False
-    fields = _columns(header, ()).keys()
-    return "born" in fields and not fields.isdisjoint({"vaccine", "cvx", "atc", "snomed", "lot", "dose"})
+    for line in as_utf8(raw)[:HEAD_BYTES].decode(errors="replace").splitlines():
+        fields = _columns(re.split(r"[,;|\t]", line), ()).keys()
+        if "born" in fields and not fields.isdisjoint({"vaccine", "cvx", "atc", "snomed", "lot", "dose"}):
+            return True
+    return False
 
 
 def read(raw: bytes, today: date) -> list[ParsedEntry]:

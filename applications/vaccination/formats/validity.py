@@ -35,7 +35,18 @@ _YES: Final = frozenset({"yes", "y", "true", "1", "x", "ja", "oui", "si"})
 _NO: Final = frozenset({"no", "n", "false", "0", "nein", "non"})
 _GIVEN: Final = frozenset(
     {
-        *("cp", "complete", "completed", "administered", "given", "done", "vaccinated", "valid", "final", "ok"),
+        *(
+            "cp",
+            "complete",
+            "completed",
+            "administered",
+            "given",
+            "done",
+            "vaccinated",
+            "valid",
+            "final",
+            "ok",
+        ),
         *("geimpft", "verabreicht", "erledigt", "administre", "effectue", "administrado", "administrada"),
     }
 )

@@ -43,7 +43,9 @@ CHECKS: Final = (
 """The fields of RXA that decide whether the dose counts."""
 
 _BATCH_SEGMENTS: Final = ("FHS", "BHS", "BTS", "FTS")
-_DATE: Final = re.compile(r"([0-9]{4})(?:([0-9]{2})(?:([0-9]{2})(?:[0-9]{2}){0,3}(?:\.[0-9]+)?)?)?(?:[+-][0-9]{4})?")
+_DATE: Final = re.compile(
+    r"([0-9]{4})(?:([0-9]{2})(?:([0-9]{2})(?:[0-9]{2}){0,3}(?:\.[0-9]+)?)?)?(?:[+-][0-9]{4})?"
+)
 _T = TypeVar("_T")
 
 
@@ -96,7 +98,7 @@ def read(raw: bytes) -> list[ParsedEntry]:
     entries: list[ParsedEntry] = []
     positions: dict[bytes, list[int]] = {}
     for number, text in enumerate(_messages(raw), start=1):
-        segments = _segments(text, f"message {number}")
+        segments, start = _segments(text, f"message {number}"), len(entries)
         for dose in _doses(segments, f"message {number}"):
             if len(entries) >= ROWS_MAX:
                 raise BAD_FILE(f"it has more than {ROWS_MAX} doses: split the file")
@@ -107,7 +109,7 @@ def read(raw: bytes) -> list[ParsedEntry]:
                 refusal = BAD_ENTRY(f"{dose.where} deletes this record")
                 entries[position] = ParsedEntry(entries[position].where, None, refusal)
             entries.append(entry)
-        if all(one.found for one in entries[-sum(each.name == "RXA" for each in segments) :]):
+        if all(one.found for one in entries[start:]):
             for segment in segments:
                 if segment.name != "OBX":
                     strict.report_unread(segment.fields, "", HARMLESS)
@@ -134,12 +136,16 @@ def _messages(raw: bytes) -> list[str]:
 
 
 def _segments(text: str, where: str) -> list[_Segment]:
-    import hl7  # noqa: PLC0415 (only this format needs it)
+    import hl7
 
     if len(text) > MESSAGE_CHARS_MAX:
         raise BAD_FILE(f"{where} has more than {MESSAGE_CHARS_MAX} characters")
     marks = text[3:8]
-    if len(set(marks)) < 5 or not re.fullmatch(r"[!-/:-@\[-`{-~]+", marks) or text[8:9] not in (marks[0], "#"):
+    if (
+        len(set(marks)) < 5
+        or not re.fullmatch(r"[!-/:-@\[-`{-~]+", marks)
+        or text[8:9] not in (marks[0], "#")
+    ):
         raise BAD_FILE(f"{where}, MSH-2: expected four encoding characters, such as ^~\\&")
     for number, line in enumerate(text.split("\r"), start=1):
         if not re.match(rf"[A-Z][A-Z0-9]{{2}}(?:{re.escape(marks[0])}|$)", line):

@@ -103,9 +103,7 @@ def identity_digest(one: Vaccination) -> Digest:
     correcting them does not make it a different vaccination.
     """
     known = next(filter(None, map(vaccines.against, one.codes)), None) or (str(one.codes[0]),)
-    return _SAME.digest(
-        codec.encode((folded(one.name), one.birth_date, one.day.isoformat(), list(known)))
-    )
+    return _SAME.digest(codec.encode((folded(one.name), one.birth_date, one.day.isoformat(), list(known))))
 
 
 def folded(name: str) -> list[str]:

@@ -20,7 +20,16 @@ TODAY = date(2023, 12, 1)
 ROW = {"Name": "Ada Example", "DOB": "1985-03-02", "Date": "2023-11-14", "CVX": "208", "Dose": "2 of 2"}
 HEADER = "MSH|^~\\&|EHR|CLINIC|IIS|STATE|20231114||VXU^V04^VXU_V04|1|P|2.5.1"
 PATIENT = "PID|1||A1^^^CLINIC^MR||Old^Ada^^^^^M~Example^Ada^^^^^L||19850302|F"
-RXA = {1: "0", 2: "1", 3: "202311141015-0500", 5: "03^MMR^CVX", 6: "0.5", 9: "00", 15: "K\\T\\1", 16: "202311"}
+RXA = {
+    1: "0",
+    2: "1",
+    3: "202311141015-0500",
+    5: "03^MMR^CVX",
+    6: "0.5",
+    9: "00",
+    15: "K\\T\\1",
+    16: "202311",
+}
 
 
 def table(*rows):
@@ -56,7 +65,10 @@ EXPIRED = "expired on 2023-10-31, and the dose was given on 2023-11-14"
 @pytest.mark.parametrize(
     ("document", "reason"),
     [
-        (table({**ROW, "Completion Status": "Refused"}), "Completion Status: it is 'Refused': nothing was given"),
+        (
+            table({**ROW, "Completion Status": "Refused"}),
+            "Completion Status: it is 'Refused': nothing was given",
+        ),
         (table({**ROW, "Status": "Not Administered"}), "'Not Administered': nothing was given"),
         (table({**ROW, "Status": "PA"}), "partial"),
         (table({**ROW, "Status": "entered-in-error"}), "retracted"),
@@ -146,7 +158,12 @@ def test_a_vxu_message_is_read():
     observations = ("OBX|1|NM|30973-2^Dose^LN|1|1||||||F", "OBX|2|NM|59782-3^Doses^LN|1|2||||||F")
     framed = b"FHS|^~\\&\rBHS|^~\\&\r\x0b" + message({}, *observations) + b"\x1c\rBTS|1\rFTS|1"
     one = read(framed)
-    assert (one.name, one.birth_date, one.day, one.lot) == ("Ada Example", "1985-03-02", date(2023, 11, 14), "K&1")
+    assert (one.name, one.birth_date, one.day, one.lot) == (
+        "Ada Example",
+        "1985-03-02",
+        date(2023, 11, 14),
+        "K&1",
+    )
     assert (one.about, one.dose, one.doses) == ("Measles, Mumps, Rubella", 1, 2)
     assert read(message()).dose is None
 
@@ -188,4 +205,9 @@ def test_the_converter_shows_what_would_be_certified(tmp_path):
 
 def test_a_published_vxu_message(test_data):
     one = read((test_data / "hl7v2/IZ_1_1.1_Admin_Child_Max_Message.hl7").read_bytes())
-    assert (one.birth_date, one.day, one.about, one.lot) == ("2007-07-06", date(2012, 8, 14), "Influenza", "Z0860BB")
+    assert (one.birth_date, one.day, one.about, one.lot) == (
+        "2007-07-06",
+        date(2012, 8, 14),
+        "Influenza",
+        "Z0860BB",
+    )

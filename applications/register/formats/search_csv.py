@@ -1,0 +1,107 @@
+"""Read the CSV file that ClinicalTrials.gov offers for search results, whose rows are partial registrations.
+
+A cell separates its items with `|`. An outcome's measure, description and time frame are joined with commas, which
+they may also contain, so the reader keeps them as one text.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from consilium.applications.register.errors import BAD_FILE
+from consilium.applications.register.formats.aact import ROWS_MAX
+from consilium.applications.register.formats.registry_codes import code
+from consilium.applications.register.model import partial, registration
+from consilium.applications.register.model.dates import iso
+from consilium.applications.register.model.registration import Registration
+from consilium.formats import csv_reader, strict
+
+NUMBER: Final = "NCT Number"
+HEAD_BYTES: Final = 8_192
+HARMLESS: Final = ("rank", "url", "study_url")
+OUTCOMES: Final = {
+    "primary_outcome_measures": "primaryOutcomes",
+    "secondary_outcome_measures": "secondaryOutcomes",
+    "other_outcome_measures": "otherOutcomes",
+}
+
+
+def is_download(raw: bytes) -> bool:
+    """Return whether a UTF-8 file is a table with the download's number column."""
+    return raw.lstrip()[:1] not in (b"{", b"[", b"<") and NUMBER.lower().encode() in raw[:HEAD_BYTES].lower()
+
+
+def read(raw: bytes) -> list[Registration]:
+    """Return one partial registration for each row. Raises `register.bad_file` or `register.bad_member`."""
+    try:
+        records = csv_reader.read_table(raw, [NUMBER], rows_max=ROWS_MAX).records()
+    except ValueError as error:
+        raise BAD_FILE(str(error)) from None
+    if not records:
+        raise BAD_FILE("there are no rows below the header")
+    found = []
+    for line, record in records:
+        with strict.reading(record, "", HARMLESS) as row:
+            found.append(_registration(row, f"line {line}: "))
+    return found
+
+
+def _registration(row: Mapping[str, str], where: str) -> Registration:
+    def text(*columns: str) -> str:
+        return next(filter(None, (row.get(one, "") for one in columns)), "")
+
+    def items(column: str) -> list[str]:
+        return [one.strip() for one in text(column).split("|") if one.strip()]
+
+    def dated(column: str) -> dict[str, str]:
+        return {"date": iso(text(column))}
+
+    enrolled = text("enrollment")
+    if enrolled and not (enrolled.isdecimal() and len(enrolled) < 10):
+        raise BAD_FILE(f"{where}Enrollment {enrolled[:40]!r} is not a number")
+    outcomes = {name: [{"measure": one} for one in items(column)] for column, name in OUTCOMES.items()}
+    if any(outcomes.values()):
+        strict.note(
+            "The CSV file joins each outcome with its time frame. The JSON download keeps them apart."
+        )
+    protocol: dict[str, Any] = {
+        "identificationModule": {
+            "nctId": text("nct_number"),
+            "briefTitle": text("study_title", "title"),
+            "acronym": text("acronym"),
+        },
+        "statusModule": {
+            "overallStatus": text("study_status", "status"),
+            "startDateStruct": dated("start_date"),
+            "primaryCompletionDateStruct": dated("primary_completion_date"),
+            "completionDateStruct": dated("completion_date"),
+            "studyFirstPostDateStruct": dated("first_posted"),
+            "resultsFirstPostDateStruct": dated("results_first_posted"),
+            "lastUpdatePostDateStruct": dated("last_update_posted"),
+        },
+        "sponsorCollaboratorsModule": {
+            "leadSponsor": {"name": text("sponsor"), "class": code(text("funder_type"))}
+        },
+        "descriptionModule": {"briefSummary": text("brief_summary")},
+        "conditionsModule": {"conditions": items("conditions")},
+        "designModule": {
+            "studyType": code(text("study_type")),
+            "phases": [code(one) for one in items("phases")],
+            "enrollmentInfo": {"count": int(enrolled) if enrolled else None},
+        },
+        "armsInterventionsModule": {"interventions": [_intervention(one) for one in items("interventions")]},
+        "outcomesModule": outcomes,
+        "eligibilityModule": {"sex": code(text("sex", "gender"))},
+    }
+    has_results = code(text("study_results")) in ("YES", "HAS_RESULTS")
+    found = registration.build_registration({"protocolSection": protocol, "hasResults": has_results}, where)
+    if not found.is_on_record:
+        raise BAD_FILE(f"{where}{NUMBER} {text('nct_number')[:40]!r} is not a number such as NCT04523987")
+    return partial.marked(found)
+
+
+def _intervention(text: str) -> dict[str, str]:
+    """Parse an intervention such as `DRUG: Aspirin`."""
+    kind, separator, name = text.partition(": ")
+    return {"type": code(kind), "name": name} if separator else {"name": text}

@@ -1,0 +1,195 @@
+"""A partial record never removes what it does not mention, in whichever order the records arrive."""
+
+import json
+import random
+
+import msgspec
+import pytest
+
+from consilium.applications.register import client
+from consilium.applications.register.formats import converter, readers
+from consilium.applications.register.model import facts, partial, registration
+from consilium.applications.register.tests.samples import PAIN, WALK, drawn, heard, made, study
+from consilium.applications.register.tests.test_facts import in_a_browser, told
+from consilium.formats import strict
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import network
+from consilium.testkit.mutations import ignored_fields
+from tests.conftest import test_data as test_data
+from tests.web.conftest import node_program as node_program, run_node as run_node
+
+NUMBER = "NCT99000001"
+WHOLE = made(status="RECRUITING")
+DOWNLOAD = (
+    "NCT Number,Study Title,Study URL,Study Status,Primary Outcome Measures,Enrollment,Start Date,First Posted,Age\n"
+    f"{NUMBER},Walking after hip surgery,x,RECRUITING,"
+    '"Pain on a 0-10 scale, 12 weeks",120,2022-03-01,2022-03-04,ADULT\n'
+).encode()
+
+
+def read(value):
+    (found,) = readers.read([value if isinstance(value, bytes) else json.dumps(value).encode()])
+    return found
+
+
+def page(**modules):
+    return read({"studies": [{"protocolSection": {"identificationModule": {"nctId": NUMBER}, **modules}}]})
+
+
+async def history(*registrations):
+    """Enter registrations one by one, and check that entering them again adds nothing."""
+    async with network() as care:
+        for one in registrations:
+            await client.enter(care.north, [one])
+        assert not any(one.is_new for one in await client.enter(care.north, registrations))
+        (known,) = await client.find(care.rpc, NUMBER)
+    return known
+
+
+@pytest.mark.parametrize(
+    "modules",
+    [
+        {"statusModule": {"overallStatus": "RECRUITING", "lastUpdateSubmitDate": "2022-01-10"}},
+        {"statusModule": {"startDateStruct": {"date": "2022-03-01"}}},
+        {"outcomesModule": {"primaryOutcomes": [{"measure": PAIN["measure"]}]}},
+        {"outcomesModule": {"secondaryOutcomes": [{"timeFrame": "12 weeks"}]}},
+    ],
+)
+async def test_a_search_result_that_repeats_fields_changes_nothing_in_either_order(modules):
+    assert (await history(WHOLE, page(**modules))).trial.versions == 1
+    known = await history(page(**modules), WHOLE)
+    assert known.current.outcomes == WHOLE.outcomes
+    assert [(one.changes, one.also) for one in known.facts.steps] == [((), ())]
+
+
+async def test_a_partial_record_changes_only_what_it_states():
+    known = await history(WHOLE, page(designModule={"enrollmentInfo": {"count": 90}}))
+    (step,) = known.facts.steps
+    assert ([one.what for one in step.changes], step.also) == (["enrolment"], ())
+    assert known.current.outcomes == WHOLE.outcomes
+    assert known.current.protocol_section.design_module.enrollment_info.type == ""
+
+
+async def test_a_stated_change_or_removal_is_still_found():
+    changed = page(outcomesModule={"primaryOutcomes": [WALK], "secondaryOutcomes": []})
+    known = await history(WHOLE, changed)
+    assert [one.kind for one in known.facts.outcome_changes] == ["secondary to primary, primary omitted"]
+    assert known.current.outcomes.secondary_outcomes == ()
+
+
+def test_a_complete_record_removes_what_it_omits():
+    modules = {name: {} for name in ("descriptionModule", "conditionsModule", "eligibilityModule")}
+    value = {**study(updated="2022-05-01", **modules), "derivedSection": {}, "hasResults": False}
+    del value["protocolSection"]["outcomesModule"]["secondaryOutcomes"]
+    (step,) = facts.facts(heard(made(), read(value))).steps
+    assert [one.what for one in step.changes] == ["secondary outcomes"]
+
+
+def test_a_table_of_studies_removes_no_outcome():
+    table = readers.written([WHOLE], "tables")["-studies.psv"]
+    assert facts.in_order(heard(WHOLE, read(table)))[-1].registration.outcomes == WHOLE.outcomes
+
+
+async def test_the_csv_download_is_read_and_matches_the_json_record():
+    with strict.collect() as notes:
+        found = read(DOWNLOAD)
+    assert (found.numbers, found.status.overall_status, found.target) == ([NUMBER], "RECRUITING", 120)
+    assert "Not read: age" in notes.lines
+    assert facts.facts(heard(found)).registered.verdict == "cannot tell"
+    known = await history(found, WHOLE)
+    assert (known.facts.outcome_changes, known.current.outcomes) == ((), WHOLE.outcomes)
+    assert known.facts.registered.verdict == "before"
+
+
+def test_a_refusal_names_the_file_and_line():
+    with pytest.raises(Refused, match=r"found\.csv: line 2: Enrollment 'many'"):
+        readers.read([DOWNLOAD.replace(b",120,", b",many,")], ["found.csv"])
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"status": "entered-in-error"},
+        {"status": "draft"},
+        {"modifierExtension": [{"url": "urn:example:void"}]},
+    ],
+)
+def test_a_study_that_is_not_in_force_is_refused(change):
+    resource = json.loads(readers.written([WHOLE], "r5")[".json"])
+    with pytest.raises(Refused, match=next(iter(change))):
+        read({**resource, **change})
+
+
+def test_no_meaningful_field_is_ignored():
+    assert ignored_fields(study(referencesModule={"references": [{"pmid": "1"}]}), read) == set()
+
+    def read_row(row):
+        return read("\n".join(map(";".join, (row, row.values()))).encode())
+
+    row = {
+        "NCT Number": NUMBER,
+        "Study URL": "x",
+        "Sponsor": "North",
+        "Enrollment": "8",
+        "Start Date": "2022-03-02",
+    }
+    assert ignored_fields(row, read_row) == {"Study URL"}
+
+
+def test_unread_xml_elements_are_reported():
+    xml = readers.written([WHOLE], "xml")[".xml"].replace(
+        b"<id_info>", b"<link>x</link><id_info><nct_alias/>"
+    )
+    with strict.collect() as notes:
+        read(xml)
+    assert notes.lines == ["Not read: link", "Not read: id_info/nct_alias"]
+
+
+def test_browsers_complete_partial_records_alike(run_node):
+    chance = random.Random("partial")
+
+    def some(value):
+        if isinstance(value, dict):
+            return {name: some(one) for name, one in value.items() if chance.random() < 0.8}
+        return [some(one) for one in value] if isinstance(value, list | tuple) else value
+
+    def thinned(one):
+        found = registration.build_registration(some(msgspec.to_builtins(one.registration)))
+        empty = ["protocolSection.outcomesModule.secondaryOutcomes"] * (chance.random() < 0.2)
+        return one._replace(registration=partial.marked(found, empty)) if chance.random() < 0.6 else one
+
+    histories = [[thinned(one) for one in drawn(chance)] for _ in range(150)]
+    histories += [heard(read(DOWNLOAD)), heard(read(DOWNLOAD), WHOLE)]
+    for said, found in zip(histories, in_a_browser(run_node, histories), strict=True):
+        assert found == told(said)
+
+
+def test_the_converter_takes_only_registrations(tmp_path):
+    path = tmp_path / "found.csv"
+    path.write_bytes(DOWNLOAD)
+    assert converter.convert(path)["registrations"][0]["isPartial"]
+    path.write_text("participant,pain\nP01,3\n")
+    assert converter.convert(path) is None
+
+
+def test_real_partial_records_agree_with_their_known_answers(test_data):
+    folder = test_data / "formats/ctgov"
+    files = json.loads((folder / "expected.json").read_text())["files"]
+    assert files
+    for name, expected in files.items():
+        with strict.collect() as notes:
+            shown = converter.convert(folder / name)["registrations"]
+        assert any("more pages" in one for one in notes.lines) == expected["more_pages"]
+        for value, known in zip(shown, expected["studies"], strict=True):
+            one = registration.build_registration(value)
+            protocol = one.protocol_section
+            assert (
+                one.numbers[0],
+                one.status.overall_status,
+                one.status.start_date_struct.date,
+                one.target,
+            ) == (*(known["id"], known["status"], known["start"], known["enrolment"]),)
+            assert list(protocol.design_module.phases) == known.get("phases", [])
+            assert list(protocol.conditions_module.conditions) == known["conditions"]
+            assert set(value["protocolSection"]) == set(known["modules"])
+            assert partial.filled(one, WHOLE).outcomes == WHOLE.outcomes
