@@ -53,6 +53,11 @@ NAME_TAKEN: Final = Refusal(
     "Give each participant a unique name, such as P07. They sign a newer form with their code (`renew`). "
     "Replace a lost code with `consent --lost`.",
 )
+OLDER_RECORD: Final = Refusal(
+    "trials.older_record",
+    "The file's audit record is older than the value in the site's log, so it does not replace that value.",
+    "Import a current export. If the older value is right, enter it with `consilium trials correct`.",
+)
 NO_REASON: Final = Refusal(
     "trials.no_reason",
     "A correction or an emergency unblinding needs a reason.",
@@ -96,6 +101,7 @@ REFUSALS: Final = declared(
     ENTERED_ALREADY,
     NAME_TAKEN,
     NO_REASON,
+    OLDER_RECORD,
     NOT_INVITED,
     NOT_OF_AGE,
     OF_AGE,

@@ -16,7 +16,11 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
 from consilium.testkit.mutations import ignored_fields
 from tests.conftest import test_data as test_data
-from tests.web.conftest import node_program as node_program, run_node as run_node
+from tests.web.conftest import (
+    node_program as node_program,
+    run_node as run_node,
+    web_packages as web_packages,
+)
 
 NUMBER = "NCT99000001"
 WHOLE = made(status="RECRUITING")

@@ -1,7 +1,8 @@
 """Import clinical data from CDISC ODM 1.3, and export a site's full audit trail in that format.
 
 A value's name is its path of event, form, group and item, each with its repeat key unless that is 1. Manually
-entered names have fewer parts. They are padded with ANY on export, which the import removes again.
+entered names have fewer parts. They are padded with ANY on export, which the import removes again. A REDCap
+export has the shorter names of `redcap`.
 
 Source: CDISC Operational Data Model 1.3.2, sections 3.1.4 (clinical data) and 3.1.4.1.4 (audit records).
 """
@@ -9,18 +10,21 @@ Source: CDISC Operational Data Model 1.3.2, sections 3.1.4 (clinical data) and 3
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from itertools import groupby
+from math import inf
 from typing import Final
 from xml.sax.saxutils import escape, quoteattr
 
 from consilium.applications.trials.errors import BAD_FILE
+from consilium.applications.trials.formats import redcap
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.model.private_data import Entry
-from consilium.formats import as_utf8, parse_xml as parse, xml_parser_for as parser_for
+from consilium.formats import as_utf8, dates, parse_xml as parse, strict, xml_parser_for as parser_for
 
 NAMESPACE: Final = "http://www.cdisc.org/ns/odm/v1.3"
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -36,6 +40,25 @@ _LEVELS: Final = {
     "FormData": ("FormOID", "FormRepeatKey"),
     "ItemGroupData": ("ItemGroupOID", "ItemGroupRepeatKey"),
 }
+_CHANGES: Final = ("", "Insert", "Update", "Upsert", "Remove", "Context")
+_COMMON: Final = ("TransactionType", "AuditRecordID")
+_ITEM: Final = ("ItemOID", "Value", "IsNull", "MeasurementUnitOID", *_COMMON, f"{redcap.NAMESPACE}|DocName")
+_KNOWN: Final = {
+    "ClinicalData": ("StudyOID", "MetaDataVersionOID"),
+    "SubjectData": ("SubjectKey", *_COMMON, f"{redcap.NAMESPACE}|RecordIdField"),
+    **{kind: (*names, *_COMMON, f"{redcap.NAMESPACE}|UniqueEventName") for kind, names in _LEVELS.items()},
+    "MeasurementUnitRef": ("MeasurementUnitOID",),
+    "AuditRecords": (),
+    "AuditRecord": ("ID", "EditPoint"),
+    "UserRef": ("UserOID",),
+    "LocationRef": ("LocationOID",),
+    "DateTimeStamp": (),
+    "ReasonForChange": (),
+    "SourceID": (),
+}
+"""The elements and attributes of clinical data that are read, or that only say where a value was entered."""
+_DEFINITIONS: Final = ("Study", "AdminData")
+"""The children of ODM that define forms and users, and hold no values."""
 _TEXTS: Final = frozenset({"DateTimeStamp", "ReasonForChange"})
 _REPEATED: Final = re.compile(r"([^\[]+)\[(?!1\])(.+)\]")
 _DECLARED: Final = re.compile(rb"<\?xml[^>]{0,100}encoding=[\"']([A-Za-z0-9_-]{1,40})")
@@ -46,6 +69,7 @@ class Item:
     """A value exported by another system. `change` is `Insert`, `Update`, `Upsert`, `Remove`, or empty in a snapshot.
 
     With `is_whole`, it removes all values of the subject, or of the event, form or group that `what` names.
+    `former_name` is the name under which earlier releases stored the value, if that differs.
     """
 
     study: str
@@ -58,6 +82,7 @@ class Item:
     at: str = ""
     reason: str = ""
     is_whole: bool = False
+    former_name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +116,41 @@ def read(raw: bytes) -> Export:
     parser.buffer_text = True
     parser.CharacterDataHandler = reader.said
     parse(parser, _utf8(raw))
-    return Export(tuple(reader.items()), reader.forms)
+    found = Export(tuple(reader.items()), reader.forms)
+    if len({study for study, _ in found.subjects}) > 1:
+        strict.note(
+            "The file has data of several studies. Subjects with the same key count as one participant."
+        )
+    return found
+
+
+def time_ms(stamp: str) -> int | None:
+    """Return the time of an audit record's DateTimeStamp, or None if the text is not a date."""
+    try:
+        moment = dates.parse(stamp).start
+        return dates.to_ms(moment, moment.tzinfo or strict.zone())
+    except (ValueError, OverflowError):
+        return None
+
+
+def in_time_order(items: Iterable[Item]) -> list[Item]:
+    """Group records by subject, and sort each subject's by their DateTimeStamp.
+
+    A record without one stays after the previous record of its item, and after any earlier removal.
+    """
+    subjects: dict[str, list[tuple[float, Item]]] = defaultdict(list)
+    latest: dict[tuple[str, str], float] = {}
+    for one in items:
+        key = one.subject, one.what
+        at: float | None = time_ms(one.at) if one.at else None
+        if at is None:
+            if one.is_whole:
+                at = max((each for each, _ in subjects[one.subject]), default=-inf)
+            else:
+                at = max(latest.get(key, -inf), latest.get((one.subject, ""), -inf))
+        latest[(one.subject, "") if one.is_whole else key] = at
+        subjects[one.subject].append((at, one))
+    return [one for some in subjects.values() for _, one in sorted(some, key=lambda each: each[0])]
 
 
 def _utf8(raw: bytes) -> bytes:
@@ -127,6 +186,11 @@ class _Open:
     depth: int
     audit: _Audit | None = None
     audit_id: str = ""
+    unit: str = ""
+    event: str = ""
+    instance: str = ""
+    record_field: str = ""
+    """The name of the record id field, which only a REDCap export has."""
 
 
 @dataclass(slots=True)
@@ -140,20 +204,36 @@ class _Reader:
     _study: tuple[str, str] = "", ""
     _open: _Open | None = None
     _audit: _Audit | None = None
+    _skipped_depth: int = 0
+    """The depth of the open element whose content is not read, or 0."""
     _texts: dict[int, list[str]] = field(default_factory=dict)
     """The text collected for each open element that needs it, by depth."""
 
     def items(self) -> Iterator[Item]:
+        units: dict[str, set[str]] = defaultdict(set)
         for one in self._found:
-            at: _Open | None = one
-            audit = None
-            while at is not None and audit is None:
-                audit, at = at.audit or self._audits.get(at.audit_id), at.around
-            yield (
-                one.item
-                if audit is None
-                else replace(one.item, by=audit.by, at=audit.at, reason=audit.reason)
-            )
+            if one.unit:
+                units[one.item.what.rpartition("/")[2]].add(one.unit)
+        for one in self._found:
+            item = _audited(one, self._audits)
+            name = item.what.rpartition("/")[2]
+            if one.unit and item.value and len(units[name]) > 1:
+                strict.note(f"{name} has several units, so each value is stored with its unit.")
+                item = replace(item, value=f"{item.value} {one.unit}")
+            elif one.unit:
+                strict.note(f"{name} has the unit {one.unit}, which is not stored with its values.")
+            if not one.record_field:
+                yield item
+            elif item.is_whole:
+                raise BAD_FILE(
+                    f"subject {item.subject:.40}: a REDCap export cannot remove a whole form or event"
+                )
+            elif name in redcap.LABELS.values():
+                redcap.report(name, item.value)
+            elif name != one.record_field:
+                what = redcap.name_of(one.event, name, one.instance)
+                # A table's cells lose their surrounding spaces too.
+                yield replace(item, what=what, value=item.value.strip(), former_name=item.what)
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
         kind = name.rpartition("|")[2]
@@ -164,10 +244,32 @@ class _Reader:
         if len(self._path) >= DEPTH_MAX:
             raise BAD_FILE(f"it nests more than {DEPTH_MAX} levels deep")
         self._path.append(kind)
+        if not self._skipped_depth and len(self._path) > 1:
+            if self._is_read(kind, attributes):
+                self._begin_data(kind, attributes)
+            else:
+                self._skipped_depth = len(self._path)
+
+    def _is_read(self, kind: str, attributes: dict[str, str]) -> bool:
+        """Return whether an element is read, and report it or its attributes if they are not."""
+        known = _ITEM if kind.startswith("ItemData") else _KNOWN.get(kind)
+        needs_subject = kind in _LEVELS or kind.startswith("ItemData")
+        if known is None or (needs_subject and self._open is None):
+            if kind not in _DEFINITIONS:
+                strict.skipped(f"{self._path[-2]}/{kind}")
+            return False
+        for name in attributes:
+            if name not in known:
+                strict.skipped(f"{kind}/{name.rpartition('|')[2]}")
+        return True
+
+    def _begin_data(self, kind: str, attributes: dict[str, str]) -> None:
         if kind == "ClinicalData":
             self._study = attributes.get("StudyOID", ""), attributes.get("MetaDataVersionOID", "")
         elif kind == "SubjectData":
             self._enter(Item(*self._study, attributes.get("SubjectKey", ""), "", ""), attributes)
+        elif self._open is not None and kind == "MeasurementUnitRef":
+            self._open.unit = attributes.get("MeasurementUnitOID", "")[:PLACE_CHARS_MAX]
         elif kind == "AuditRecord":
             self._begin_audit(attributes.get("ID", ""))
         elif self._audit is not None and kind == "UserRef":
@@ -182,16 +284,41 @@ class _Reader:
                 raise BAD_FILE(f"{place:.40}… has more than {PLACE_CHARS_MAX} characters")
             self._enter(_within(self._open.item, place), attributes)
         elif self._open is not None and kind.startswith("ItemData"):
-            item = _within(self._open.item, attributes.get("ItemOID", ""))
-            self._enter(replace(item, value=attributes.get("Value", ""), is_whole=False), attributes)
-            if kind != "ItemData":  # a typed item, whose value is its text
-                self._texts[len(self._path)] = []
+            self._begin_item(self._open.item, kind, attributes)
+
+    def _begin_item(self, around: Item, kind: str, attributes: dict[str, str]) -> None:
+        name, value = attributes.get("ItemOID", ""), attributes.get("Value", "")
+        if not name:
+            raise BAD_FILE(f"subject {around.subject:.40}, {around.what:.80}: an item has no ItemOID")
+        if value and attributes.get("IsNull") == "Yes":
+            raise BAD_FILE(f"subject {around.subject:.40}, {name:.80}: the item has both a Value and IsNull")
+        if (upload := attributes.get(f"{redcap.NAMESPACE}|DocName")) is not None:
+            strict.note(f"{name} holds uploaded files. Only their names are stored.")
+            value = upload
+        elif kind != "ItemData":  # a typed item, whose value is its text
+            self._texts[len(self._path)] = []
+        self._enter(replace(_within(around, name), value=value, is_whole=False), attributes)
 
     def _enter(self, item: Item, attributes: dict[str, str]) -> None:
         """Open an element, which inherits its parent's transaction type."""
         change, kind = attributes.get("TransactionType", item.change), self._path[-1]
+        if change not in _CHANGES:
+            raise BAD_FILE(f"subject {item.subject:.40}, {kind}: {change[:40]!r} is not a TransactionType")
         item = replace(item, change=change, is_whole=not kind.startswith("ItemData"))
-        self._open = _Open(item, self._open, len(self._path), audit_id=attributes.get("AuditRecordID", ""))
+        around = self._open or _Open(item, None, 0)
+        repeated = attributes.get(_LEVELS[kind][1], "") if kind in _LEVELS else ""
+        event = attributes.get("StudyEventOID", "").removeprefix("Event.")
+        self._open = _Open(
+            item,
+            self._open,
+            len(self._path),
+            audit_id=attributes.get("AuditRecordID", ""),
+            unit=attributes.get("MeasurementUnitOID", "")[:PLACE_CHARS_MAX],
+            event=attributes.get(f"{redcap.NAMESPACE}|UniqueEventName", event)[:PLACE_CHARS_MAX]
+            or around.event,
+            instance=around.instance if repeated in ("", "1") else repeated,
+            record_field=attributes.get(f"{redcap.NAMESPACE}|RecordIdField", around.record_field),
+        )
         # An item that only carries an annotation or a signature does not empty its value.
         has_value = kind != "ItemData" or "Value" in attributes or "IsNull" in attributes
         if change == "Remove" or (not item.is_whole and has_value and change != "Context"):
@@ -208,6 +335,9 @@ class _Reader:
 
     def end(self, name: str) -> None:
         depth, kind = len(self._path), self._path.pop()
+        if self._skipped_depth:
+            self._skipped_depth = 0 if depth == self._skipped_depth else self._skipped_depth
+            return
         text = self._texts.pop(depth, None)
         said = "".join(text or ()).strip()
         if self._open is not None and self._open.depth == depth:
@@ -225,6 +355,23 @@ class _Reader:
         into = self._texts.get(len(self._path))
         if into is not None:
             into.append(text)
+
+
+def _audited(one: _Open, audits: dict[str, _Audit]) -> Item:
+    """Return an item with its own audit record, or else with that of the nearest element around it."""
+    at: _Open | None = one
+    while at is not None:
+        if at.audit_id and at.audit is None and at.audit_id not in audits:
+            raise BAD_FILE(
+                f"subject {one.item.subject:.40}: the file has no AuditRecord {at.audit_id[:40]!r}"
+            )
+        if (audit := at.audit or audits.get(at.audit_id)) is not None:
+            if audit.at and time_ms(audit.at) is None:
+                where = f"subject {one.item.subject:.40}, {one.item.what:.80}"
+                raise BAD_FILE(f"{where}: the DateTimeStamp {audit.at[:40]!r} is not a date and time")
+            return replace(one.item, by=audit.by, at=audit.at, reason=audit.reason)
+        at = at.around
+    return one.item
 
 
 def _within(around: Item, place: str) -> Item:

@@ -5,25 +5,39 @@
 
 This sets `visit 1/pain` to 6 and `visit 1/weight` to 71,5 for P01. An optional `reason` column explains changed
 values, and `by` names who entered them. Empty cells are ignored, and values are stored exactly as typed.
+
+In a REDCap export, the first column is the participant, and `redcap` names the values by event and instance.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from itertools import takewhile
+from typing import Final, NamedTuple
 
 from consilium.applications.trials.errors import BAD_FILE
+from consilium.applications.trials.formats import redcap
 from consilium.applications.trials.formats.odm import FILE_BYTES_MAX, ITEMS_MAX, Item
-from consilium.formats import as_utf8, csv_reader, text_files
+from consilium.formats import as_utf8, csv_reader, strict, text_files
 
 PARTICIPANT: Final = (
     *("participant", "participantid", "subject", "subjectid", "subjectkey", "subjid", "usubjid"),
     *("recordid", "patient", "patientid", "name"),
 )
 """The accepted headings of the participant column, in order of preference. Only their letters are compared."""
+STUDY_ID: Final = "studyid"
+"""REDCap's older default for the record id. In other tables, it names the study."""
 VISIT: Final = "visit"
 BY: Final = "by"
 REASON: Final = "reason"
 EXPECTED: Final = "the table needs a column `participant` and one for each value"
+
+
+class _Layout(NamedTuple):
+    """The column indexes of a table: its participant, its values, and the other columns by their standard names."""
+
+    participant: int
+    values: list[int]
+    others: dict[str, int]
 
 
 def is_table(raw: bytes) -> bool:
@@ -36,31 +50,83 @@ def read(raw: bytes) -> list[Item]:
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
-        table = csv_reader.read_table(raw, PARTICIPANT, allow_short_rows=True, rows_max=ITEMS_MAX)
+        known = (*PARTICIPANT, STUDY_ID, redcap.EVENT, redcap.INSTANCE)
+        table = csv_reader.read_table(raw, known, allow_short_rows=True, rows_max=ITEMS_MAX)
     except ValueError as error:
-        raise BAD_FILE(f"{error}; {EXPECTED}") from None
-    participant = table.column(*PARTICIPANT)
-    if participant is None or len(table.names) < 2:
-        raise BAD_FILE(f"{EXPECTED}; it begins with {', '.join(table.names)[:200]}")
-    called = [name.casefold() for name in table.names]
+        advice = "export it from REDCap as raw data" if b"Complete?" in as_utf8(raw) else EXPECTED
+        raise BAD_FILE(f"{error}; {advice}") from None
+    layout = _layout(table)
     found: list[Item] = []
+    seen: dict[tuple[str, str], tuple[int, str]] = {}
     for line, cells in table.rows:
-        found += _items(table.names, called, called[participant], cells, line)
+        for item in _items(table.names, layout, cells, line):
+            key = item.subject, item.what.casefold()
+            earlier, value = seen.get(key, (line, item.value))
+            if value != item.value and not item.reason:
+                raise BAD_FILE(
+                    f"lines {earlier} and {line} give {item.subject[:40]} different values for {item.what[:80]}: "
+                    "add a column `visit` that tells the rows apart, or a `reason` for the correction"
+                )
+            seen[key] = line, item.value
+            found.append(item)
         if len(found) > ITEMS_MAX:
             raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
     return found
 
 
-def _items(names: list[str], called: list[str], whose: str, row: list[str], line: int) -> list[Item]:
-    said = dict(zip(called, row, strict=True))
-    if not said[whose]:
+def _layout(table: csv_reader.Table) -> _Layout:
+    keys = [name.casefold() for name in table.names]
+    for place, label in enumerate(takewhile(redcap.LABELS.__contains__, table.names[1:]), start=1):
+        keys[place] = redcap.LABELS[label]
+    others = {key: place for place, key in enumerate(keys) if key in redcap.LABELS.values()}
+    last_form = max(
+        (place for place, key in enumerate(keys) if key.endswith(redcap.FORM_STATUS_SUFFIX)), default=0
+    )
+    participant = table.column(*PARTICIPANT)
+    is_first_an_id = keys[0].endswith("id") and table.column(*PARTICIPANT[:-1]) is None
+    if (others and 0 not in others.values()) or (last_form and is_first_an_id):
+        participant = 0
+    if participant is None or len(keys) < 2:
+        raise BAD_FILE(f"{EXPECTED}; it begins with {', '.join(table.names)[:200]}")
+    # A REDCap form may have fields with these names. A column that a person added comes after the last form.
+    first_added = last_form if others else 0
+    others |= {
+        key: place for place, key in enumerate(keys) if key in (VISIT, BY, REASON) and place >= first_added
+    }
+    if redcap.EVENT in others or redcap.INSTANCE in others:
+        others.pop(VISIT, None)
+    values = [place for place in range(len(keys)) if place != participant and place not in others.values()]
+    return _Layout(participant, values, others)
+
+
+def _items(names: list[str], layout: _Layout, row: list[str], line: int) -> list[Item]:
+    said = {key: row[place] for key, place in layout.others.items()}
+    if not row[layout.participant]:
         raise BAD_FILE(f"line {line} names no participant")
-    visit = f"{said[VISIT]}/" if said.get(VISIT) else ""
+    event, instance = said.get(redcap.EVENT, said.get(VISIT, "")), said.get(redcap.INSTANCE, "")
+    if redcap.EVENT in said and not event:
+        raise BAD_FILE(f"line {line} names no event")
+    if (instance or said.get(redcap.INSTRUMENT)) and not (
+        instance.isdecimal() and instance.lstrip("0") == instance
+    ):
+        raise BAD_FILE(f"line {line}: {redcap.INSTANCE} is {instance[:40]!r}, and must be a number from 1")
+    for key, text in said.items():
+        redcap.report(key, text)
     by, reason = said.get(BY, ""), said.get(REASON, "")
+    if reason:
+        strict.note("The column `reason` explains corrections. It is not stored as a value.")
     return [
-        Item("", "", said[whose], f"{visit}{name}", cell, by=by, reason=reason)
-        for name, key, cell in zip(names, called, row, strict=True)
-        if cell and key not in (whose, VISIT, BY, REASON)
+        Item(
+            "",
+            "",
+            row[layout.participant],
+            redcap.name_of(event, names[at], instance),
+            row[at],
+            by=by,
+            reason=reason,
+        )
+        for at in layout.values
+        if row[at]
     ]
 
 

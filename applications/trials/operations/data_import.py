@@ -1,6 +1,7 @@
 """Import another system's data into a site's log. New values are added, and changed ones become corrections.
 
-Importing the same file again changes nothing. A rejected value is reported and does not stop the others.
+Importing the same file again changes nothing. A rejected value is reported and does not stop the others. Audit
+records apply in the order of their timestamps, and an older one never replaces a newer value.
 """
 
 from __future__ import annotations
@@ -11,12 +12,15 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from consilium.applications.trials.contract.trial import UNKNOWN
+from consilium.applications.trials.errors import OLDER_RECORD
+from consilium.applications.trials.formats import odm
 from consilium.applications.trials.formats.odm import Item
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.model.private_data import Entry
 from consilium.applications.trials.operations import data_entry
 from consilium.applications.trials.store import SiteLog
 from consilium.client import Session
+from consilium.formats import dates
 from consilium.ledger.api import Refused
 
 
@@ -33,10 +37,7 @@ async def take(session: Session, book: SiteLog, items: Iterable[Item]) -> list[I
     """Import values, matching each subject to a participant in the site's log by name or id."""
     # Match spreadsheet names case-insensitively, or `Pain` could differ from `pain` without needing a reason.
     called = {what.casefold(): what for _, what in book.standing}
-    told = [
-        one if one.study else replace(one, what=called.setdefault(one.what.casefold(), one.what))
-        for one in items
-    ]
+    told = [_named(one, called) for one in odm.in_time_order(items)]
     left = Counter((one.subject, one.what) for one in told)
     trails: dict[tuple[bytes, str], deque[Entry]] = defaultdict(deque)
     for entry in book.entries:
@@ -60,6 +61,13 @@ async def take(session: Session, book: SiteLog, items: Iterable[Item]) -> list[I
     return found
 
 
+def _named(item: Item, called: dict[str, str]) -> Item:
+    """Return an item under the name that the log already has for it."""
+    if item.former_name and item.former_name.casefold() in called:
+        return replace(item, what=item.former_name)
+    return item if item.study else replace(item, what=called.setdefault(item.what.casefold(), item.what))
+
+
 async def _take(
     session: Session, book: SiteLog, item: Item, recent: data_entry.ParticipantCache
 ) -> Entry | None:
@@ -72,9 +80,26 @@ async def _take(
         return None
     if before is None:
         return await data_entry.enter(session, book, who, item.what, value, by=_by(item), recent=recent)
+    at_ms, current_ms = odm.time_ms(item.at), _changed_ms(before)
+    if at_ms is not None and current_ms is not None and at_ms < current_ms:
+        if any((one.participant, one.what, one.value) == (who, item.what, value) for one in book.entries):
+            return None
+        raise OLDER_RECORD(
+            f"it is of {item.at}, and entry {before.number} is of {dates.format_instant(current_ms)}"
+        )
     return await data_entry.correct(
         session, book, before.number, value, by=_by(item), reason=item.reason, recent=recent
     )
+
+
+def _changed_ms(entry: Entry) -> int | None:
+    """Return when a value was set: the time of its audit record, or else of its correction here.
+
+    A first entry without an audit record may have been copied long after it was made, so its time is unknown.
+    """
+    _, separator, stamp = entry.by.rpartition(", ")
+    stated_ms = odm.time_ms(stamp) if separator and "-" in stamp else None
+    return entry.at_ms if stated_ms is None and entry.of is not None else stated_ms
 
 
 def _whose(book: SiteLog, item: Item) -> bytes | None:

@@ -117,7 +117,7 @@ async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) ->
         assert await new(exported(*steps)) == await new(exported(*steps[:2])) == []
         assert await new(odm.write("S", "1", "south", book.entries, 0)) == []
         assert await new(gone) == [""]
-        assert await new(exported(ITEM.format(30, "Update", later))) == ["30"]
+        assert await new(exported(ITEM.format(30, "Update", later.replace("02-02", "02-04")))) == ["30"]
         assert await new(gone) == []
 
 
