@@ -14,4 +14,5 @@ APPLICATION = Application(
     hooks="hooks",
     portal="portal",
     demo="demo",
+    converter="formats.readers",
 )

@@ -30,11 +30,11 @@ from consilium.applications.trials.cli.parsers import BookOption, PersonArgument
 from consilium.applications.trials.contract.participants import PARTICIPANTS
 from consilium.applications.trials.contract.trial import UNKNOWN
 from consilium.applications.trials.errors import NAME_TAKEN
-from consilium.applications.trials.formats import odm, spreadsheet
+from consilium.applications.trials.formats import odm, readers
 from consilium.applications.trials.model import participant_key
 from consilium.applications.trials.operations import data_entry, data_import, queries
 from consilium.applications.trials.store import Person
-from consilium.client import SECRET_MODE, Session, Wallet, read_given, write_new
+from consilium.client import SECRET_MODE, Session, Wallet, write_new
 from consilium.contracts.api import DAY_MS
 from consilium.formats import OfficialNumber
 from consilium.ledger.api import Refused
@@ -356,12 +356,9 @@ async def import_(
     participants.
 
     A CSV file has a `participant` column, one column per value, and optionally `visit`, `by` and `reason`.
+    REDCap's CSV and ODM exports are read as they are.
     """
-    raw = read_given(file, odm.FILE_BYTES_MAX)
-    if spreadsheet.is_table(raw):
-        items = await asyncio.to_thread(spreadsheet.read, raw)
-    else:
-        items = list((await asyncio.to_thread(odm.read, raw)).items)
+    items = await asyncio.to_thread(readers.read, file)
     async with parsers.book_of(session, chosen, trial, book_file) as book:
         taken = await data_import.take(session, book, items)
     return output.taken(taken)

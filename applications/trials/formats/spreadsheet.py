@@ -11,6 +11,7 @@ In a REDCap export, the first column is the participant, and `redcap` names the 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import takewhile
 from typing import Final, NamedTuple
 
@@ -55,7 +56,7 @@ def read(raw: bytes) -> list[Item]:
     except ValueError as error:
         advice = "export it from REDCap as raw data" if b"Complete?" in as_utf8(raw) else EXPECTED
         raise BAD_FILE(f"{error}; {advice}") from None
-    layout = _layout(table)
+    layout = _layout(table.names, table.column)
     found: list[Item] = []
     seen: dict[tuple[str, str], tuple[int, str]] = {}
     for line, cells in table.rows:
@@ -74,20 +75,20 @@ def read(raw: bytes) -> list[Item]:
     return found
 
 
-def _layout(table: csv_reader.Table) -> _Layout:
-    keys = [name.casefold() for name in table.names]
-    for place, label in enumerate(takewhile(redcap.LABELS.__contains__, table.names[1:]), start=1):
+def _layout(names: list[str], column: Callable[..., int | None]) -> _Layout:
+    keys = [name.casefold() for name in names]
+    for place, label in enumerate(takewhile(redcap.LABELS.__contains__, names[1:]), start=1):
         keys[place] = redcap.LABELS[label]
     others = {key: place for place, key in enumerate(keys) if key in redcap.LABELS.values()}
     last_form = max(
         (place for place, key in enumerate(keys) if key.endswith(redcap.FORM_STATUS_SUFFIX)), default=0
     )
-    participant = table.column(*PARTICIPANT)
-    is_first_an_id = keys[0].endswith("id") and table.column(*PARTICIPANT[:-1]) is None
+    participant = column(*PARTICIPANT)
+    is_first_an_id = keys[0].endswith("id") and column(*PARTICIPANT[:-1]) is None
     if (others and 0 not in others.values()) or (last_form and is_first_an_id):
         participant = 0
     if participant is None or len(keys) < 2:
-        raise BAD_FILE(f"{EXPECTED}; it begins with {', '.join(table.names)[:200]}")
+        raise BAD_FILE(f"{EXPECTED}; it begins with {', '.join(names)[:200]}")
     # A REDCap form may have fields with these names. A column that a person added comes after the last form.
     first_added = last_form if others else 0
     others |= {

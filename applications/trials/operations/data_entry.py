@@ -61,10 +61,13 @@ async def enter(
     value: str,
     *,
     by: str,
+    reason: str = "",
     signer: Wallet | None = None,
     recent: ParticipantCache | None = None,
 ) -> Entry:
     """Add a participant's value to the site's log. `by` names who enters it, and `signer` optionally signs it.
+
+    `reason` is for a value that already was a correction in the system that it comes from.
 
     Raises:
         Refused: `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age` or `trials.entered_already`.
@@ -73,7 +76,9 @@ async def enter(
     participants.require_taking_part(one, course, now_ms)
     require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
-    return await _add(book, signer, participant=participant, what=what, value=value, by=by, at_ms=now_ms)
+    return await _add(
+        book, signer, participant=participant, what=what, value=value, reason=reason, by=by, at_ms=now_ms
+    )
 
 
 async def correct(

@@ -79,7 +79,10 @@ async def _take(
     if value == ("" if before is None else before.value):
         return None
     if before is None:
-        return await data_entry.enter(session, book, who, item.what, value, by=_by(item), recent=recent)
+        reason = item.reason if item.change == "Update" else ""
+        return await data_entry.enter(
+            session, book, who, item.what, value, by=_by(item), reason=reason, recent=recent
+        )
     at_ms, current_ms = odm.time_ms(item.at), _changed_ms(before)
     if at_ms is not None and current_ms is not None and at_ms < current_ms:
         if any((one.participant, one.what, one.value) == (who, item.what, value) for one in book.entries):

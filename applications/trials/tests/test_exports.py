@@ -25,9 +25,14 @@ P01,start_arm_2,vitals,2,north,,,,,,"81,5"
 P01,week_4_arm_2,,3,north,,,,,,79
 """
 VALUES = {
-    "start_arm_2/name": "Ada", "start_arm_2/reason": "pain", "start_arm_2/scan": "a.png",
-    "start_arm_2/signs___2": "0", "start_arm_2/intake_complete": "2",
-    "start_arm_2/weight": "81,5", "start_arm_2/weight[2]": "81,5", "week_4_arm_2/weight[3]": "79",
+    "start_arm_2/name": "Ada",
+    "start_arm_2/reason": "pain",
+    "start_arm_2/scan": "a.png",
+    "start_arm_2/signs___2": "0",
+    "start_arm_2/intake_complete": "2",
+    "start_arm_2/weight": "81,5",
+    "start_arm_2/weight[2]": "81,5",
+    "week_4_arm_2/weight[3]": "79",
 }
 
 
@@ -149,7 +154,7 @@ async def test_the_trail_follows_the_timestamps(site):
 async def test_an_older_file_replaces_nothing(site):
     assert await take(site, exported(RECORDS[2])) == ["new"]
     assert await take(site, exported(*RECORDS[:2])) == ["trials.older_record"] * 2
-    assert [one.value for one in site[1].entries] == ["66"]
+    assert [(one.value, one.reason) for one in site[1].entries] == [("66", "checked")]
     await data_entry.correct(*site, 1, "67", by="Dr Lee", reason="source document")
     assert await take(site, exported(record(70, "Update", "20T09:00:00Z"))) == ["trials.older_record"]
 
@@ -204,7 +209,11 @@ def test_real_redcap_exports_agree_with_their_known_answers(test_data):
         assert (len(table), len(project)) == (expected["values"], expected["xml_values"]), name
         assert len({subject for subject, _ in table}) == expected["records"], name
         assert len({subject for subject, _ in project}) == expected["xml_records"], name
-        assert len(table.items() & project.items()) == expected["equal_in_both"], name
+        # The readers ignore surrounding spaces, so they may find more equal values than a plain comparison does.
+        assert len(table.items() & project.items()) >= expected["equal_in_both"], name
+        differing = {key[1] for key in table.keys() & project.keys() if table[key] != project[key]}
+        fields = {one.rpartition("/")[2].partition("[")[0] for one in differing}
+        assert fields <= set(expected.get("fields_that_differ", ())), name
         rows = {(subject, what.partition("/")[0]) for subject, what in table if "/" in what}
         assert Counter(event for _, event in rows) == expected.get("rows_by_event", {}), name
         for one in expected["samples"]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from datetime import date
-from typing import Final
+from typing import Final, NamedTuple
 
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import YEARS_MAX, BirthPrecision, precision_of
@@ -26,6 +26,20 @@ _DOSE: Final = re.compile(
 )
 
 
+class Span(NamedTuple):
+    """The first and last day of a year, a month or a day."""
+
+    first: date
+    last: date
+    precision: BirthPrecision
+
+
+def span_of(text: str) -> Span:
+    """Parse an ISO 8601 year, month or day."""
+    found = dates.parse(text)
+    return Span(found.start.date(), found.last_day, precision_of(found.precision))
+
+
 def day_of(text: str, today: date, *, day_first: bool | None = None, since: date | None = None) -> date:
     """Parse a date. A two-digit year is resolved to fall between `since` and `today`."""
     cell = " ".join(text.split())
@@ -41,25 +55,25 @@ def day_of(text: str, today: date, *, day_first: bool | None = None, since: date
 def birth_of(text: str, today: date, *, day_first: bool | None = None) -> tuple[date, BirthPrecision]:
     """Parse a birth date, which may be only a year or a month, into its first day and its precision."""
     if (partial := _year_or_month(text)) is not None:
-        return partial.start.date(), precision_of(partial.precision)
+        return partial.first, partial.precision
     return day_of(text, today, day_first=day_first), "day"
 
 
 def expiry_of(text: str, *, day_first: bool | None = None) -> date:
     """Parse a lot's last day. A lot that is marked with a month lasts until the end of that month."""
     if (partial := _year_or_month(text)) is not None:
-        return partial.last_day
+        return partial.last
     since, until = typed_dates.THIS_CENTURY
     return day_of(text, until, day_first=day_first, since=since)
 
 
-def _year_or_month(text: str) -> dates.Timestamp | None:
+def _year_or_month(text: str) -> Span | None:
     text = text.strip()
     if match := _MONTH_FIRST.fullmatch(text):
         text = f"{match[2]}-{match[1]:0>2}"
     elif month := typed_dates.parse_month(text):
         text = month.isoformat()[:7]
-    return dates.parse(text) if _YEAR_OR_MONTH.fullmatch(text) else None
+    return span_of(text) if _YEAR_OR_MONTH.fullmatch(text) else None
 
 
 def least_complete(series: Sequence[tuple[int | None, int | None]]) -> tuple[int | None, int | None]:

@@ -14,13 +14,12 @@ from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells, validity
 from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import Vaccination, precision_of
+from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.vaccines import SYSTEMS, Code
 from consilium.formats import (
     Document,
     Found,
     Member,
-    dates,
     encode_document as encoded,
     read_resource,
     strict,
@@ -156,7 +155,7 @@ def _vaccination(document: Document, found: Found, said: Member, patient: Member
     return Vaccination(
         name=_name(patient["name"]),
         born=born,
-        born_precision=precision_of(dates.parse(patient["birthDate"].text()[:DAY_CHARS]).precision),
+        born_precision=cells.span_of(patient["birthDate"].text()[:DAY_CHARS]).precision,
         day=_day(said["occurrenceDateTime"]),
         vaccine=_called(said["vaccineCode"]),
         codes=codes,

@@ -19,8 +19,8 @@ from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells, validity
 from consilium.applications.vaccination.formats.tables import ROWS_MAX, ParsedEntry
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import Vaccination, identity_digest, precision_of
-from consilium.formats import dates, strict, text_files
+from consilium.applications.vaccination.model.entry import Vaccination, identity_digest
+from consilium.formats import strict, text_files
 
 MESSAGE_CHARS_MAX: Final = 64 * 1024
 """The parser builds an object for each delimiter, so this limit bounds its memory."""
@@ -209,8 +209,8 @@ def _vaccination(dose: _Dose) -> Vaccination:
     number, total = _series(dose.observations)
     return Vaccination(
         name=_name(patient),
-        born=born.start.date(),
-        born_precision=precision_of(born.precision),
+        born=born.first,
+        born_precision=born.precision,
         day=rxa.parse(3, _full_day),
         vaccine=rxa.text(5, 2) or rxa.text(5, 5),
         codes=tuple(dict.fromkeys(one for one in codes if one is not None)),
@@ -250,10 +250,10 @@ def _at(components: list[str], number: int) -> str:
     return components[number - 1] if number <= len(components) else ""
 
 
-def _timestamp(text: str) -> dates.Timestamp:
+def _timestamp(text: str) -> cells.Span:
     if match := _DATE.fullmatch(text):
         with suppress(ValueError):
-            return dates.parse("-".join(filter(None, match.groups())))
+            return cells.span_of("-".join(filter(None, match.groups())))
     raise ValueError(f"{text[: cells.SHOWN_CHARS]!r} is not a date such as 20260302" if text else "missing")
 
 
@@ -261,8 +261,8 @@ def _full_day(text: str) -> date:
     found = _timestamp(text)
     if found.precision != "day":
         raise ValueError(f"{text!r} is not a full date")
-    return found.last_day
+    return found.last
 
 
 def _last_day(text: str) -> date | None:
-    return _timestamp(text).last_day if text else None
+    return _timestamp(text).last if text else None
