@@ -98,6 +98,7 @@ class FileImportResult:
         corrected: The number of records that replaced an earlier version.
         wallet: The path under which commands find the wallet that the institution holds for the patient.
         same: The existing record for each entry with an id that was a duplicate or an outdated version.
+        patient_file: If `path` is an export of several files, the file that has only this Patient.
     """
 
     path: Path
@@ -110,6 +111,7 @@ class FileImportResult:
     corrected: int = 0
     wallet: Path | None = None
     same: Mapping[bytes, bytes] = field(default_factory=dict)
+    patient_file: Path | None = None
 
 
 class Accounts(Protocol):

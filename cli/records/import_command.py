@@ -214,6 +214,8 @@ def import_(
         said = merge_assertions.report_assertions(report, chosen, journal, node, patients, delivery)
         value = [{**one, "claims": said.pop(one["file"], [])} for one in value]
         value = [{**one, "review": review.held.numbers.get(Path(one["file"]), [])} for one in value]
+        for shown, one in zip(value, taken, strict=False):
+            shown["file"] = str(one.patient_file or one.path)
         report.result(value, lambda console: import_run.show_imported_files(taken, console))
 
 

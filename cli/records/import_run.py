@@ -140,6 +140,7 @@ async def import_files(
                     about = "" if refusal.code.startswith("wallet.") else f"{file.path}: "
                     told = f"{about}{said(refusal)} Files imported before: {len(taken)}."
                     raise Refused(refusal.code, told) from None
+            taken[-1] = replace(taken[-1], patient_file=file.patient_file)
             if review is not None:
                 await asyncio.to_thread(review.held.imported, file.path, taken[-1].imported.patient)
             if agreed is not None:
@@ -248,7 +249,7 @@ def show_imported_files(taken: Sequence[FileImportResult], console: Console) -> 
     """Print a table of the imported files."""
     rows = [
         (
-            one.path.name,
+            (one.patient_file or one.path).name,
             one.imported.patient.hex(),
             len(one.imported.records),
             one.known,
@@ -274,7 +275,8 @@ def show_imported_files(taken: Sequence[FileImportResult], console: Console) -> 
     for one in taken:
         if one.found_by:
             console.print(
-                f"{one.path.name}: the patient can be found by {', '.join(one.found_by)}", markup=False
+                f"{(one.patient_file or one.path).name}: the patient can be found by {', '.join(one.found_by)}",
+                markup=False,
             )
 
 

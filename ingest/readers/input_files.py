@@ -34,13 +34,17 @@ FILES_MAX: Final = 100_000
 
 @dataclass(slots=True)
 class Part:
-    """One patient's records from a file or a multi-file export. `sha256` identifies a repeated import."""
+    """One patient's records from a file or a multi-file export.
+
+    `sha256` identifies a repeated import. In an export, `patient_file` is the file that has only this Patient.
+    """
 
     path: Path
     sha256: bytes
     chart: Chart
     spool: Spool = field(repr=False)
     places: Sequence[int] = field(repr=False)
+    patient_file: Path | None = None
     _bundle: list[Bundle] = field(default_factory=list, repr=False)
 
     @property
@@ -107,6 +111,7 @@ class Reader:
         self._spool = Spool()
         self._exports: dict[Path, Assembly] = {}
         self._members: dict[Path, list[Outcome]] = {}
+        self._patient_files: dict[int, Path] = {}
         self._delivery = InputFiles()
 
     def read(self, paths: Iterable[Path], progress: Callable[[Path], None] = lambda path: None) -> InputFiles:
@@ -174,6 +179,8 @@ class Reader:
                 outcome.left_out.join(assembly.found.left_out)
                 outcome.remarks.join(assembly.found.remarks)
                 assembly.found = GroupingResult()
+                if len(assembly.people) == 1:
+                    self._patient_files.update(dict.fromkeys(assembly.people[0].places, path))
                 self._export(path.parent).absorb(assembly)
                 self._members.setdefault(path.parent, []).append(outcome)
                 continue
@@ -197,9 +204,11 @@ class Reader:
 
     def _keep(self, found: GroupingResult, path: Path) -> None:
         for chart in found.charts:
+            own = () if chart.person is None else chart.person.places
+            file = next((self._patient_files[place] for place in own if place in self._patient_files), None)
             for places in parts_of(chart, self._spool):
                 self._delivery.parts.append(
-                    Part(path, digest_of(places, self._spool), chart, self._spool, places)
+                    Part(path, digest_of(places, self._spool), chart, self._spool, places, file)
                 )
 
 

@@ -440,3 +440,18 @@ def test_one_chart_from_memory(bundle_of: Build, observation: dict[str, Any]) ->
         with pytest.raises(Refused) as refused:
             read_chart(json.dumps(bundle | spoilt).encode())
         assert refused.value.code == code
+
+
+def test_each_patient_of_an_export_names_the_file_that_has_only_that_patient(tmp_path: Path) -> None:
+    def patient(number: str) -> str:
+        return json.dumps(
+            {"resourceType": "Patient", "identifier": [{"system": "urn:ward", "value": number}]}
+        )
+
+    (tmp_path / "first.json").write_text(patient("1"))
+    (tmp_path / "second.json").write_text(patient("2"))
+    (tmp_path / "third.ndjson").write_text(f"{patient('3')}\n{patient('4')}\n")
+    reader = Reader()
+    files = [part.patient_file for part in reader.read([tmp_path]).parts]
+    reader.close()
+    assert files == [tmp_path / "first.json", tmp_path / "second.json", None, None]
