@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from consilium.formats.json_duplicate_keys import refuse_repeated
@@ -46,3 +47,14 @@ def read_json(raw: bytes, description: str, parse_float: Callable[[str], object]
     except (ValueError, RecursionError) as error:
         raise ValueError(f"invalid JSON: {error}") from None
     return value
+
+
+def json_keys(path: Path, bytes_max: int) -> set[str]:
+    """Return the keys of the JSON object in a small file, in lower case. Any other file has none."""
+    with path.open("rb") as file:
+        raw = file.read(bytes_max + 1)
+    try:
+        value = json.loads(decode(raw)) if len(raw) <= bytes_max else None
+    except (ValueError, RecursionError):
+        return set()
+    return {key.strip().casefold() for key in value} if isinstance(value, dict) else set()

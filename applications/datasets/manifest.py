@@ -10,4 +10,5 @@ APPLICATION = Application(
     commands="cli.commands",
     errors="errors",
     demo="demo",
+    converter="formats.converter",
 )

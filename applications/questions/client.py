@@ -23,6 +23,7 @@ from consilium.applications.questions.contract import EXACT, NOISY, Way
 from consilium.applications.questions.errors import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Design
+from consilium.applications.questions.model.matching import unknown_counts
 from consilium.applications.questions.model.rows import Row, columns
 from consilium.applications.questions.operations import engine, results
 from consilium.applications.questions.operations.counting_process import Alike, Cell, Counted
@@ -66,7 +67,8 @@ _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 class Counting:
     """An institution's computed answer, with the number of patients counted and excluded for lack of consent.
 
-    `over_budget` more were excluded because their personal privacy budget is spent.
+    `over_budget` more were excluded because their personal privacy budget is spent. For each count, `unknown` is the
+    number of patients whose data does not answer the question. It never leaves the institution.
     """
 
     design: Design
@@ -74,6 +76,7 @@ class Counting:
     persons: int
     left_out: int
     over_budget: int = 0
+    unknown: Sequence[int] = ()
 
     @property
     def withheld(self) -> list[tuple[int, Cell]]:
@@ -101,7 +104,7 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
     Raises:
         Refused: `questions.bad_questions` if the content is invalid, and as `documents.publish`.
     """
-    design.read(content, about)
+    design.read_file(content, about)
     content = text_files.decode(content).encode()  # publish UTF-8 whatever the source encoding
     found = await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
@@ -151,8 +154,9 @@ async def check(
         The counts, with the numbers of patients counted and excluded.
     """
     within = await _consenting(session, rows)
-    counted = await engine.exact(asked, columns(asked, within), told, earlier)
-    return Counting(asked, counted, len(within), len(rows) - len(within))
+    counted = await _exact(asked, within, told, earlier)
+    unknown = await asyncio.to_thread(unknown_counts, asked, within)
+    return Counting(asked, counted, len(within), len(rows) - len(within), unknown=unknown)
 
 
 async def open(
@@ -323,14 +327,17 @@ async def commit(
         await asyncio.to_thread(shelf.place, known.id, way, known.about.document, patients)
         within = await _consenting(session, rows)
         if way == EXACT:
-            counted = await engine.exact(asked, columns(asked, within), told, earlier)
+            counted = await _exact(asked, within, told, earlier)
             used, counted = within, await _with_safe_means(shelf, known.id, asked, within, counted)
         else:
             used = await _within_budget(session, shelf, within)
             counted = await engine.noisy(asked, columns(asked, used), place.cost)
         disclosure = Disclosure("questions", inquiry, place.asker, RESEARCH)
         await research.record_use(session, disclosure, [one.patient for one in used])
-        counting = Counting(asked, counted, len(used), len(rows) - len(within), len(within) - len(used))
+        unknown = await asyncio.to_thread(unknown_counts, asked, used)
+        counting = Counting(
+            asked, counted, len(used), len(rows) - len(within), len(within) - len(used), unknown
+        )
         content, salt = results.written(counting.counted), secrets.token_bytes(SALT_BYTES)
         counts = [one.count for one in counting.counted.cells] if known.about.way == EXACT else []
         kept = Answer(known.id.hex(), place.document.hex(), salt.hex(), content.decode(), counts)
@@ -479,6 +486,14 @@ async def _publish_for(session: Session, known: Sequence[Table], questions: byte
 async def _consenting(session: Session, rows: Sequence[Row]) -> list[Row]:
     out = await research.exclusions(session, [one.patient for one in rows])
     return [one for one in rows if one.patient not in out]
+
+
+async def _exact(
+    asked: Design, rows: Sequence[Row], told: Sequence[Sequence[int | None]], earlier: Sequence[Design]
+) -> Counted:
+    """Answer exactly. The audit counts the earlier questions again, so their terms must be matched too."""
+    values = await asyncio.to_thread(columns, design.with_earlier_questions(asked, earlier), rows)
+    return await engine.exact(asked, values, told, earlier)
 
 
 async def _with_safe_means(

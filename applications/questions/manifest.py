@@ -18,4 +18,5 @@ APPLICATION = Application(
     ),
     privacy="privacy",
     demo="demo",
+    converter="formats.converter",
 )

@@ -14,7 +14,7 @@ once its operation is certified. If a response is lost, repeating the call repor
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
@@ -29,7 +29,7 @@ from consilium.applications.trials.contract import (
     trial,
 )
 from consilium.applications.trials.contract.trial import Apart, Drawing, place_of
-from consilium.applications.trials.errors import BAD_BOOK, ELSEWHERE
+from consilium.applications.trials.errors import BAD_BOOK, BAD_CRITERIA, ELSEWHERE
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import (
     REPORT_CHARS_MAX,
@@ -67,6 +67,7 @@ from consilium.client import (
     rehearse,
 )
 from consilium.contracts.api import DAY_MS, MediaType
+from consilium.formats import terminology
 from consilium.ledger.api import Refused, codec
 
 DAYS_IF_FATAL: Final = 7
@@ -710,28 +711,53 @@ async def reveal(session: Session, which: bytes, seeder: bytes | None = None) ->
 # --- recruitment ------------------------------------------------------------------------------------------------------
 
 
-async def count(session: Session, document: bytes, patients: Sequence[bytes]) -> tuple[int, Committed]:
+async def count(
+    session: Session,
+    document: bytes,
+    patients: Sequence[bytes],
+    *,
+    tables: terminology.Tables | None = None,
+    report: Callable[[recruiting.Screening], None] = lambda screening: None,
+) -> tuple[int, Committed]:
     """Publish a lower bound on how many of these patients are eligible and consent to research, or 0 if under 11.
 
     Args:
         document: The digest of the published recruitment call.
         patients: The ids of the patients to consider.
+        tables: The institution's value sets and drug tables.
+        report: Receives the screening's result, with the patients whose eligibility is unknown.
 
     Returns:
         The published lower bound and the committed transaction.
 
     Raises:
         Refused: `trials.locked`, `trials.unknown`, `trials.no_call`, `identity.not_an_institution`,
-            `trials.small_count`, `trials.taken`, and as `Session.submit`.
+            `trials.small_count`, `trials.taken`, `trials.bad_criteria` if a value set is not loaded, and
+            as `Session.submit`.
     """
     call = await recruiting.call_of(session, document)
     # fail before any chart is read
     await _dry_run(session, "count", recruitment.Count(call.trial, document, 0))
-    least = recruitment.at_least(len(await recruiting.eligible_patients(session, call, patients)))
+    terms = (*call.criteria.who.terms, *call.criteria.without.terms)
+    if missing := terminology.Matcher(tables).missing_value_sets(terms):
+        raise BAD_CRITERIA(
+            f"a count is final, so load the value set {missing[0]} with `terminology load` first"
+        )
+    report(screening := await recruiting.screen(session, call, patients, tables))
+    least = recruitment.at_least(len(screening.eligible))
     return least, await _act(session, "count", recruitment.Count(call.trial, document, least))
 
 
-async def invite(session: Session, document: bytes, patients: Sequence[bytes], book: SiteLog) -> int:
+async def invite(
+    session: Session,
+    document: bytes,
+    patients: Sequence[bytes],
+    book: SiteLog,
+    *,
+    tables: terminology.Tables | None = None,
+    report: Callable[[recruiting.Screening], None] = lambda screening: None,
+    include_unknown: bool = False,
+) -> int:
     """Invite the patients who are eligible, consent to research and have not been invited to this trial before.
 
     A repeated call resumes after a failure.
@@ -740,6 +766,9 @@ async def invite(session: Session, document: bytes, patients: Sequence[bytes], b
         document: The digest of the published recruitment call.
         patients: The ids of the patients to consider.
         book: The site's log for this trial.
+        tables: The institution's value sets and drug tables.
+        report: Receives the screening's result, with the patients whose eligibility is unknown.
+        include_unknown: Whether to invite those patients too.
 
     Returns:
         The number of patients invited, which is not disclosed to others.
@@ -755,7 +784,9 @@ async def invite(session: Session, document: bytes, patients: Sequence[bytes], b
     await _dry_run(session, "invite", body)
     # Read every chart each time, because omitting a patient from the access requests would reveal their invitation.
     before = recruiting.already_invited(book)
-    people = [one for one in await recruiting.eligible_patients(session, call, patients) if one not in before]
+    report(screening := await recruiting.screen(session, call, patients, tables))
+    candidates = [*screening.eligible, *(screening.unknown if include_unknown else ())]
+    people = [one for one in candidates if one not in before]
     for start in range(0, len(people) or 1, recruiting.PLACES_MAX):
         part = people[start : start + recruiting.PLACES_MAX]
         await book.ask(Asked(new_id(), document, await recruiting.build_invitation(session, part), part))

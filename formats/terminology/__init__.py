@@ -6,6 +6,7 @@ Contracts must not use this package, because its aliases and tables differ betwe
 from consilium.formats.fhir.code_systems import ATC, CVX, HCPCS, ICD_10, LOINC, NDC, RXNORM, SNOMED
 from consilium.formats.terminology.analytes import analyte_of
 from consilium.formats.terminology.codes import GTIN, PZN, UCUM, Code, Concept, match, system_name
+from consilium.formats.terminology.facts import MEDICATIONS, facts_of, latest, value_concept
 from consilium.formats.terminology.quantities import Quantity
 from consilium.formats.terminology.resources import (
     Measurement,
@@ -15,6 +16,7 @@ from consilium.formats.terminology.resources import (
     medication_of,
 )
 from consilium.formats.terminology.tables import Drug, DrugTable, Tables, ValueSet
+from consilium.formats.terminology.terms import Fact, Matcher, may_be_related
 from consilium.formats.terminology.truth import Truth
 from consilium.formats.terminology.units import convert, ucum
 
@@ -25,6 +27,7 @@ __all__ = [
     "HCPCS",
     "ICD_10",
     "LOINC",
+    "MEDICATIONS",
     "NDC",
     "PZN",
     "RXNORM",
@@ -34,6 +37,8 @@ __all__ = [
     "Concept",
     "Drug",
     "DrugTable",
+    "Fact",
+    "Matcher",
     "Measurement",
     "Medication",
     "Quantity",
@@ -43,9 +48,13 @@ __all__ = [
     "ValueSet",
     "analyte_of",
     "convert",
+    "facts_of",
+    "latest",
     "match",
+    "may_be_related",
     "measurements",
     "medication_of",
     "system_name",
     "ucum",
+    "value_concept",
 ]

@@ -26,7 +26,7 @@ _ALIASES: Final = {
         UCUM: ("unitsofmeasure.org", "2.16.840.1.113883.6.8"),
         CDT: ("ada.org/cdt", "2.16.840.1.113883.6.13"),
         # The identifiers of the NHS dictionary of medicines and devices are SNOMED CT identifiers.
-        SNOMED: ("sct", "dmd.nhs.uk", "dm+d", "dmd"),
+        SNOMED: ("sct", "sctid", "dmd.nhs.uk", "dm+d", "dmd"),
         LOINC: ("ln",),
         RXNORM: ("rxn", "rxcui"),
         HCPCS: ("c4", "hcpt"),
@@ -37,6 +37,7 @@ _ALIASES: Final = {
     for alias in aliases
 }
 _HIERARCHICAL: Final = code_systems.STRUCTURED
+_ICD_CATEGORY_CHARS: Final = 3
 _GTIN_DIGITS: Final = 14
 _GTIN_OF_NDC: Final = "03"
 """A GTIN that contains an NDC has these digits after its packaging indicator."""
@@ -73,6 +74,12 @@ class Code(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.system}|{self.code}" if self.system else self.code
+
+    def printed(self) -> str:
+        """Return the code as its system prints it, with the dot of an ICD code."""
+        at = _ICD_CATEGORY_CHARS + (self.system == ICD_9 and self.code.startswith("E"))
+        has_dot = self.system in (ICD_9, ICD_10) and len(self.code) > at
+        return f"{self.code[:at]}.{self.code[at:]}" if has_dot else self.code
 
     def forms(self) -> tuple[Code, ...]:
         """Return this code and the other codes that it may stand for.

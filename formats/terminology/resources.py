@@ -17,7 +17,7 @@ class References:
     """Resolves references among resources. Pass resources or Bundles; only a Bundle has full URLs."""
 
     def __init__(self, resources: Iterable[Resource] = ()) -> None:
-        self._targets: dict[str, Resource] = {}
+        self._targets: dict[str, Resource | None] = {}
         for resource in resources:
             self._add(resource, "")
             if resource.get("resourceType") == "Bundle":
@@ -26,7 +26,7 @@ class References:
                         self._add(one, values.text(entry.get("fullUrl")))
 
     def resolve(self, reference: Any, within: Resource) -> Resource | None:
-        """Return the target of a Reference in the resource `within`, or None if the target is not available."""
+        """Return the target of a Reference in the resource `within`, or None if it is missing or ambiguous."""
         target = values.text(reference.get("reference")) if isinstance(reference, dict) else ""
         if target.startswith("#"):
             contained = values.parts(within.get("contained"))
@@ -36,12 +36,17 @@ class References:
         return self._targets.get(target) or self._targets.get(relative)
 
     def _add(self, resource: Resource, full_url: str) -> None:
+        names = [full_url] if full_url else []
         if identifier := values.text(resource.get("id")):
-            self._targets[f"{resource.get('resourceType')}/{identifier}"] = resource
             # An importer may keep a `urn:uuid:` reference and drop the entry's full URL.
-            self._targets.setdefault(f"urn:uuid:{identifier}", resource)
-        if full_url:
-            self._targets[full_url] = resource
+            names += [f"{resource.get('resourceType')}/{identifier}", f"urn:uuid:{identifier}"]
+        for name in names:
+            # Two source systems may use one id for different medications.
+            known = self._targets.setdefault(name, resource)
+            if known is not None and any(
+                known.get(key) != resource.get(key) for key in ("code", "ingredient")
+            ):
+                self._targets[name] = None
 
 
 class Medication(NamedTuple):

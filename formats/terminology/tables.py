@@ -112,6 +112,15 @@ class Tables:
         ingredients = (Code.parse(one) for one in drug.ingredients if "|" in one)
         return (*codes, *(Code.of("atc", one) for one in drug.atc), *ingredients)
 
+    def is_ingredient(self, codes: Iterable[Code]) -> bool:
+        """Return whether a drug table lists one of these codes as an ingredient."""
+        return not self._ingredients.isdisjoint(codes)
+
+    @cached_property
+    def _ingredients(self) -> set[Code]:
+        listed = {one for drugs in self._drugs.values() for drug in drugs for one in drug.ingredients}
+        return {Code.parse(one) for one in listed if "|" in one}
+
     @cached_property
     def _drugs(self) -> dict[Code, list[Drug]]:
         index: dict[Code, list[Drug]] = {}

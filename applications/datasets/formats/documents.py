@@ -28,7 +28,7 @@ from consilium.applications.datasets.model.delivery import PATIENT, PERSON
 from consilium.applications.datasets.model.ontology import Ontology
 from consilium.applications.datasets.model.visa_requirements import VisaRequirement, demand
 from consilium.contracts.api import Refusal
-from consilium.formats import text_files
+from consilium.formats import recognition, strict, text_files
 from consilium.ledger.api import Refused, codec
 
 FILE_BYTES_MAX: Final = 1024 * 1024
@@ -53,7 +53,10 @@ ACCEPTED: Final = (
     "give a purpose: disease (with its code), health, ancestry, methods, other (any other research) or care"
 )
 
-LABELS: Final = ("id", "label", "title", "about", "note")
+NOTES: Final = ("id", "label", "note")
+"""The keys in which an author may keep remarks. They have no effect."""
+LABELS: Final = (*NOTES, "title", "about")
+VISA_MEMBERS: Final = ("type", "value", "source", "by", "seconds")
 OFFER_MEMBERS: Final = (
     *("codes", "DS", "GS", "countries", "RS", "TS", *NAMED, "fields", "price", "currency"),
     *("patients_share_percent", "smallest", "patients", "deliver_within_days", "visas", *LABELS),
@@ -139,7 +142,8 @@ class DataRequest:
 
 def read_offer(raw: bytes, ontology: Ontology | None = None) -> OfferDescription:
     """Parse an offer file. Raises `datasets.bad_offer` if it is invalid."""
-    return offer_of(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), ontology)
+    with strict.reading(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), "offer", NOTES) as said:
+        return offer_of(said, ontology)
 
 
 def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> OfferDescription:
@@ -149,6 +153,10 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Offer
     listed = [duo_codes.code(one) for one in part.texts("codes")]
     # put the permission first and keep the order of the rest
     listed.sort(key=lambda one: one not in duo.PERMISSIONS)
+    if part.texts("GS") and part.texts("countries"):
+        raise BAD_OFFER("GS and countries are two names for one list: use one of them")
+    for key in (key for visa in part.objects("visas") for key in visa if key not in VISA_MEMBERS):
+        raise BAD_OFFER(f"visas: {key[:64]!r} is not one of {', '.join(VISA_MEMBERS)}")
     fits: dict[str, Any] = {
         "codes": listed,
         "diseases": part.checked("DS", known.code),
@@ -168,6 +176,8 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Offer
         raise BAD_OFFER(
             f"the offer lists approved names but does not enforce them: add {idle[0]} to its codes"
         )
+    if not (days := part.number("deliver_within_days", DAYS_USUAL, 366)):
+        strict.note("deliver_within_days is 0, and was read as 1.")
     return OfferDescription(
         terms=terms,
         title=part.text("title"),
@@ -178,14 +188,15 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Offer
         share=part.number("patients_share_percent", 0, 100),
         people_min=part.number("smallest", PEOPLE_MIN_USUAL, codec.UINT_MAX) or 1,
         by_objection=part.choice("patients", {"consent": False, "objection": True}, default=False),
-        days=part.number("deliver_within_days", DAYS_USUAL, 366) or 1,
+        days=days or 1,
         demands=tuple(demand(one) for one in part.objects("visas")),
     )
 
 
 def read_request(raw: bytes, ontology: Ontology | None = None) -> DataRequest:
     """Parse a request file. Raises `datasets.bad_request` if it is invalid."""
-    return request_of(_object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), ontology)
+    with strict.reading(_object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), "request", LABELS) as said:
+        return request_of(said, ontology)
 
 
 def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> DataRequest:
@@ -294,6 +305,7 @@ class _JsonFields:
 
 
 def _object(raw: bytes, what: str, members: Sequence[str], refusal: Refusal) -> dict[str, Any]:
+    recognition.refuse_other_formats(raw, expected=f"{what} as JSON")
     try:
         found = text_files.read_json(raw, what)
     except ValueError as error:

@@ -7,35 +7,38 @@ cancer is both a cancer and a lung disorder.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
 from consilium.applications.datasets.contract import WIDER_MAX, Placed
 from consilium.applications.datasets.errors import BAD_ONTOLOGY, BAD_REQUEST
-from consilium.formats import csv_reader, text_files
+from consilium.formats import csv_reader, terminology, text_files
 
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 COLUMNS: Final = {"id": ("id", "code"), "parent": ("parent", "parents", "is_a"), "label": ("label", "name")}
 
 _CODE: Final = re.compile(r"(?:.*[/#])?([A-Za-z]{2,12})[:_]([0-9A-Za-z]{1,16})")
 _TERM: Final = re.compile(r"^\[(\w+)\]\s*$", re.MULTILINE)
+_EQUIVALENT: Final = re.compile(r'^xref: *((?:ICD|SCTID)[^\s:]*:\S+) .*"MONDO:equivalentTo"', re.MULTILINE)
 _TAG: Final = re.compile(r"^(id|name|is_a|is_obsolete): *(.*?)(?: *[!{].*)?$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
 class Ontology:
-    """A disease hierarchy: the direct parents of each code, and the code for each label."""
+    """A disease hierarchy: the direct parents of each code, and the code for each label and equivalent code."""
 
     wider: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
+    equivalents: Mapping[terminology.Code, str] = field(default_factory=dict)
 
     def code(self, text: str) -> str:
-        """Return the code for a disease code in any notation or for a label.
+        """Return the code for a disease code in any notation, for an equivalent clinical code, or for a label.
 
         Raises `datasets.bad_request` if unknown.
         """
-        found = code_of(text) or self.labels.get(_folded(text))
+        plain = None if "|" in text else code_of(text)
+        found = self.equivalents.get(_clinical_code(text)) or plain or self.labels.get(_folded(text))
         if found is None:
             raise BAD_REQUEST(f"the disease {text[:64]!r}: give its code, such as MONDO:0005105 for melanoma")
         return found
@@ -94,7 +97,22 @@ def read(raw: bytes) -> Ontology:
             labels.setdefault(_folded(label), code)
     if not wider:
         raise BAD_ONTOLOGY("it is empty")
-    return Ontology({one: tuple(known) for one, known in wider.items()}, labels)
+    return Ontology({one: tuple(known) for one, known in wider.items()}, labels, _equivalents(text, wider))
+
+
+def _equivalents(text: str, known: Container[str]) -> dict[terminology.Code, str]:
+    """Map each ICD or SNOMED CT code to the only term that an OBO file declares equivalent to it."""
+    terms: dict[terminology.Code, set[str]] = {}
+    for body in _TERM.split(text)[2::2]:
+        code = code_of(next((value for name, value in _TAG.findall(body) if name == "id"), ""))
+        for reference in _EQUIVALENT.findall(body) if code is not None and code in known else ():
+            terms.setdefault(_clinical_code(reference), set()).add(str(code))
+    return {clinical: found.pop() for clinical, found in terms.items() if len(found) == 1}
+
+
+def _clinical_code(text: str) -> terminology.Code:
+    """Normalise `SYSTEM|CODE`, or a cross-reference such as `ICD10CM:C43` or `SCTID:372244006`."""
+    return terminology.Code.parse(text if "|" in text else text.replace(":", "|", 1))
 
 
 def _obo(text: str) -> Iterable[tuple[str, list[str], str]]:

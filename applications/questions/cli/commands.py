@@ -27,6 +27,7 @@ from consilium.appkit import (
     options,
     patients_in,
     signed,
+    terminology_of,
     unsigned,
     when,
 )
@@ -35,13 +36,13 @@ from consilium.applications.questions.cli import output
 from consilium.applications.questions.errors import BAD_DATA, SHELF
 from consilium.applications.questions.model import design, privacy_budget, rows
 from consilium.applications.questions.model.design import Design
+from consilium.applications.questions.model.matching import UNKNOWN
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import charts, queries
 from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import SECRET_MODE, Session, read_given, write_new
+from consilium.formats import terminology
 from consilium.ledger.api import DIGEST_BYTES
-
-"""The answer store's name within a node's folder."""
 
 app = group()
 
@@ -85,16 +86,19 @@ class _People:
     data: Path | None
     patients: Path | None
 
-    async def rows(self, session: Session, has: Design) -> Sequence[Row]:
+    async def rows(self, session: Session, node: Node, has: Design) -> Sequence[Row]:
         """Load the rows. Raises `questions.bad_data`, or any error of `charts.read`."""
         if (self.data is None) == (self.patients is None):
             raise BAD_DATA("name either a table (--data) or patients, whose charts are read (--charts)")
+        loaded = await terminology_of(node, session)
+        terms = [term.removeprefix(UNKNOWN) for cell in has.cells for one in cell for term in one.words]
+        terminology.Matcher(loaded).report_gaps(terms)
         if self.data is not None:
-            return rows.read(read_given(self.data, rows.DATA_BYTES_MAX), has, identity_id)
+            return rows.read(read_given(self.data, rows.DATA_BYTES_MAX), has, identity_id, loaded)
         patients = patients_in(self.patients or Path())
         if not patients:
             raise BAD_DATA(f"{self.patients} contains no patient ids")
-        return await charts.read(session, patients, has)
+        return await charts.read(session, patients, has, loaded)
 
 
 def _people(
@@ -196,13 +200,13 @@ async def publish(
 
 @app.command("check", epilog=example("consilium questions check 5b0c… --data asthma.csv --node demo/node-0"))
 @signed(by=institution)
-async def check(session: Session, document: DocumentArgument, people: People) -> Answer:
+async def check(session: Session, chosen: Node, document: DocumentArgument, people: People) -> Answer:
     """Count locally and show which answers could identify a patient, with safer alternatives.
 
     Each patient's research consent is checked on the ledger. No other data leaves the institution.
     """
     has = await client.read_document(session, document)
-    return output.counting(await client.check(session, has, await people.rows(session, has)))
+    return output.counting(await client.check(session, has, await people.rows(session, chosen, has)))
 
 
 @app.command(
@@ -255,7 +259,7 @@ async def open_(
         name,
         document,
         until,
-        await people.rows(session, has),
+        await people.rows(session, chosen, has),
         _shelf(session, chosen, shelf),
         budget=budget,
         askers=[identity_id(one) for one in asker or ()],
@@ -338,9 +342,13 @@ async def commit(
     """Compute this institution's answer and commit to it, excluding patients who have withdrawn consent."""
     has = await client.asked_of(session, inquiry, table)
     found = await client.commit(
-        session, inquiry, await people.rows(session, has), _shelf(session, chosen, shelf), table
+        session, inquiry, await people.rows(session, chosen, has), _shelf(session, chosen, shelf), table
     )
-    value = {"inquiry": inquiry.hex(), "persons": found.persons if found else None}
+    value = {
+        "inquiry": inquiry.hex(),
+        "persons": found.persons if found else None,
+        "unknown": list(found.unknown) if found else None,
+    }
     return Answer(value, output.committed(found))
 
 
@@ -367,6 +375,7 @@ async def reveal(
 @signed(by=institution)
 async def extract(
     session: Session,
+    chosen: Node,
     file: Annotated[
         Path,
         argument(
@@ -380,8 +389,8 @@ async def extract(
 
     Run this before every use, because one patient's withdrawal can break the guarantee for others.
     """
-    promised = design.read(read_given(file, design.FILE_BYTES_MAX))
-    found = await client.extract(session, promised, await people.rows(session, promised))
+    promised = design.read_file(read_given(file, design.FILE_BYTES_MAX))
+    found = await client.extract(session, promised, await people.rows(session, chosen, promised))
     write_new(out, rows.written(promised, found), SECRET_MODE)
     return Answer(
         {"persons": len(found), "out": str(out)},

@@ -97,6 +97,7 @@ def inquiry(found: InquiryReport) -> Answer:
     if any(one.standing == "answered" for one in found.sites):
         answers = [row for number, one in enumerate(found.told, 1) for row in _rows(number, one)]
         shown.insert(0, table("Answers", ("question", "", "answer", "institutions"), answers))
+        shown.insert(1, "A count omits the patients whose data does not answer its question.")
     return Answer(value, Group(*shown))
 
 
@@ -109,19 +110,19 @@ def counting(found: Counting) -> Answer:
         "persons": found.persons,
         "left_out": found.left_out,
         "counts": [
-            {"question": number, "group": label, "count": one.count, "why": one.told}
-            for number, label, one in zip(numbers, labels, cells, strict=True)
+            {"question": number, "group": label, "count": one.count, "unknown": unknown, "why": one.told}
+            for number, label, one, unknown in zip(numbers, labels, cells, found.unknown, strict=True)
         ],
     }
     rows = [
-        (number, label, "withheld" if one.count is None else one.count, one.told)
-        for number, label, one in zip(numbers, labels, cells, strict=True)
+        (number, label, "withheld" if one.count is None else one.count, unknown, one.told)
+        for number, label, one, unknown in zip(numbers, labels, cells, found.unknown, strict=True)
     ]
     said = (
         f"{found.persons} patients are counted. {found.left_out} are excluded because they have not "
         "consented to research."
     )
-    return Answer(value, Group(said, table("", ("question", "who", "count", "why"), rows)))
+    return Answer(value, Group(said, table("", ("question", "who", "count", "unknown", "why"), rows)))
 
 
 def committed(found: Counting | None) -> str:
@@ -135,7 +136,14 @@ def committed(found: Counting | None) -> str:
     )
     if found.over_budget:
         persons += f", and {found.over_budget} have spent their personal privacy budget"
-    return "\n".join([persons, *(["withheld:", *withheld] if withheld else [])])
+    unknown = [
+        f"  {label}: {count}"
+        for label, count in zip(results.labels(found.design), found.unknown, strict=True)
+        if count
+    ]
+    heading = "patients who are not counted because their data does not answer the question:"
+    lines = [*(["withheld:", *withheld] if withheld else []), *([heading, *unknown] if unknown else [])]
+    return "\n".join([persons, *lines])
 
 
 def _value(one: QuestionResult) -> dict[str, Any]:

@@ -21,7 +21,7 @@ from typing import Any, Final, Literal
 
 from consilium.applications.questions.errors import BAD_QUESTIONS, OTHER_LIST
 from consilium.contracts.api import SMALLEST
-from consilium.formats import text_files
+from consilium.formats import recognition, strict, terminology, text_files
 
 FILE_BYTES_MAX: Final = 64 * 1024
 SMALLEST_MIN: Final = 2
@@ -45,7 +45,10 @@ VERBS: Final[tuple[Verb, ...]] = ("count", "histogram", "mean")
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A table column holding a text value, a number or several text values. `source` locates it in a chart."""
+    """A table column holding a text value, a number or several text values.
+
+    `source` locates it in a chart, and `unit` is the UCUM unit to which a chart's numbers are converted.
+    """
 
     name: str
     kind: Kind
@@ -54,6 +57,7 @@ class Column:
     high: int = 0
     digits: int = 0
     source: str = ""
+    unit: str = ""
 
     def number(self, text: object) -> int:
         """Parse a decimal number into the column's scaled integer. Raises ValueError if it is invalid or ambiguous."""
@@ -174,17 +178,26 @@ def word(value: object) -> str:
 
 
 def read(raw: bytes, about: Design | None = None) -> Design:
-    """Parse a design file, or questions `about` an existing design.
+    """Parse a published design, or questions `about` an existing design.
 
     Raises `questions.bad_questions` if it is invalid.
     """
+    return design_of(_parsed(raw), about)
+
+
+def read_file(raw: bytes, about: Design | None = None) -> Design:
+    """Parse a user's file as `read` does, and report the fields that have no effect."""
+    recognition.refuse_other_formats(raw, expected="a study as JSON")
+    with strict.reading(_parsed(raw), "study") as tracked:
+        return design_of(tracked, about)
+
+
+def _parsed(raw: bytes) -> Mapping[str, Any]:
     try:
         said = text_files.read_json(raw, "the file", Decimal)
     except (ValueError, ArithmeticError) as error:
         raise BAD_QUESTIONS(str(error)) from None
-    if isinstance(said, list):
-        said = {"questions": said}
-    return design_of(_object(said, "the file"), about)
+    return _object({"questions": said} if isinstance(said, list) else said, "the file")
 
 
 def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
@@ -231,7 +244,7 @@ def _columns(said: Any) -> tuple[Column, ...]:
 def _column(name: str, said: Any) -> Column:
     where = f"column {name[:CHARS_MAX]!r}"
     about = _object(said, where)
-    _only(about, ("values", "from", "to", "digits", "several", "source"), where)
+    _only(about, ("values", "from", "to", "digits", "several", "source", "unit"), where)
     source = _text(about.get("source", ""))
     if "from" in about or "to" in about:
         if not {"from", "to"} <= about.keys():
@@ -241,11 +254,17 @@ def _column(name: str, said: Any) -> Column:
         low, high = (_number(bare, about[end], where) for end in ("from", "to"))
         if low >= high:
             raise BAD_QUESTIONS(f"{where}: `from` is not below `to`")
-        return Column(name, "number", (), low, high, digits, source)
+        return Column(name, "number", (), low, high, digits, source, _unit(about.get("unit", ""), where))
     several = about.get("several", False)
     if not isinstance(several, bool):
         raise BAD_QUESTIONS(f"{where}: `several` is true or false, without quotation marks")
     return Column(name, "words" if several else "word", _words(about.get("values", []), where), source=source)
+
+
+def _unit(said: Any, where: str) -> str:
+    if not isinstance(said, str):
+        raise BAD_QUESTIONS(f"{where}: `unit` is a UCUM code, such as kg or mm[Hg]")
+    return terminology.ucum(_text(said))
 
 
 def _anonymity_requirement(said: Any, design: Design) -> tuple[int, tuple[int, ...]]:
@@ -281,7 +300,8 @@ def _question(said: Any, number: int, design: Design) -> Question:
         return Question(verb, group, place)
     if any(one.column == place for one in group):
         raise BAD_QUESTIONS(f"{where}: `where` and the histogram are about the same column")
-    return Question(verb, group, place, _bars(place, column, about.get("step"), where))
+    step = about.get("step") if column.kind == "number" else None
+    return Question(verb, group, place, _bars(place, column, step, where))
 
 
 def _bars(place: int, column: Column, step: Any, where: str) -> tuple[Filter, ...]:

@@ -21,6 +21,7 @@ from itertools import combinations
 from typing import Final
 
 from consilium.applications.questions.model.design import Column, Filter, Group
+from consilium.applications.questions.model.matching import has_related_terms, terms_of
 
 ATOMS_MAX: Final = 2_048
 """Above this number, empty atoms are ignored. That can only cause more counts to be withheld."""
@@ -115,7 +116,13 @@ class Audit:
 def atoms_of(
     cells: Sequence[Group], columns: Sequence[Column], occupied: Mapping[int, int]
 ) -> dict[int, int]:
-    """Return the occupied atoms, plus the possible empty ones if there are not too many."""
+    """Return the occupied atoms, plus the possible empty ones if there are not too many.
+
+    If one term may imply another, as J45.9 implies J45, the requester knows that some atoms are empty. All empty atoms
+    are then left out.
+    """
+    if any(has_related_terms(column, terms_of(cells, place)) for place, column in enumerate(columns)):
+        return dict(occupied)
     for together in range(TOGETHER_MAX, 0, -1):
         possible = _possible(cells, columns, together)
         if possible is not None:

@@ -10,27 +10,36 @@ the institution, and patient ids are used only to check consent.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from random import SystemRandom
 from typing import Any, Final
 
 from consilium.applications.questions.errors import BAD_DATA
+from consilium.applications.questions.model import matching
 from consilium.applications.questions.model.design import PATIENT, Column, Design, word
-from consilium.formats import csv_reader, csv_writer
+from consilium.formats import csv_reader, csv_writer, strict, terminology
 
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
 BETWEEN: Final = "|"
 TOLD_CHARS: Final = 200
+
+_WITHOUT_TABLES: Final = terminology.Matcher()
 
 Value = str | int | list[str] | None
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One patient's values, in column order."""
+    """One patient's values, in column order.
+
+    For a multi-valued column from a chart, `facts` has the codes with their systems and certainty, by column index.
+    `matcher` matches them against a question's terms.
+    """
 
     patient: bytes
     values: tuple[Value, ...]
+    facts: Mapping[int, Sequence[terminology.Fact]] = field(default_factory=dict, compare=False, repr=False)
+    matcher: terminology.Matcher = field(default=_WITHOUT_TABLES, compare=False, repr=False)
 
 
 def row(design: Design, patient: bytes, said: Mapping[str, Any]) -> Row:
@@ -39,7 +48,9 @@ def row(design: Design, patient: bytes, said: Mapping[str, Any]) -> Row:
     return Row(patient, tuple(_value(column, known.get(column.name)) for column in design.columns))
 
 
-def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Row]:
+def read(
+    raw: bytes, design: Design, patient: Callable[[str], bytes], tables: terminology.Tables | None = None
+) -> list[Row]:
     """Parse a CSV file separated by commas, semicolons or tabs.
 
     Raises:
@@ -50,7 +61,10 @@ def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Ro
         (one for one in (PATIENT, *(one.name for one in design.columns)) if one not in names), None
     ):
         raise BAD_DATA(f"the column {missing} is missing; it has {', '.join(names)[:TOLD_CHARS]}")
-    found, seen = [], dict[bytes, int]()
+    for name in names:
+        if name != PATIENT and all(name != column.name for column in design.columns):
+            strict.skipped(f"column {name}")
+    found, seen, matcher = [], dict[bytes, int](), terminology.Matcher(tables)
     for number, cells in lines:
         said = dict(zip(names, cells, strict=True))
         if not said[PATIENT]:
@@ -62,7 +76,7 @@ def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Ro
             )
         seen[whose] = number
         try:
-            found.append(_listed(design, row(design, whose, said)))
+            found.append(replace(_listed(design, row(design, whose, said)), matcher=matcher))
         except ValueError as error:
             raise BAD_DATA(f"line {number}: {error}") from None
     return found
@@ -80,8 +94,21 @@ def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
 
 
 def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
-    """Transpose rows into columns, dropping the patient ids."""
-    return [[one.values[place] for one in rows] for place in range(len(design.columns))]
+    """Transpose rows into columns, dropping the patient ids.
+
+    A multi-valued column also gets each of the design's terms that the patient matches, such as J45 for J45.909.
+    """
+    found: list[list[Value]] = []
+    for place, column in enumerate(design.columns):
+        terms = matching.terms_of(design.cells, place) if column.kind == "words" else []
+        found.append([_with_terms(one, place, terms) if terms else one.values[place] for one in rows])
+    return found
+
+
+def _with_terms(one: Row, place: int, terms: Sequence[str]) -> Value:
+    texts = one.values[place]
+    others = [text for text in texts if text not in terms] if isinstance(texts, list) else []
+    return others + [term for term in terms if matching.has_term(one, place, term) is terminology.Truth.YES]
 
 
 def written(design: Design, rows: Sequence[Row]) -> bytes:

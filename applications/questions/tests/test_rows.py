@@ -95,7 +95,9 @@ def measured(value: float, day: str) -> dict[str, Any]:
 
 def test_a_chart_says_what_columns_ask_for() -> None:
     refuted = {"verificationStatus": {"coding": [{"code": "refuted"}]}}
-    found = charts.values(
+    reader = charts.ChartReader(HAS, date(2026, 3, 1))
+    found = reader.row(
+        ADA,
         [
             {"resourceType": "Patient", "gender": "female", "birthDate": "1984-03-02"},
             {"resourceType": "Condition", "code": concept("J45", "Asthma")},
@@ -103,13 +105,6 @@ def test_a_chart_says_what_columns_ask_for() -> None:
             measured(7.1, "2026-02-01"),
             measured(6.5, "2026-03-01"),
         ],
-        HAS,
-        date(2026, 3, 1),
     )
-    assert found == {"sex": "female", "age": 41, "diagnoses": ["J45", "Asthma"], "hba1c": 6.5}
-    assert charts.values([], HAS, date(2026, 3, 1)) == {
-        "sex": None,
-        "age": None,
-        "diagnoses": [],
-        "hba1c": None,
-    }
+    assert found.values == ("female", 41, ["j45", "asthma"], 65)
+    assert reader.row(BEN, []).values == (None, None, [], None)

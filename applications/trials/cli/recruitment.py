@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from consilium.appkit import (
     Answer,
@@ -20,6 +21,7 @@ from consilium.appkit import (
     person,
     signed,
     table,
+    terminology_of,
     unsigned,
     when,
 )
@@ -29,7 +31,7 @@ from consilium.applications.trials.cli.parsers import BookOption, TrialArgument
 from consilium.applications.trials.model import eligibility
 from consilium.applications.trials.model.private_data import REACH_CHARS_MAX
 from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.operations.recruiting import PatientInvitation
+from consilium.applications.trials.operations.recruiting import PatientInvitation, Screening
 from consilium.client import Session, read_given
 from consilium.contracts.api import SMALLEST
 from consilium.ledger.api import DIGEST_BYTES, Refused
@@ -53,7 +55,7 @@ Charts = Annotated[
 async def call(session: Session, trial: TrialArgument, file: parsers.Text) -> Answer:
     """Publish a trial's eligibility criteria, as the sponsor or a site.
 
-    Criteria cover diagnoses, medication, age, sex and exclusions. The README has an example.
+    Criteria cover diagnoses, medication, measurements, age, sex and exclusions. The README has an example.
     """
     digest = await recruiting.publish(session, trial, read_given(file, eligibility.FILE_BYTES_MAX))
     return Answer({"call": digest.hex()}, f"published: {digest.hex()}")
@@ -61,13 +63,20 @@ async def call(session: Session, trial: TrialArgument, file: parsers.Text) -> An
 
 @app.command("count", epilog=example("consilium trials count 5b0c… --charts patients --node demo/node-1"))
 @signed(by=institution)
-async def count(session: Session, call: CallArgument, charts: Charts) -> Answer:
+async def count(session: Session, chosen: Node, call: CallArgument, charts: Charts) -> Answer:
     """Publish a lower bound on how many of your patients are eligible.
 
-    Only patients who consent to research are counted. You can answer once, and a small count is never published.
+    Only patients who consent to research and are known to be eligible are counted. You can answer once, and a small
+    count is never published.
     """
-    least, done = await client.count(session, call, patients_in(charts))
-    return Answer({"least": least, **committed(done)}, f"published: {_many(least)} eligible")
+    screened: list[Screening] = []
+    tables = await terminology_of(chosen, session)
+    least, done = await client.count(
+        session, call, patients_in(charts), tables=tables, report=screened.append
+    )
+    value, lines = _unknown(screened[0], "not counted")
+    text = "\n".join([f"published: {_many(least)} eligible", *lines])
+    return Answer({"least": least, **value, **committed(done)}, text)
 
 
 @app.command("counts", epilog=example("consilium trials counts 5b0c… --node demo/node-0"))
@@ -83,16 +92,37 @@ async def counts(session: Session, call: CallArgument) -> Answer:
 @app.command("invite", epilog=example("consilium trials invite 5b0c… --charts patients --node demo/node-1"))
 @signed(by=institution)
 async def invite(
-    session: Session, chosen: Node, call: CallArgument, charts: Charts, book_file: BookOption = None
+    session: Session,
+    chosen: Node,
+    call: CallArgument,
+    charts: Charts,
+    book_file: BookOption = None,
+    include_unknown: Annotated[
+        bool,
+        option("--include-unknown", "Also invite the patients whose charts do not answer every criterion."),
+    ] = False,
 ) -> Answer:
     """Invite your eligible patients who consent to research, each once per trial.
 
     No other institution learns who they are or how many there are.
     """
     trial = (await recruiting.call_of(session, call)).trial
+    screened: list[Screening] = []
+    tables = await terminology_of(chosen, session)
     async with parsers.book_of(session, chosen, trial, book_file) as book:
-        asked = await client.invite(session, call, patients_in(charts), book)
-    return Answer({"asked": asked}, f"patients invited: {asked}")
+        asked = await client.invite(
+            session,
+            call,
+            patients_in(charts),
+            book,
+            tables=tables,
+            include_unknown=include_unknown,
+            report=screened.append,
+        )
+    value, lines = _unknown(
+        screened[0], "included" if include_unknown else "not invited without --include-unknown"
+    )
+    return Answer({"asked": asked, **value}, "\n".join([f"patients invited: {asked}", *lines]))
 
 
 @app.command(
@@ -177,6 +207,14 @@ async def volunteers(session: Session, trial: TrialArgument) -> Answer:
     value = [{"id": one.id.hex(), "asked_by": one.asked_by.hex(), "reach": one.reach} for one in found]
     rows = [(one.reach or "the contact details have not arrived yet", one.asked_by.hex()) for one in found]
     return Answer(value, table(f"{len(rows)} would take part", ("contact details", "invited by"), rows))
+
+
+def _unknown(screening: Screening, outcome: str) -> tuple[dict[str, Any], list[str]]:
+    """Count the patients of unknown eligibility, in total and by criterion, as JSON and as lines of text."""
+    counts = Counter(name for names in screening.unknown.values() for name in names)
+    value = {"unknown": len(screening.unknown), "unknown_by_criterion": dict(sorted(counts.items()))}
+    lines = [f"  {name} cannot be evaluated for {count}" for name, count in sorted(counts.items())]
+    return value, [f"eligibility unknown: {len(screening.unknown)} ({outcome})", *lines] if lines else []
 
 
 def _many(least: int) -> str:

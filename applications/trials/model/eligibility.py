@@ -1,25 +1,22 @@
-"""Parse a trial's eligibility criteria and test a chart against them. Criteria are data, never executable code.
+"""Parse a trial's eligibility criteria. Criteria are data, never executable code.
 
     {"title": "Two medicines for asthma", "about": "12 weeks, 4 visits",
      "who": {"diagnoses": ["J45"], "age": {"from": 18, "below": 65}, "sex": "female"},
      "not": {"diagnoses": ["C34"], "medicines": ["R03DC03"]}}
 
-Every criterion in `who` must be met, and none in `not`. A list of codes matches if any code does. A code also
-matches its subcodes (J45 matches J45.9) and a chart's display text. A criterion is not met if the chart lacks the
-information.
+Every criterion in `who` must be met, and none in `not`. A list of terms matches if any term does.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Sequence
-from datetime import date
+from math import isfinite
+from pathlib import Path
 from typing import Annotated, Any, Final
 
 import msgspec
 
 from consilium.applications.trials.errors import BAD_CRITERIA
-from consilium.formats import Resource, age_in_years as years, as_utf8, codes_of as codes, is_denied
+from consilium.formats import recognition, text_files
 
 FILE_BYTES_MAX: Final = 64 * 1024
 CODES_MAX: Final = 256
@@ -28,20 +25,11 @@ ABOUT_CHARS_MAX: Final = 4_000
 AGE_MAX: Final = 150
 SEXES: Final = {"f": "female", "m": "male", "w": "female"}
 """Common abbreviations of FHIR's gender codes."""
-DIAGNOSES: Final = ("Condition",)
-MEDICINES: Final = (
-    "MedicationAdministration",
-    "MedicationDispense",
-    "MedicationRequest",
-    "MedicationStatement",
-)
-NEVER_TAKEN: Final = frozenset({"cancelled", "not-taken"})
+MEASUREMENTS_MAX: Final = 32
 
 _Years = Annotated[int, msgspec.Meta(ge=0, le=AGE_MAX)]
-_Codes = Annotated[
-    tuple[Annotated[str, msgspec.Meta(min_length=1, max_length=TITLE_CHARS_MAX)], ...],
-    msgspec.Meta(max_length=CODES_MAX),
-]
+_Term = Annotated[str, msgspec.Meta(min_length=1, max_length=TITLE_CHARS_MAX)]
+_Codes = Annotated[tuple[_Term, ...], msgspec.Meta(max_length=CODES_MAX)]
 
 
 class Age(
@@ -53,13 +41,31 @@ class Age(
     below: _Years | None = None
 
 
+class Limits(
+    msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, rename={"since": "from"}
+):
+    """A range for the latest value of a measurement, from `since` to less than `below`. A score has an empty unit."""
+
+    code: _Term
+    unit: Annotated[str, msgspec.Meta(max_length=TITLE_CHARS_MAX)]
+    since: float | None = None
+    below: float | None = None
+
+
 class Group(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A set of inclusion or exclusion criteria."""
+    """A set of inclusion or exclusion criteria. `history` matches past diagnoses and medications too."""
 
     diagnoses: _Codes = ()
     medicines: _Codes = ()
     sex: str | None = None
     age: Age | None = None
+    history: _Codes = ()
+    measurements: Annotated[tuple[Limits, ...], msgspec.Meta(max_length=MEASUREMENTS_MAX)] = ()
+
+    @property
+    def terms(self) -> tuple[str, ...]:
+        """Every code, name and value set in these criteria."""
+        return (*self.diagnoses, *self.medicines, *self.history, *(one.code for one in self.measurements))
 
 
 class Criteria(
@@ -76,9 +82,9 @@ class Criteria(
 
 def read(raw: bytes) -> Criteria:
     """Parse a criteria file. Raises `trials.bad_criteria` if it is invalid."""
+    recognition.refuse_other_formats(raw, expected="eligibility criteria as JSON")
     try:
-        said = json.loads(as_utf8(raw))
-        found = msgspec.convert(_plain(said), Criteria)
+        found = msgspec.convert(_plain(text_files.read_json(raw, "the criteria")), Criteria)
     except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors too
         raise BAD_CRITERIA(str(error)) from None
     if found.who == Group():
@@ -86,62 +92,39 @@ def read(raw: bytes) -> Criteria:
     for age in (found.who.age, found.without.age):
         if age is not None and age.below is not None and age.below <= age.since:
             raise BAD_CRITERIA(f"the age range from {age.since} and below {age.below} is empty")
+    for limits in (*found.who.measurements, *found.without.measurements):
+        bounds = [one for one in (limits.since, limits.below) if one is not None]
+        if not bounds or not all(map(isfinite, bounds)) or bounds != sorted(set(bounds)):
+            raise BAD_CRITERIA(
+                f"the measurement {limits.code} needs `from`, `below` or both, the lower one first"
+            )
     return found
-
-
-def is_eligible(criteria: Criteria, chart: Sequence[Resource], today: date) -> bool:
-    """Return whether a patient's chart meets the criteria. A deceased patient is never eligible."""
-    people = [one for one in chart if one.get("resourceType") == "Patient"]
-    if any(one.get("deceasedBoolean") is True or one.get("deceasedDateTime") for one in people):
-        return False
-    return all(_holds(criteria.who, chart, people, today)) and not any(
-        _holds(criteria.without, chart, people, today)
-    )
-
-
-def _holds(group: Group, chart: Sequence[Resource], people: Sequence[Resource], today: date) -> list[bool]:
-    """Evaluate each criterion of a group against a chart."""
-    found = []
-    if group.diagnoses:
-        found.append(_has(chart, DIAGNOSES, group.diagnoses))
-    if group.medicines:
-        found.append(_has(chart, MEDICINES, group.medicines))
-    if group.sex is not None:
-        found.append(any(one.get("gender") == group.sex for one in people))
-    if group.age is not None:
-        ages = [years(str(one["birthDate"]), today) for one in people if one.get("birthDate")]
-        below = AGE_MAX if group.age.below is None else group.age.below
-        found.append(any(one is not None and group.age.since <= one < below for one in ages))
-    return found
-
-
-def _has(chart: Sequence[Resource], kinds: Sequence[str], wanted: Sequence[str]) -> bool:
-    """Return whether a chart has one of these codes in a resource that is not negated or cancelled."""
-    asked = [one.strip().casefold() for one in wanted if one.strip()]
-    said = {
-        text.strip().casefold()
-        for one in chart
-        if one.get("resourceType") in kinds and not is_denied(one) and one.get("status") not in NEVER_TAKEN
-        for text in codes(one)
-    }
-    return any(text == code or text.startswith(f"{code}.") for text in said for code in asked)
 
 
 def _plain(said: Any) -> Any:
     """Normalise criteria JSON: the case of keys, a single code without a list, and spellings of sex."""
     if not isinstance(said, dict):
         return said
-    plain = {str(name).strip().casefold(): value for name, value in said.items()}
+    plain = _folded_keys(said)
     for name in ("who", "not"):
         if isinstance(plain.get(name), dict):
-            group = {str(key).strip().casefold(): value for key, value in plain[name].items()}
-            for key in ("diagnoses", "medicines"):
-                if isinstance(group.get(key), str):
-                    group[key] = [group[key]]
+            group = _folded_keys(plain[name])
+            for key in group.keys() & {"diagnoses", "medicines", "history", "measurements"}:
+                listed = group[key] if isinstance(group[key], list) else [group[key]]
+                group[key] = [str(one).strip() if type(one) in (int, str) else one for one in listed]
             if isinstance(group.get("sex"), str):
                 group["sex"] = _sex(group["sex"])
             plain[name] = group
     return plain
+
+
+def _folded_keys(said: dict[str, Any]) -> dict[str, Any]:
+    folded: dict[str, Any] = {}
+    for name, value in said.items():
+        if (key := name.strip().casefold()) in folded:
+            raise ValueError(f"the key {key[:40]!r} appears twice")
+        folded[key] = value
+    return folded
 
 
 def _sex(text: str) -> str:
@@ -150,3 +133,10 @@ def _sex(text: str) -> str:
     if found not in ("female", "male", "other", "unknown"):
         raise ValueError(f"{text[:40]!r} is not a valid sex: use female, male, other or unknown")
     return found
+
+
+def convert(path: Path) -> dict[str, Any] | None:
+    """Return the criteria in a file as they would be published, or None if the file has other content."""
+    if "who" not in text_files.json_keys(path, FILE_BYTES_MAX):
+        return None
+    return {"criteria": msgspec.to_builtins(read(path.read_bytes()))}

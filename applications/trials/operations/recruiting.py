@@ -25,7 +25,7 @@ from consilium.applications.trials.contract import recruitment
 from consilium.applications.trials.contract.recruitment import Fitting, Invitation, Willing
 from consilium.applications.trials.contract.trial import NOT_YOURS, UNKNOWN
 from consilium.applications.trials.errors import NOT_INVITED
-from consilium.applications.trials.model import eligibility
+from consilium.applications.trials.model import eligibility, screening
 from consilium.applications.trials.model.eligibility import Criteria
 from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.model.private_data import ReachText, unseal
@@ -41,7 +41,7 @@ from consilium.client import (
     private_data,
     published_documents as documents,
 )
-from consilium.formats import secret_codes
+from consilium.formats import secret_codes, strict, terminology
 from consilium.ledger.api import Refused, SigningKey, Tag
 
 ASKING: Final = "CLINTRCH"
@@ -87,6 +87,14 @@ class Volunteer:
     reach: str | None
 
 
+@dataclass(frozen=True, slots=True)
+class Screening:
+    """The eligible patients, and for each patient of unknown eligibility the criteria that could not be evaluated."""
+
+    eligible: list[bytes]
+    unknown: dict[bytes, list[str]]
+
+
 # --- sponsors and sites -----------------------------------------------------------------------------------------------
 
 
@@ -96,7 +104,12 @@ async def publish(session: Session, trial: bytes, raw: bytes) -> bytes:
     Raises:
         Refused: `trials.bad_criteria`, `trials.not_yours`, `trials.unknown` or `documents.*`.
     """
-    criteria = msgspec.structs.replace(eligibility.read(raw), trial=trial.hex())
+    criteria = eligibility.read(raw)
+    if criteria.trial not in ("", trial.hex()):
+        strict.note(
+            f"The file names the trial {criteria.trial}. The criteria are published for {trial.hex()}."
+        )
+    criteria = msgspec.structs.replace(criteria, trial=trial.hex())
     known = await queries.look(session, trial)
     if session.identity not in (known.trial.owner, *sites_of(known)):
         raise NOT_YOURS("only the sponsor or a site can publish eligibility criteria")
@@ -151,20 +164,30 @@ async def _reach(session: Session, who: bytes) -> str | None:
 # --- institutions with patients ---------------------------------------------------------------------------------------
 
 
-async def eligible_patients(
-    session: Session, call: PublishedCriteria, patients: Sequence[bytes]
-) -> list[bytes]:
-    """Return the patients who meet the criteria and permit screening by this institution. Chart errors propagate."""
+async def screen(
+    session: Session,
+    call: PublishedCriteria,
+    patients: Sequence[bytes],
+    tables: terminology.Tables | None = None,
+) -> Screening:
+    """Test the charts of the patients who permit screening by this institution. Chart errors propagate."""
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
+    matcher = terminology.Matcher(tables)
+    matcher.report_gaps((*call.criteria.who.terms, *call.criteria.without.terms))
 
-    async def fits(patient: bytes) -> bool:
+    async def result_of(patient: bytes) -> tuple[terminology.Truth, list[str]]:
         chart = await chart_for(session, ASKING, patient)
-        return chart is not None and eligibility.is_eligible(call.criteria, chart, today)
+        if chart is None:
+            return terminology.Truth.NO, []
+        return await asyncio.to_thread(screening.screen, call.criteria, chart, today, matcher)
 
     once = list(dict.fromkeys(patients))
     SystemRandom().shuffle(once)  # the order of access requests must not reveal the list's order
-    found = await in_parts(once, fits)
-    return [one for one, is_fit in zip(once, found, strict=True) if is_fit]
+    results = dict(zip(once, await in_parts(once, result_of), strict=True))
+    return Screening(
+        [one for one, (result, _) in results.items() if result is terminology.Truth.YES],
+        {one: names for one, (result, names) in results.items() if result is terminology.Truth.UNKNOWN},
+    )
 
 
 def already_invited(book: SiteLog) -> set[bytes]:

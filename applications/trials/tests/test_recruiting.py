@@ -12,7 +12,7 @@ import pytest
 from consilium.applications.trials import client
 from consilium.applications.trials.cli.recruitment import app
 from consilium.applications.trials.contract import recruitment
-from consilium.applications.trials.model import eligibility
+from consilium.applications.trials.model import eligibility, screening
 from consilium.applications.trials.operations import recruiting
 from consilium.applications.trials.store import SiteLog
 from consilium.applications.trials.tests.test_client import begun
@@ -23,6 +23,7 @@ from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet import Cost, Wallet
 from consilium.config.simulated_clock import reach
+from consilium.formats.terminology import Matcher, Truth
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
@@ -65,7 +66,8 @@ def chart(*, code: str = "J45.9", born: str = "1984-03-02", medicine: str = "", 
     ],
 )
 def test_who_fits(said: dict[str, Any], is_fit: bool) -> None:
-    assert eligibility.is_eligible(eligibility.read(raw()), chart(**said), TODAY) is is_fit
+    result, _ = screening.screen(eligibility.read(raw()), chart(**said), TODAY, Matcher())
+    assert (result is Truth.YES) is is_fit
 
 
 def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() -> None:

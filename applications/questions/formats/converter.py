@@ -1,0 +1,33 @@
+"""Show what `consilium questions publish` would read from a study file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from consilium.applications.questions.model import design
+from consilium.applications.questions.operations import results
+from consilium.formats import text_files
+
+
+def convert(path: Path) -> dict[str, Any] | None:
+    """Return a study's columns and questions, or None if the file is not a study."""
+    keys = text_files.json_keys(path, design.FILE_BYTES_MAX)
+    if "columns" not in keys or keys.isdisjoint(("questions", "anonymous", "smallest", "title")):
+        return None
+    study = design.read_file(path.read_bytes())
+    return {
+        "title": study.title,
+        "smallest": study.smallest,
+        "anonymous": {"k": study.k, "by": [study.columns[place].name for place in study.alike]},
+        "columns": {column.name: _column(column) for column in study.columns},
+        "questions": [results.describe(study, question) for question in study.questions],
+        "counts": results.labels(study),
+    }
+
+
+def _column(column: design.Column) -> dict[str, Any]:
+    if column.kind != "number":
+        return {"source": column.source, "several": column.kind == "words", "values": list(column.values)}
+    limits = {"from": column.written(column.low), "to": column.written(column.high)}
+    return {"source": column.source, **limits, "digits": column.digits, "unit": column.unit}

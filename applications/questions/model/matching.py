@@ -1,0 +1,76 @@
+"""Evaluate a study's conditions on patients' rows as yes, no or unknown."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import combinations
+from typing import TYPE_CHECKING, Final
+
+from consilium.applications.questions.model.design import Column, Design, Filter, Group
+from consilium.formats import terminology
+
+if TYPE_CHECKING:
+    from consilium.applications.questions.model.rows import Row
+
+UNKNOWN: Final = "unknown:"
+"""The prefix of a term that selects the patients for whom the rest of the term cannot be evaluated."""
+
+Truth = terminology.Truth
+
+
+def terms_of(cells: Sequence[Group], place: int) -> list[str]:
+    """Return the distinct terms that the cells ask for in a column."""
+    return sorted({term for cell in cells for one in cell if one.column == place for term in one.words})
+
+
+def has_term(row: Row, place: int, term: str) -> Truth:
+    """Return whether a patient has a term in a multi-valued column. An empty cell of a table is unknown."""
+    if term.startswith(UNKNOWN):
+        rest = term[len(UNKNOWN) :].strip()
+        return Truth.of(not rest.startswith(UNKNOWN) and has_term(row, place, rest) is Truth.UNKNOWN)
+    if place in row.facts:
+        return row.matcher.has(row.facts[place], [term])
+    texts = row.values[place]
+    if not isinstance(texts, list) or not texts:
+        return Truth.UNKNOWN
+    return Truth.YES if term in texts else row.matcher.has(map(terminology.Fact.of_text, texts), [term])
+
+
+def unknown_counts(design: Design, rows: Sequence[Row]) -> list[int]:
+    """Return, for each cell, the number of patients of whom it is unknown whether they belong to it."""
+    cells = [
+        (*cell, Filter(question.column)) if question.verb == "mean" and question.column is not None else cell
+        for question in design.questions
+        for cell in question.cells
+    ]
+    filters = {one for cell in cells for one in cell}
+    counts = [0] * len(cells)
+    for row in rows:
+        results = {one: _holds(design.columns[one.column], one, row) for one in filters}
+        if Truth.UNKNOWN in results.values():
+            for number, cell in enumerate(cells):
+                counts[number] += Truth.all(results[one] for one in cell) is Truth.UNKNOWN
+    return counts
+
+
+def has_related_terms(column: Column, terms: Sequence[str]) -> bool:
+    """Return whether a requester may know that one of a column's terms implies or excludes another."""
+    if column.kind != "words":
+        return False
+    is_medication = "medication" in column.source.casefold()
+    return any(
+        is_medication or any(one.startswith(UNKNOWN) for one in pair) or terminology.may_be_related(*pair)
+        for pair in combinations(terms, 2)
+    )
+
+
+def _holds(column: Column, condition: Filter, row: Row) -> Truth:
+    value = row.values[condition.column]
+    if column.kind == "words":
+        return Truth.any(has_term(row, condition.column, term) for term in condition.words)
+    if value is None:
+        return Truth.UNKNOWN
+    if not isinstance(value, int):
+        return Truth.of(value in condition.words)
+    low, high = condition.low, condition.high
+    return Truth.of((low is None or low <= value) and (high is None or value < high))

@@ -1,0 +1,61 @@
+"""Parse a column's `source`, which says where a chart has the column's value."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from consilium.applications.questions.errors import BAD_QUESTIONS
+from consilium.applications.questions.model.design import Column
+from consilium.formats import fhir_types, terminology
+
+SEX: Final = "sex"
+AGE: Final = "age"
+_CURRENT: Final = "current "
+_STANDARD_UNITS: Final = {
+    code: unit
+    for unit, codes in {
+        "kg": ("29463-7", "3141-9"),
+        "cm": ("8302-2", "8306-3", "9843-4"),
+        "Cel": ("8310-5",),
+        "mm[Hg]": ("8480-6", "8462-4"),
+        "/min": ("8867-4", "9279-1"),
+        "%": ("2708-6", "59408-5"),
+        "kg/m2": ("39156-5",),
+    }.items()
+    for code in codes
+}
+"""The metric units that FHIR's vital signs profiles allow for these LOINC codes."""
+
+
+class Source(NamedTuple):
+    """The resource types of a column, or `sex` or `age`. `code` selects the observations whose latest value it has."""
+
+    kinds: tuple[str, ...]
+    code: str = ""
+    is_current: bool = False
+
+
+def source_of(column: Column) -> Source:
+    """Parse a column's source. Raises `questions.bad_questions` if it is missing or cannot fill the column."""
+    text = column.source or (column.name if column.name in (SEX, AGE) else "")
+    if not text:
+        raise BAD_QUESTIONS(f"column {column.name} cannot be read from charts: give it a `source`")
+    if text.casefold() in (SEX, AGE):
+        return Source((text.casefold(),))
+    is_current = text.casefold().startswith(_CURRENT)
+    typed, _, code = text[len(_CURRENT) * is_current :].partition(" ")
+    kind = next((one for one in fhir_types() if one.casefold() == typed.casefold()), None)
+    if kind is None or (code and (kind != "Observation" or is_current)):
+        raise BAD_QUESTIONS(
+            f"column {column.name}: the source {text!r} is not sex, age, a FHIR resource type, or "
+            "`Observation` and a code"
+        )
+    if not code and column.kind != "words":
+        raise BAD_QUESTIONS(f'column {column.name}: a chart has several {kind} codes: add "several": true')
+    return Source(terminology.MEDICATIONS if kind == "Medication" else (kind,), code, is_current)
+
+
+def standard_unit(code: str) -> str:
+    """Return the standard unit of a vital sign, or an empty string for another code."""
+    parsed = terminology.Code.parse(code)
+    return _STANDARD_UNITS.get(parsed.code, "") if parsed.system in ("", terminology.LOINC) else ""

@@ -1,0 +1,104 @@
+"""Extract from a patient's chart the facts that queries and eligibility criteria ask about."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from datetime import date
+from typing import Final
+
+from consilium.formats import dates
+from consilium.formats.fhir import values
+from consilium.formats.fhir.values import Resource
+from consilium.formats.terminology.codes import Code, Concept
+from consilium.formats.terminology.resources import Measurement, References, measurements, medication_of
+from consilium.formats.terminology.statuses import is_current, occurred
+from consilium.formats.terminology.tables import Tables
+from consilium.formats.terminology.terms import Fact, Matcher
+from consilium.formats.terminology.truth import Truth
+
+MEDICATIONS: Final = (
+    "MedicationAdministration",
+    "MedicationDispense",
+    "MedicationRequest",
+    "MedicationStatement",
+)
+_MAIN_CODES: Final = ("code", "vaccineCode", "type")
+_TIMES: Final = ("effectiveDateTime", "effectiveInstant", "effectivePeriod", "issued")
+_VALUES: Final = "value"
+
+
+def facts_of(
+    chart: Sequence[Resource], kinds: Collection[str], tables: Tables, current_on: date | None = None
+) -> list[Fact]:
+    """Return a fact for each resource of these types that is not negated, and that applies on `current_on` if given."""
+    references = References(chart if set(kinds).intersection(MEDICATIONS) else ())
+    found = []
+    for resource in chart:
+        if resource.get("resourceType") not in kinds:
+            continue
+        certainty = occurred(resource) if current_on is None else is_current(resource, current_on)
+        if certainty is Truth.NO:
+            continue
+        if resource["resourceType"] in MEDICATIONS:
+            found.append(_medication(resource, references, tables, certainty))
+        elif resource["resourceType"] == "Observation":
+            found += [Fact(one.concept, certainty) for one in measurements(resource)]
+        else:
+            main = next((resource[name] for name in _MAIN_CODES if values.parts(resource.get(name))), None)
+            found.append(Fact(Concept.of(main), certainty))
+    return found
+
+
+def _medication(resource: Resource, references: References, tables: Tables, certainty: Truth) -> Fact:
+    product, ingredients, is_resolved = medication_of(resource, references)
+    codes = [code for concept in (product, *ingredients) for code in tables.drug_codes(concept.codes)]
+    names = [name for concept in (product, *ingredients) for name in concept.names]
+    listed = () if (drug := tables.drug(product.codes)) is None else drug.ingredients
+    names += [one for one in (drug.name if drug else "", *listed) if one and "|" not in one]
+    concept = Concept(tuple(dict.fromkeys(codes)), tuple(dict.fromkeys(names)))
+    return Fact(concept, certainty, True, is_resolved, has_ingredients=bool(ingredients or listed))
+
+
+def latest(chart: Sequence[Resource], term: str, matcher: Matcher) -> list[Measurement] | None:
+    """Return the newest measurements of a code, in observations or their components.
+
+    There are several if their times do not say which is the newest. Return None if one of them is uncertain.
+    """
+    found = list(_measured(chart, term, matcher))
+    newest_start = max((span[0] for span, _, _ in found), default=0)
+    newest = [(certainty, one) for span, certainty, one in found if span[1] > newest_start]
+    return None if any(certainty is Truth.UNKNOWN for certainty, _ in newest) else [one for _, one in newest]
+
+
+def _measured(
+    chart: Sequence[Resource], term: str, matcher: Matcher
+) -> Iterator[tuple[tuple[float, float], Truth, Measurement]]:
+    for resource in chart:
+        if resource.get("resourceType") != "Observation":
+            continue
+        for one in measurements(resource):
+            has_value = any(name.startswith(_VALUES) for name in one.element)
+            is_wanted = has_value and matcher.matches(Fact(one.concept), term) is Truth.YES
+            if is_wanted and (certainty := occurred(resource)) is not Truth.NO:
+                yield _span(resource), certainty, one
+
+
+def _span(observation: Resource) -> tuple[float, float]:
+    """Return the span in which an observation was made. One without a time may be the newest."""
+    for name in _TIMES:
+        time = observation.get(name)
+        if isinstance(time, dict):
+            time = time.get("end") or time.get("start")
+        try:
+            return dates.parse(values.text(time)).span_us()
+        except (ValueError, OverflowError):
+            continue
+    return -float("inf"), float("inf")
+
+
+def value_concept(measurement: Measurement) -> Concept:
+    """Return a measurement's coded, textual or boolean value."""
+    element = measurement.element
+    if isinstance(flag := element.get("valueBoolean"), bool):
+        return Concept((Code("", str(flag).lower()),))
+    return Concept.of(element.get("valueCodeableConcept"), {"text": element.get("valueString")})

@@ -1,0 +1,100 @@
+"""Decide from a resource's modifier elements whether what it describes is true of the patient.
+
+Source: the elements that FHIR R4 marks as modifiers, and their required value sets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import date
+from typing import Any, Final
+
+from consilium.formats import dates
+from consilium.formats.fhir import values
+from consilium.formats.fhir.values import Resource
+from consilium.formats.terminology.truth import Truth
+
+_NEVER: Final = frozenset(
+    {"entered-in-error", "refuted", "not-done", "not-taken", "cancelled", "declined", "draft", "proposal"}
+)
+_CERTAIN: Final = frozenset(
+    {
+        *("active", "completed", "in-progress", "on-hold", "stopped", "ended", "revoked", "recorded", "finished"),
+        *("final", "amended", "corrected", "appended", "preliminary", "confirmed"),
+        *("plan", "order", "original-order", "reflex-order", "filler-order", "instance-order"),
+    }
+)  # fmt: skip
+"""Any other status or intent, such as `unconfirmed` or a local code, leaves the fact uncertain."""
+_ENDED: Final = frozenset({"stopped", "ended", "revoked", "inactive", "resolved"})
+_PAUSED: Final = frozenset({"on-hold", "remission"})
+_EVENTS: Final = ("MedicationAdministration", "MedicationDispense")
+"""For these, `completed` says that the medication was given, and not that the treatment is over."""
+_OTHER_WORDS: Final = {"410605003": "confirmed", "410594000": "refuted", "413322009": "resolved"}
+"""SNOMED CT codes that some systems send instead of FHIR's."""
+
+
+def occurred(resource: Resource) -> Truth:
+    """Return whether a resource states something that is, or once was, true of the patient."""
+    said = [_words(resource.get(name)) for name in ("status", "verificationStatus", "intent")]
+    said.append(_words(resource.get("clinicalStatus")) & _NEVER)
+    adherence = {word for one in values.parts(resource.get("adherence")) for word in _words(one.get("code"))}
+    is_negated = any(resource.get(name) is True for name in ("doNotPerform", "notGiven", "notDone"))
+    if resource.get("implicitRules") or _has_modifier_extension(resource):
+        return Truth.NO if "entered-in-error" in said[0] | said[1] else Truth.UNKNOWN
+    if is_negated or resource.get("taken") == "n" or any(words & _NEVER for words in said):
+        return Truth.NO
+    if "not-taking" in adherence or any(words and not words & _CERTAIN for words in said):
+        return Truth.UNKNOWN
+    return Truth.YES
+
+
+def is_current(resource: Resource, today: date) -> Truth:
+    """Return whether a diagnosis or medication applies today. One that states no end applies."""
+    words = _words(resource.get("status")) | _words(resource.get("clinicalStatus"))
+    is_event = resource.get("resourceType") in _EVENTS
+    if words & _ENDED or ("completed" in words and not is_event):
+        return Truth.NO
+    if words & _PAUSED:
+        return occurred(resource) & Truth.UNKNOWN
+    has_ended = Truth.any(_has_ended(resource, today))
+    if has_ended is Truth.YES and words & {"active", "recurrence", "relapse"}:
+        has_ended = Truth.UNKNOWN  # The status contradicts the date.
+    return occurred(resource) & ~has_ended
+
+
+def _has_ended(resource: Resource, today: date) -> Iterator[Truth]:
+    periods = values.parts(resource.get("abatementPeriod"))
+    if resource.get("resourceType") == "MedicationStatement":
+        periods += values.parts(resource.get("effectivePeriod"))
+    for end in filter(None, (resource.get("abatementDateTime"), *(period.get("end") for period in periods))):
+        try:
+            span = dates.parse(str(end))
+        except ValueError:
+            yield Truth.UNKNOWN
+        else:
+            yield (
+                Truth.YES
+                if span.last_day < today
+                else Truth.NO
+                if span.start.date() >= today
+                else Truth.UNKNOWN
+            )
+    if any(resource.get(f"abatement{kind}") for kind in ("Age", "Range", "String", "Boolean")):
+        yield Truth.YES
+
+
+def _words(status: Any) -> set[str]:
+    words = values.code(status) - {""} or {values.text(one.get("text")) for one in values.parts(status)}
+    return {_OTHER_WORDS.get(word, word.strip().casefold()) for word in words if word}
+
+
+def _has_modifier_extension(resource: Resource) -> bool:
+    waiting: list[Any] = [resource]
+    while waiting:
+        if isinstance(one := waiting.pop(), dict):
+            if one.get("modifierExtension"):
+                return True
+            waiting += one.values()
+        elif isinstance(one, list):
+            waiting += one
+    return False
