@@ -26,7 +26,7 @@ async def terminology_of(source: Node | Database, session: Session | None = None
         Refused: As `StoreLocation.open` does.
     """
     place: StoreLocation | Database
-    if hasattr(source, "prepare"):
+    if not hasattr(source, "institution"):
         place = cast("Database", source)
     else:
         folder = folder_of(source)

@@ -36,7 +36,7 @@ async def test_tables_are_loaded_replaced_listed_and_removed(tmp_path):
 
 async def test_a_node_without_a_database_has_no_tables_and_needs_no_wallet(tmp_path):
     for folder in (None, tmp_path):
-        assert (await terminology_of(SimpleNamespace(folder=folder))).tables == ()
+        assert (await terminology_of(SimpleNamespace(folder=folder, institution=None))).tables == ()
 
 
 def test_backups_include_the_tables():
