@@ -23,6 +23,10 @@ class Sale(Protocol):
     def notes(self) -> Sequence[object]:
         """One receipt text for each pack, for the recipient to keep."""
 
+    @property
+    def gtins(self) -> Sequence[str]:
+        """The distinct 14-digit GTINs of the packs."""
+
     async def sell(self, session: Session) -> None:
         """Record the packs as dispensed. Raises `Refused` if one of them must not be dispensed."""
 

@@ -32,6 +32,8 @@ from consilium.applications.prescription.model import amounts, checks, document,
 from consilium.applications.prescription.model.document import Dispense, Limits, Note, Prescription, Text
 from consilium.applications.prescription.model.permits import Permit as Permit
 from consilium.applications.prescription.model.slip import Slip, View
+from consilium.applications.prescription.operations import dispense_checks, order_marks
+from consilium.applications.prescription.operations.order_marks import Review as Review
 from consilium.applications.prescription.operations.queries import (
     SlipStatus as SlipStatus,
     known as ledger,
@@ -64,6 +66,7 @@ from consilium.client import (
     require_not_erased,
 )
 from consilium.contracts.api import DAY_MS
+from consilium.formats import terminology
 from consilium.ledger.api import Operation, Refused
 
 # --- prescribers ------------------------------------------------------------------------------------------------------
@@ -95,6 +98,7 @@ async def issue(
     limits: Limits,
     *,
     replaces: View | SlipStatus | None = None,
+    review: Review | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> SlipStatus:
@@ -105,6 +109,7 @@ async def issue(
         prescription: The prescription's content.
         limits: The limits on its dispensing.
         replaces: An earlier prescription to end in the same transaction.
+        review: If given, also reject a suspected duplicate, unless the review gives the prescriber's reason.
         others: Further nodes to store the encrypted text on.
         keep: Saves the operation before submission, so that `finish` can resume it.
 
@@ -114,8 +119,10 @@ async def issue(
 
     Raises:
         Refused: `prescription.not_accredited`, `prescription.bad_limits`, `prescription.not_signed`,
-            `erasure.erased`.
+            `prescription.duplicate_order`, `prescription.suspected_duplicate`, `erasure.erased`.
     """
+    if review is not None:
+        limits = review.recorded_in(limits)
     slip, time_ms = slips.new(), await session.tip_ms()
     checks.require_sound(limits)
     text = document.sign_text(
@@ -128,7 +135,7 @@ async def issue(
         signed_ms=time_ms,
         who=await ledger(session, {}).judge(partial(checks.key_owner, key=doctor.signing.public)),
     )
-    return await issue_signed(session, slip, text, replaces=replaces, others=others, keep=keep)
+    return await issue_signed(session, slip, text, replaces=replaces, review=review, others=others, keep=keep)
 
 
 async def issue_signed(
@@ -137,6 +144,7 @@ async def issue_signed(
     text: Text,
     *,
     replaces: View | SlipStatus | None = None,
+    review: Review | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> SlipStatus:
@@ -146,6 +154,7 @@ async def issue_signed(
         slip: The new slip.
         text: The signed prescription and its limits.
         replaces: A prescription to cancel in the same transaction.
+        review: If given, also reject a suspected duplicate, unless the review gives the prescriber's reason.
         others: Additional nodes for the prescription's private data.
         keep: Saves the operation before submission, so that `finish` can resume it.
 
@@ -166,13 +175,26 @@ async def issue_signed(
     sealed = document.seal_text(slip.document_key, text)
     issuing = ledger_limits.issue(slip, text.limits, letter_digest(sealed), time_ms)
     operations = [operation("prescription.issue", issuing)]
-    if replaces is not None:
-        before = await _found(session, replaces)
+    before = None if replaces is None else await _found(session, replaces)
+    if before is not None:
         operations.insert(0, operation("prescription.cancel", contract.Cancel(*before.names(), True, None)))
         known = before.known
+    check = partial(
+        order_marks.reserve, session, text.prescription, slip.signing.public, before, review, time_ms
+    )
+    marks = await check()
+    operations += [operation("prescription.issue", mark) for mark in marks]
+    known = known.after([(contract.SLIPS.key(mark.place), None) for mark in marks])
     await rehearsed(session, known, operations, time_ms)
     slip.remember(letter_digest(sealed), text)
-    found = await submitted(session, slip, operations, known, 0, {contract.TEXT_LETTER: sealed}, others, keep)
+    try:
+        found = await submitted(
+            session, slip, operations, known, 0, {contract.TEXT_LETTER: sealed}, others, keep
+        )
+    except Refused as refusal:
+        if refusal.code == contract.PLACE_TAKEN.code:
+            await check()  # A concurrent command took a mark first. This raises the error for a duplicate.
+        raise
     return replace(found, text=text, note=Note())
 
 
@@ -316,6 +338,7 @@ async def fill(
     amount: Decimal | None = None,
     *,
     fact: bytes | None = None,
+    tables: terminology.Tables | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> SlipStatus:
@@ -326,6 +349,7 @@ async def fill(
         dispenses: The MedicationDispense records, from which the quantity is derived.
         amount: The quantity, overriding `dispenses`. With neither, the reported quantity is used.
         fact: The subject of the attestation that a payer can rely on.
+        tables: The institution's drug tables, which identify substitutes and controlled substances.
         others: Additional nodes for the prescription's private data.
         keep: Saves the operation before submission, so that `finish` can resume it.
 
@@ -342,7 +366,15 @@ async def fill(
     is_reported = not dispenses and amount is None
     # First report the errors that the ledger would raise for any quantity.
     least = contract.Fill(*names, 1, None if is_reported else bytes(32), fact)
-    await rehearsed(session, found.known, [*operations, operation("prescription.fill", least)], time_ms)
+    try:
+        await rehearsed(session, found.known, [*operations, operation("prescription.fill", least)], time_ms)
+    except Refused as refusal:
+        if refusal.code == contract.TOO_EARLY.code:  # The ledger knows only a rounded interval.
+            found = await show(session, found, others=others)
+            refusal.detail = (
+                dispense_checks.next_fill(_text(found), found.note or Note(), time_ms) or refusal.detail
+            )
+        raise
     found = await show(session, found, others=others)
     await _require_not_erased(session, _text(found))
     if is_reported:
@@ -352,7 +384,7 @@ async def fill(
         with reading():
             checks.require_amount_left(_text(found).limits, found.note or Note(), given, time_ms)
     else:
-        note, given = _checked_dispensing(session, found, dispenses, amount, time_ms)
+        note, given = _checked_dispensing(session, found, dispenses, amount, time_ms, tables)
         sealed = _sealed(found, note)
     digest = None if sealed is None else letter_digest(sealed)
     operations.append(
@@ -368,6 +400,7 @@ async def report(
     dispenses: Sequence[Dispense] = (),
     amount: Decimal | None = None,
     *,
+    tables: terminology.Tables | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> SlipStatus:
@@ -379,6 +412,7 @@ async def report(
         slip: The slip, a view of it, or its status from an earlier call.
         dispenses: The MedicationDispense records, from which the quantity is derived.
         amount: The quantity, overriding `dispenses`.
+        tables: The institution's drug tables, which identify substitutes and controlled substances.
         others: Additional nodes for the prescription's private data.
         keep: Saves the operation before submission, so that `finish` can resume it.
 
@@ -392,7 +426,7 @@ async def report(
     least = operation("prescription.report", contract.Report(*found.names(), bytes(32)))
     await rehearsed(session, found.known, [least], time_ms)
     found = await show(session, found, others=others)
-    note, _ = _checked_dispensing(session, found, dispenses, amount, time_ms)
+    note, _ = _checked_dispensing(session, found, dispenses, amount, time_ms, tables)
     await _require_not_erased(session, _text(found))
     sealed = _sealed(found, note)
     reporting = operation("prescription.report", contract.Report(*found.names(), letter_digest(sealed)))
@@ -588,7 +622,12 @@ def _require_fillable(found: SlipStatus, time_ms: int) -> None:
 
 
 def _checked_dispensing(
-    session: Session, found: SlipStatus, dispenses: Sequence[Dispense], amount: Decimal | None, time_ms: int
+    session: Session,
+    found: SlipStatus,
+    dispenses: Sequence[Dispense],
+    amount: Decimal | None,
+    time_ms: int,
+    tables: terminology.Tables | None,
 ) -> tuple[Note, Decimal]:
     """Validate a dispensing, and return the updated dispensing record and the quantity. Raises RefusedByReader."""
     _require_fillable(found, time_ms)
@@ -596,8 +635,14 @@ def _checked_dispensing(
     with reading():
         checks.require_transfers(text.limits, ledger_limits.transfers(found.state))
         checks.require_dispenses(text, before, dispenses)
-        given = checks.amount_of(text, before, dispenses, time_ms) if amount is None else amount
-        checks.require_amount_left(text.limits, before, given, time_ms)
+        dispense_checks.require_matching(text, dispenses, tables or terminology.Tables())
+        try:
+            given = checks.amount_of(text, before, dispenses, time_ms) if amount is None else amount
+            checks.require_amount_left(text.limits, before, given, time_ms)
+        except Refused as refusal:
+            if refusal.code == contract.TOO_EARLY.code:
+                refusal.detail = dispense_checks.next_fill(text, before, time_ms)
+            raise
     return _with_entry(session, found, "fill", given, dispenses, time_ms), given
 
 

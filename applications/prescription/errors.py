@@ -44,6 +44,12 @@ BAD_RULES: Final = Refusal(
     "This is not a valid prescribing rules file, or it requires a newer release.",
     "Compare it with the built-in files in applications/prescription/rules.",
 )
+DUPLICATE_ORDER: Final = Refusal(
+    "prescription.duplicate_order",
+    "This institution has already issued a prescription for this order.",
+    "Find it with `consilium prescription list`. If its slip is lost or the order has changed, issue the order with "
+    "--replaces. A new order needs its own identifier.",
+)
 GIVEN_ALREADY: Final = Refusal(
     "prescription.given_already",
     "This dispensing has already been recorded.",
@@ -76,6 +82,11 @@ NO_REFILLS: Final = Refusal(
     "This kind of prescription cannot have refills.",
     "Prescribe it without refills, and issue a new prescription when it is needed.",
 )
+OTHER_ORDER: Final = Refusal(
+    "prescription.other_order",
+    "The dispense record names a different order from the one on this slip.",
+    "Correct the dispense record, or use the slip of the order that it names.",
+)
 OTHER_PATIENT: Final = Refusal(
     "prescription.other_patient",
     "The dispense record is for a different patient from the prescription.",
@@ -93,8 +104,14 @@ REST_TOO_LATE: Final = Refusal(
 )
 SUBSTITUTION_FORBIDDEN: Final = Refusal(
     "prescription.substitution_forbidden",
-    "This is not the prescribed product, and the prescriber does not allow substitution.",
+    "This is not the prescribed product, and the prescriber does not allow this kind of substitution.",
     "Dispense the prescribed product, or ask the prescriber for a new prescription.",
+)
+SUSPECTED_DUPLICATE: Final = Refusal(
+    "prescription.suspected_duplicate",
+    "This institution has issued a prescription that may be for the same order.",
+    "Check it with `consilium prescription list`. If the patient needs both, the prescriber repeats the command with "
+    "--not-duplicate and a reason.",
 )
 TEXT_DIFFERS: Final = Refusal(
     "prescription.text_differs",
@@ -120,16 +137,19 @@ REFUSALS: Final = declared(
     BAD_PERMIT,
     BAD_PRODUCT_NUMBER,
     BAD_RULES,
+    DUPLICATE_ORDER,
     GIVEN_ALREADY,
     GIVEN_MEANWHILE,
     LOOK_ONLY,
     NOT_SIGNED,
     NO_AMOUNT,
     NO_REFILLS,
+    OTHER_ORDER,
     OTHER_PATIENT,
     OTHER_UNIT,
     REST_TOO_LATE,
     SUBSTITUTION_FORBIDDEN,
+    SUSPECTED_DUPLICATE,
     TEXT_DIFFERS,
     TOO_LONG,
     TOO_MANY_REFILLS,

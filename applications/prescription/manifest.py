@@ -12,6 +12,7 @@ APPLICATION = Application(
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",
     staff_actions="staff",
+    converter="formats.converter",
     portal="portal",
     demo="demo",
 )

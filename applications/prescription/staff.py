@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from consilium.appkit import Act, Desk
+from consilium.appkit import Act, Desk, terminology_of
 from consilium.applications.prescription import client
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
@@ -97,7 +97,8 @@ async def look(desk: Desk, asked: Look) -> Shown:
 async def fill(desk: Desk, asked: Filling) -> Shown:
     """Dispense all or part of a prescription, then release it so that any pharmacy can dispense the rest."""
     here, slip = await _counter(desk), slips.read(asked.slip)
-    given = DispenseInput(typed_orders.amount(asked.amount) if asked.amount else None, None)
+    tables = None if desk.database is None else await terminology_of(desk.database)
+    given = DispenseInput(typed_orders.amount(asked.amount) if asked.amount else None, None, tables=tables)
 
     async def give(found: SlipStatus, keep: Keep) -> SlipStatus:
         _require_newest(found, asked.number)

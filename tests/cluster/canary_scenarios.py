@@ -254,14 +254,15 @@ async def prescription(journey):
     await journey.walk("prescription", {"Ada Example": journey.unreached_word("name on a slip")})
     file = saved("order.json", medication_request(journey, journey.word("medication")))
     issue = ("prescription", "issue", file, "--doctor", "lee.wallet", "--until", "28d")
-    code, unused = [(await journey.at(CLINIC, *issue))["slips"][0]["code"] for _ in range(2)]
+    again = (*issue, "--not-duplicate", journey.word("reason for a second prescription"))
+    code, unused = [(await journey.at(CLINIC, *one))["slips"][0]["code"] for one in (issue, again)]
     fill = ("prescription", "fill", "--amount", "5", "--slip")
     await journey.at(PHARMACY, *fill, code)
     # The nodes keep the prescription's private data, which the slip's view finds and decrypts.
     for one in map(slip.read, (code, unused)):
         journey.canaries.secret("slip", one.code.encode(), one.view.code.encode(), one.view.secret)
     yield
-    await journey.refused(CLINIC, *issue)
+    await journey.refused(CLINIC, *again)
     await journey.refused(PHARMACY, *fill, unused)
     # These commands still work, and must not save the slip again.
     await journey.at(PHARMACY, "prescription", "release", "--slip", code)

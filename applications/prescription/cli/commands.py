@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -20,18 +19,18 @@ from consilium.appkit import (
     option,
     options,
     signed,
+    terminology_of,
     variant,
     when,
 )
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
-from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
 from consilium.applications.prescription.model import permits
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
-from consilium.applications.prescription.model.slip import View, require_whole
-from consilium.applications.prescription.operations.submission import Keep
-from consilium.applications.prescription.workflows import dispensing, fhir_export, medication_list
+from consilium.applications.prescription.model.slip import require_whole
+from consilium.applications.prescription.operations import order_marks
+from consilium.applications.prescription.workflows import dispensing, fhir_export, issuing, medication_list
 from consilium.applications.prescription.workflows.dispensing_point import (
     SlipOption,
     Slips,
@@ -79,7 +78,8 @@ def _prescribed(
         Path | None,
         argument(
             "[FILE]",
-            "A FHIR R4 file (JSON or XML) with MedicationRequests. Each medicine gets its own slip.",
+            "A FHIR R4 file (JSON or XML) with MedicationRequests, or an NCPDP SCRIPT NewRx. Each medicine "
+            "gets its own slip.",
             show_default="built from the options",
         ),
     ] = None,
@@ -130,12 +130,6 @@ def _prescribed(
     return typed_orders.Order(medicine, code, amount, refills, every, patient, directions, not exactly)
 
 
-async def _issue(
-    session: Session, doctor: Wallet, one: orders.Ordered, before: View | None, keep: Keep
-) -> SlipStatus:
-    return await client.issue(session, doctor, one.prescription, one.limits, replaces=before, keep=keep)
-
-
 UntilOption = Annotated[
     int | None,
     variant(
@@ -177,6 +171,10 @@ async def issue(
         Path | None,
         option("--print FILE", "Write the slips to a printable HTML page.", parser=free_path),
     ] = None,
+    not_duplicate: Annotated[
+        str | None,
+        option("--not-duplicate REASON", "Issue a suspected duplicate. The pharmacist sees the reason."),
+    ] = None,
     *,
     slips: Slips = None,
 ) -> Answer:
@@ -187,8 +185,11 @@ async def issue(
     here = counter(session, chosen, report, slips)
     before = None if replaces is None else await here.slips.find(replaces)
     skipped: list[fhir.Order] = []
-    with with_error_origin(report):
-        wanted = await orders.ordered(session, prescribed, doctor.label, until, country, skipped.append)
+    review, tables = order_marks.Review(not_duplicate), await terminology_of(chosen, session)
+    with with_error_origin(report), issuing.naming(prescribed):
+        wanted = await orders.ordered(
+            session, prescribed, doctor.label, until, country, skipped.append, tables
+        )
     if before is not None and len(wanted) > 1:
         raise Refused(
             "cli.bad_value",
@@ -197,9 +198,12 @@ async def issue(
     if wanted[0].source:
         report.note(f"Rules: {wanted[0].source}")
     issued: list[printout.IssuedSlip] = []
+    with with_error_origin(report):
+        wanted = await issuing.new_orders(session, wanted, before, review, skipped.append)
     for one in wanted:
         with with_error_origin(report, printout.answer(issued, skipped)):
-            found = await here.issue(partial(_issue, session, doctor, one, before))
+            found = await issuing.issue(here, doctor, one, before, review)
+        review = review.with_sibling(found.state.key)
         name, seen = await here.save(found)
         directions = display.directions_of(one.prescription)
         issued.append(printout.IssuedSlip(found.slip, seen, name, directions))
@@ -349,7 +353,10 @@ async def fill(
     An unclaimed prescription is claimed in the same transaction. If the connection fails, repeat the command: it is
     recorded only once.
     """
-    here = counter(session, chosen, report, slips)
+    here, given = (
+        counter(session, chosen, report, slips),
+        given._replace(tables=await terminology_of(chosen, session)),
+    )
     if packs:
         return await here.give(slip, lambda found, keep: given.from_packs(here, chosen, packs, found, keep))
     return await here.give(slip, lambda found, keep: given.by(client.fill, here, found, keep))
@@ -369,7 +376,10 @@ async def report_(
     slips: Slips = None,
 ) -> Answer:
     """Report what you are preparing to dispense, so that the patient and the prescriber can see it."""
-    here = counter(session, chosen, report, slips)
+    here, given = (
+        counter(session, chosen, report, slips),
+        given._replace(tables=await terminology_of(chosen, session)),
+    )
     return await here.act(slip, lambda found, keep: given.by(client.report, here, found, keep))
 
 
@@ -487,8 +497,6 @@ async def show(
     if fhir is not None:
         written = fhir_export.write_all(found, await session.tip_ms())
         write_new(fhir, fhir_export.as_xml(written) if fhir.suffix == ".xml" else written, SECRET_MODE)
-    if found.text is not None and (directions := display.directions_of(found.text.prescription)):
-        return Answer({**answer.value, "directions": directions}, f"{answer.shown}\nDosage: {directions}")
     return answer
 
 

@@ -15,7 +15,7 @@ from consilium.applications.prescription.formats.fhir import Order
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.dispensing_point import value
-from consilium.applications.prescription.workflows.status_text import ordered
+from consilium.applications.prescription.workflows.status_text import details, ordered
 from consilium.client import SECRET_MODE, write_new
 
 _PAGE: Final = """<!doctype html>
@@ -32,6 +32,7 @@ _PAGE: Final = """<!doctype html>
 _SLIP: Final = """<section>
 {picture}
 <h1>{medicine}</h1>
+<p>{patient}</p>
 <p>{amount}</p>
 <p>{directions}</p>
 <p>Until {last_day}, at any pharmacy. Prescribed by {doctor}.</p>
@@ -54,11 +55,12 @@ class IssuedSlip(NamedTuple):
 
 
 def answer(issued: Sequence[IssuedSlip], skipped: Sequence[Order] = ()) -> Answer:
-    """Describe the slips that were issued, and the ended requests that were skipped, for a terminal and as JSON."""
+    """Describe the slips that were issued, and the requests that were skipped, for a terminal and as JSON."""
     parts: list[RenderableType] = []
     for one in issued:
         parts += [
             f"{one.seen.medicine}: {ordered(one.seen)} until {one.seen.last_day}, at any pharmacy.",
+            *map(Text, details(one.seen)),
             qr.shown(one.slip.link()),
             f"Slip: {one.slip.code}",
             f"Link: {one.slip.link()}",
@@ -80,7 +82,8 @@ def write(path: Path, issued: Sequence[IssuedSlip], doctor: str) -> None:
     slips = "\n".join(
         _SLIP.format(
             picture=qr.inline(one.slip.link()),
-            medicine=escape(one.seen.medicine),
+            medicine=escape(one.seen.product or one.seen.medicine),
+            patient=escape(one.seen.patient),
             amount=escape(ordered(one.seen)),
             directions=escape(one.directions),
             last_day=one.seen.last_day,

@@ -1,31 +1,78 @@
-"""Extract the patient's name and the dosage instructions from a prescription for display."""
+"""Extract what a pharmacist must see from a prescription: the patient, the medication and the directions.
+
+Another client may have signed an invalid document, and a list must still be shown, so these functions raise no error.
+"""
 
 from __future__ import annotations
 
-from typing import Any
+from contextlib import suppress
+from typing import Any, NamedTuple
 
 from consilium.applications.prescription.formats import fhir
-from consilium.applications.prescription.formats.fhir_values import document_of
-from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Prescription
-from consilium.formats import dosage_text, values
+from consilium.applications.prescription.formats.fhir_values import document_of, member_of
+from consilium.applications.prescription.formats.medication import Medication, read_medication
+from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Dispense, Note, Prescription
+from consilium.formats import dosage_text, in_a_line, terminology, values
 from consilium.ledger.api import Refused
+
+
+class Person(NamedTuple):
+    """A patient's name and date of birth. Each is empty if the document does not state it."""
+
+    name: str = ""
+    born: str = ""
+
+
+def person_in(raw: bytes, kind: str) -> Person:
+    """Return the subject of the first resource of a type in a FHIR document."""
+    with suppress(Refused):
+        document = document_of(raw)
+        for resource in document.of(kind):
+            subject = resource.value.get("subject")
+            target = document.follow(subject, resource)
+            patient = {} if target is None else target.value
+            names = sorted(
+                values.parts(patient.get("name")), key=lambda one: one.get("use") in ("old", "maiden")
+            )
+            labels = [*map(_human, names), *(one.get("display") or "" for one in values.parts(subject))]
+            return Person(
+                in_a_line(next(filter(None, labels), "")), in_a_line(patient.get("birthDate") or "")
+            )
+    return Person()
 
 
 def patient_of(prescription: Prescription) -> str:
     """Return the patient's name from the prescriber's document, or an empty string."""
-    try:
-        document = document_of(prescription.bundle)
-    except Refused:  # another client may have signed an invalid document, and a list must still be shown
-        return ""
-    for request in document.of("MedicationRequest"):
-        subject = request.value.get("subject")
-        target = document.follow(subject, request)
-        named = [] if target is None else values.parts(target.value.get("name"))
-        told = [_human(one) for one in named] + [
-            str(one.get("display") or "") for one in values.parts(subject)
-        ]
-        return next(filter(None, told), "")[:WORD_CHARS_MAX]
-    return ""
+    return person_in(prescription.bundle, "MedicationRequest").name[:WORD_CHARS_MAX]
+
+
+def medication_in(raw: bytes, kind: str) -> Medication | None:
+    """Return the medication of the first resource of a type in a FHIR document, or None."""
+    with suppress(Refused):
+        document = document_of(raw)
+        for resource in document.of(kind):
+            return read_medication(document, resource, member_of(resource.value, kind), is_strict=False)
+    return None
+
+
+def product_of(prescription: Prescription) -> str:
+    """Return the prescribed medication with its strength, form and pack."""
+    medication = medication_in(prescription.bundle, "MedicationRequest")
+    return (medication and medication.description) or prescription.medicine
+
+
+def dispensed_products(prescription: Prescription, note: Note) -> tuple[str, ...]:
+    """Return the distinct names of the products that were dispensed and not reversed."""
+    fills: list[list[str]] = []
+    for entry, resources in zip(note.entries, note.resources, strict=False):
+        if entry.act == "reverse":
+            del fills[-1:]
+        else:
+            padded = (*resources, *[b""] * len(entry.dispenses))
+            fills.append(
+                [_product(prescription, *pair) for pair in zip(entry.dispenses, padded, strict=False)]
+            )
+    return tuple(dict.fromkeys(name for fill in fills for name in fill if name))
 
 
 def dosage_of(prescription: Prescription) -> list[dict[str, Any]]:
@@ -37,6 +84,21 @@ def dosage_of(prescription: Prescription) -> list[dict[str, Any]]:
 def directions_of(prescription: Prescription) -> str:
     """Return the complete dosage as text, with a notice if a step cannot be expressed."""
     return dosage_text(dosage_of(prescription))
+
+
+def notes_of(prescription: Prescription) -> tuple[str, ...]:
+    """Return the prescriber's notes for the pharmacy."""
+    notes = [note for one in fhir.requests_of(prescription) for note in values.parts(one.value.get("note"))]
+    return tuple(str(note["text"]) for note in notes if note.get("text"))
+
+
+def _product(prescription: Prescription, dispense: Dispense, resource: bytes) -> str:
+    medication = medication_in(resource, "MedicationDispense")
+    if medication is not None and medication.name not in ("", *dispense.products):
+        return medication.name
+    if set(dispense.products) <= set(prescription.products):
+        return prescription.medicine
+    return in_a_line(", ".join(" ".join(terminology.Code.parse(one)) for one in dispense.products))
 
 
 def _human(name: dict[str, Any]) -> str:

@@ -12,32 +12,35 @@ FHIR.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import date, tzinfo
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
-from consilium.applications.prescription.errors import BAD_DOCUMENT
+from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER
 from consilium.applications.prescription.formats.fhir_values import (
     amount_of,
     days_of,
     document_of,
     member_of,
+    report_extensions,
     taken,
 )
+from consilium.applications.prescription.formats.medication import Medication, read_medication
 from consilium.applications.prescription.model.amounts import require_amount
 from consilium.applications.prescription.model.checks import is_same
 from consilium.applications.prescription.model.document import (
     NAMES_MAX,
-    WORD_CHARS_MAX,
     Dispense,
     Names,
     Prescription,
 )
+from consilium.applications.prescription.model.products import SUBSTITUTION_CODES, Substitution
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.form import Rules
-from consilium.formats import Document, Found, Member, values
+from consilium.formats import Document, Found, Member, read_resource, strict, values
 from consilium.ledger.api import Refused
 
 PART: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
@@ -49,8 +52,6 @@ GIVEN: Final = frozenset({"", "completed", "in-progress", "unknown"})
 BEING_GIVEN: Final = GIVEN | {"preparation"}
 """The statuses that are accepted in a report of a pending dispensing."""
 DISPENSED: Final = BEING_GIVEN | {"cancelled", "declined", "entered-in-error", "on-hold", "stopped"}
-NO_PRODUCTS: Final = "https://fhir.kbv.de/CodeSystem/KBV_CS_ERP_Medication_Type|"
-"""The system of codes that mark a free-text, ingredient or compounded prescription and are not product numbers."""
 SECRETS: Final = ("AccessCode", "Secret")
 """The suffixes of identifier systems whose values are access tokens for a national service and not identifiers."""
 OVER: Final = frozenset({"cancelled", "completed", "entered-in-error", "stopped"})
@@ -62,6 +63,47 @@ ORDER_INTENTS: Final = frozenset(
     {"order", "original-order", "reflex-order", "filler-order", "instance-order"}
 )
 INTENTS: Final = ORDER_INTENTS | {"proposal", "plan", "option"}
+REFILL_PERCENT: Final = 75
+"""A refill is due once this share of the previous fill's expected supply duration has passed."""
+
+_IDENTIFIERS: Final = ("*identifier.use", "*identifier.type", "*identifier.assigner", "*identifier.period")
+_HARMLESS: Final = (
+    *_IDENTIFIERS,
+    "extension",
+    "*Interval.unit",
+    "*Duration.unit",
+    "*.system",
+    "*.code",
+    "*.type",
+    "subject.reference",
+)
+_HARMLESS_IN_REQUESTS: Final = (
+    *_HARMLESS,
+    *(
+        "requester",
+        "recorder",
+        "encounter",
+        "insurance",
+        "category",
+        "priority",
+        "reasonCode",
+        "reasonReference",
+    ),
+    *("groupIdentifier", "courseOfTherapyType", "substitution.reason", "dispenseRequest.extension"),
+    *("dosageInstruction", "note"),  # `display` shows these from the signed document.
+)
+_HARMLESS_IN_DISPENSES: Final = (
+    *_HARMLESS,
+    *("performer", "location", "context", "category", "type", "receiver", "destination", "whenPrepared"),
+    *("substitution.reason", "substitution.responsibleParty"),
+)
+_KNOWN_EXTENSIONS: Final = (
+    *("KBV_EX_ERP_Multiple_Prescription", "Extension-DM-ControlledDrug"),
+    # These concern only payment and routing.
+    *("KBV_EX_FOR_StatusCoPayment", "KBV_EX_ERP_StatusCoPayment", "KBV_EX_ERP_EmergencyServicesFee"),
+    *("KBV_EX_ERP_BVG", "KBV_EX_FOR_SER", "KBV_EX_FOR_Accident", "KBV_EX_ERP_Accident"),
+    *("Extension-DM-PrescriptionType", "Extension-DM-PerformerSiteType"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +181,7 @@ def requests_of(prescription: Prescription) -> list[Member]:
     return [request for request in requests if _request_id(request) == prescription.request] or requests
 
 
-def _reason_not_to_dispense(request: Member, is_new: bool) -> str | None:
+def _reason_not_to_dispense(request: Member, is_new: bool, *, extensions: bool = True) -> str | None:
     if request["doNotPerform"].truth():
         return "doNotPerform is true"
     status, intent = request["status"].word(ORDERED), request["intent"].word(INTENTS)
@@ -150,7 +192,7 @@ def _reason_not_to_dispense(request: Member, is_new: bool) -> str | None:
     # FHIR forbids acting on a resource whose modifiers the reader does not understand.
     if request["implicitRules"]:
         return "implicitRules names rules that this program does not know"
-    if path := next(_modifier_extensions(request.value), None):
+    if extensions and (path := next(_modifier_extensions(request.value), None)):
         return f"{path} may change the meaning of the request"
     return None
 
@@ -169,12 +211,17 @@ def _request_id(request: Member) -> str:
     return request["id"].text() or request["identifier"]["value"].text() or "prescription"
 
 
-def read_orders(raw: bytes, rules: Rules | None = None) -> list[Order]:
-    """Parse all prescriptions in a document, including those that `require_dispensable` rejects."""
+def read_orders(
+    raw: bytes, rules: Rules | None = None, extra_marks: Callable[[Names], Collection[str]] = lambda codes: ()
+) -> list[Order]:
+    """Parse all prescriptions in a document, including those that `require_dispensable` rejects.
+
+    `extra_marks` returns the markers that a drug table gives for a product's codes, such as its schedule.
+    """
     document = document_of(raw)
     found = document.require("MedicationRequest")
     chosen = rules or rules_for_document(document)
-    return [_order(document, one, chosen) for one in found]
+    return [_order(document, one, chosen, extra_marks) for one in found]
 
 
 def rules_for_document(document: Document) -> Rules:
@@ -193,9 +240,46 @@ def rules_for_document(document: Document) -> Rules:
     )
 
 
-def _order(document: Document, found: Found, rules: Rules) -> Order:
-    request, zone = member_of(found.value, "MedicationRequest"), ZoneInfo(rules.zone)
-    supply = request["dispenseRequest"]
+def _reading(found: Found, harmless: Collection[str], *, is_strict: bool) -> AbstractContextManager[Member]:
+    """Open a resource. The strict reading rule applies only if the caller may act on the resource."""
+    if is_strict:
+        return read_resource(found.value, BAD_MEMBER, harmless)
+    return nullcontext(member_of(found.value, found.kind))
+
+
+def _order(
+    document: Document, found: Found, rules: Rules, extra_marks: Callable[[Names], Collection[str]]
+) -> Order:
+    is_order = _reason_not_to_dispense(member_of(found.value, found.kind), is_new=False) is None
+    with _reading(found, _HARMLESS_IN_REQUESTS, is_strict=is_order) as request:
+        if is_order:
+            _reason_not_to_dispense(
+                request, is_new=False, extensions=False
+            )  # This marks the modifiers as read.
+            report_extensions(request, _KNOWN_EXTENSIONS)
+            report_extensions(request["dispenseRequest"], _KNOWN_EXTENSIONS)
+            _require_living(document.follow(request["subject"].value, found))
+        medication = read_medication(document, found, request, is_strict=is_order)
+        marks = {mark for one in _around(document, found) for mark in _marks(one)}
+        category = rules.kind_of({*marks, *extra_marks(medication.codes)}).name
+        prescription = _prescription(document, found, request, rules, medication, category)
+        request["identifier"].names()  # `_names` reads them from the untracked resource.
+        return Order(prescription, request["status"].word(ORDERED), _names(document, found))
+
+
+def _require_living(subject: Found | None) -> None:
+    if subject is None:
+        return
+    with read_resource(subject.value, BAD_MEMBER, ("*",)) as patient:
+        patient["active"].truth()  # It describes the record, not the person.
+        if patient["deceasedBoolean"].truth() or patient["deceasedDateTime"]:
+            raise patient.refuse("the patient is recorded as deceased")
+
+
+def _prescription(
+    document: Document, found: Found, request: Member, rules: Rules, medication: Medication, category: str
+) -> Prescription:
+    supply, zone = request["dispenseRequest"], ZoneInfo(rules.zone)
     if supply["initialFill"]["quantity"]:
         raise supply["initialFill"].refuse(
             "a separate initial fill is not supported: issue it as its own prescription"
@@ -205,43 +289,60 @@ def _order(document: Document, found: Found, rules: Rules) -> Order:
         require_amount(amount)
     part = _part(request)
     period = part or supply["validityPeriod"]
-    written = _written(document, request, period, zone)
+    written = _written(document, found, request, period, zone)
     first_day = period["start"].day(zone)
     if part is not None and first_day is not None and first_day < written:
         raise period["start"].refuse(f"{first_day} is before {written}, when it was written")
-    medicine, products = _medicine(document, found, request)
-    marks = {mark for one in _around(document, found) for mark in _marks(one)}
-    prior = request["priorPrescription"]
-    prescription = Prescription(
+    prior, repeats = request["priorPrescription"], supply["numberOfRepeatsAllowed"].whole()
+    lasts_days = days_of(supply["expectedSupplyDuration"])
+    refill_days = lasts_days * REFILL_PERCENT // 100 if repeats else 0
+    return Prescription(
         bundle=taken(document, found),
         request=_request_id(request),
         patient=_person(document, found, request["subject"]),
-        medicine=medicine,
-        products=products,
+        medicine=medication.name,
+        products=medication.codes,
         amount=amount,
         unit=unit,
-        repeats=supply["numberOfRepeatsAllowed"].whole(),
-        every_days=days_of(supply["dispenseInterval"]),
+        repeats=repeats,
+        every_days=days_of(supply["dispenseInterval"]) if supply["dispenseInterval"] else refill_days,
         written=written,
         first_day=first_day,
         last_day=period["end"].day(zone, last=True),
-        may_substitute=_may_substitute(request["substitution"]),
-        category=rules.kind_of(marks).name,
+        may_substitute=_allowed(request["substitution"]) > Substitution.NONE,
+        category=category,
         country=rules.country,
         replaces=(_id_of(prior["reference"].text()) or prior["identifier"]["value"].text()) or None,
     )
-    return Order(prescription, request["status"].word(ORDERED), _names(document, found))
 
 
-def _written(document: Document, request: Member, period: Member, zone: tzinfo) -> date:
-    """Return the date of the prescription, falling back to its first valid day and then to the document's date."""
-    others = []
+def _written(document: Document, found: Found, request: Member, period: Member, zone: tzinfo) -> date:
+    """Return the date of the prescription. If `authoredOn` is missing, report which other date was used.
+
+    A Provenance can be recorded years before the signature, so `recorded` is the last resort.
+    """
+    if (day := request["authoredOn"].day(zone)) is not None:
+        return day
+    provenances = [
+        member_of(one.value, one.kind)
+        for one in document.of("Provenance")
+        if any(document.follow(target, one) is found for target in values.parts(one.value.get("target")))
+    ]
+    signed = provenances
+    if not signed and len(document.of("Provenance")) == len(document.of("MessageHeader")) == 1:
+        # One signature covers a whole NHS message, although its targets often omit some of the items.
+        signed = [member_of(one.value, one.kind) for one in document.of("Provenance")]
+    others = [signature["when"] for one in signed for signature in one["signature"]]
+    others.append(period["start"])
     if not document.of("MedicationDispense"):
         others += [member_of(one.value, "Composition")["date"] for one in document.of("Composition")]
         others += [member_of(one.value, "Bundle")["timestamp"] for one in document.of("Bundle")]
-    for member in (request["authoredOn"], period["start"], *others):
-        day = member.day(zone)
-        if day is not None:
+    others += [one[name] for one in provenances for name in ("occurredDateTime", "recorded")]
+    for member in others:
+        if (day := member.day(zone)) is not None:
+            strict.note(
+                f"MedicationRequest.authoredOn is missing, so the date of writing is taken from {member.path}."
+            )
             return day
     raise request["authoredOn"].refuse("the date of the prescription is missing")
 
@@ -274,10 +375,33 @@ def _part(request: Member) -> Member | None:
     return None
 
 
-def _may_substitute(said: Member) -> bool:
-    allowed = said["allowedBoolean"].truth()
-    codes = [name.rpartition("|")[2] for name in said["allowedCodeableConcept"].names()]
-    return allowed if allowed is not None else "N" not in codes
+def allowed_substitution(prescription: Prescription) -> Substitution:
+    """Return the widest substitution that the prescriber allows. Without a code, that is a generic."""
+    requests = requests_of(prescription)
+    return _allowed(requests[0]["substitution"]) if requests else Substitution.GENERIC
+
+
+def supply_days(prescription: Prescription) -> int:
+    """Return the number of days that one fill is expected to last, or 0 if the prescriber does not say."""
+    requests = requests_of(prescription)
+    return days_of(requests[0]["dispenseRequest"]["expectedSupplyDuration"]) if requests else 0
+
+
+def _allowed(substitution: Member) -> Substitution:
+    is_allowed, concept = substitution["allowedBoolean"].truth(), substitution["allowedCodeableConcept"]
+    if is_allowed is not None or not concept:
+        return Substitution.NONE if is_allowed is False else Substitution.GENERIC
+    if kinds := _substitutions(concept):
+        return Substitution.NONE if Substitution.NONE in kinds else max(kinds)
+    strict.note(
+        f"{concept.path} has no code of v3-substanceAdminSubstitution, so no substitution is allowed."
+    )
+    return Substitution.NONE
+
+
+def _substitutions(concept: Member) -> list[Substitution]:
+    codes = [name.rpartition("|")[2].upper() for name in concept["coding"].names()]
+    return [SUBSTITUTION_CODES[code] for code in codes if code in SUBSTITUTION_CODES]
 
 
 # --- dispenses ------------------------------------------------------------------------------------------------------
@@ -312,13 +436,39 @@ def read_dispensed(raw: bytes) -> list[Dispensed]:
     """
     document = document_of(raw)
     found = document.require("MedicationDispense")
-    return [_dispensed(document, one) for one in found]
+    dispensed = []
+    for one in found:
+        is_given = member_of(one.value, one.kind)["status"].word(DISPENSED) in BEING_GIVEN
+        with _reading(one, _HARMLESS_IN_DISPENSES, is_strict=is_given) as member:
+            dispensed.append(_dispensed(document, one, member, is_given))
+    return dispensed
 
 
-def _dispensed(document: Document, found: Found) -> Dispensed:
-    said = member_of(found.value, "MedicationDispense")
+def declared_substitution(dispense: Dispense) -> Substitution | None:
+    """Return the substitution that a dispense's resource declares, or None if it says nothing."""
+    try:
+        found = document_of(dispense.resource).of("MedicationDispense")
+    except Refused:
+        return None
+    return _declared(member_of(found[0].value, found[0].kind)["substitution"]) if found else None
+
+
+def _declared(substitution: Member) -> Substitution | None:
+    """Return the declared kind of substitution. Without a known code, a substitution counts as a generic."""
+    was_substituted, kinds = substitution["wasSubstituted"].truth(), _substitutions(substitution["type"])
+    if was_substituted is False and any(kinds):
+        strict.note(f"{substitution.path} has a type although wasSubstituted is false. The type applies.")
+    if was_substituted is None:
+        return max(kinds, default=None)
+    return max(kinds, default=Substitution.GENERIC if was_substituted else Substitution.NONE)
+
+
+def _dispensed(document: Document, found: Found, said: Member, is_given: bool) -> Dispensed:
+    if is_given:
+        report_extensions(said, ("urn:consilium:pack",))
+        _declared(said["substitution"])
     amount, unit = amount_of(said["quantity"])
-    _, products = _medicine(document, found, said)
+    products = read_medication(document, found, said, is_strict=is_given).codes
     resource = taken(document, found)
     dispense = Dispense(
         id=said["id"].text() or said["identifier"]["value"].text() or hashlib.sha256(resource).hexdigest(),
@@ -369,6 +519,21 @@ def read_task(raw: bytes) -> Task:
 # --- names ----------------------------------------------------------------------------------------------------------
 
 
+def identifiers_of(prescription: Prescription) -> Names:
+    """Return the business identifiers of a prescription's MedicationRequest, or else those of its Bundle."""
+    try:
+        document = document_of(prescription.bundle)
+    except Refused:
+        return ()
+    found = document.of("MedicationRequest")
+    named = [one for one in found if _request_id(member_of(one.value, one.kind)) == prescription.request]
+    if not found:
+        return ()
+    request = (named or found)[0]
+    names = member_of(request.value, request.kind)["identifier"].names() or _names(document, request)
+    return tuple(one for one in names if not one.startswith("MedicationRequest|"))
+
+
 def _names(document: Document, found: Found) -> Names:
     """Return the names that can refer to a resource: its identifiers, its Bundle's identifiers and its id."""
     own = member_of(found.value, found.kind)["identifier"].names()
@@ -380,10 +545,9 @@ def _names(document: Document, found: Found) -> Names:
 
 def _referred(document: Document, source: Found, reference: Member) -> Names:
     """Return the names of the resource that a Reference points to."""
-    target = document.follow(reference.value, source)
+    target, named = document.follow(reference.value, source), reference["identifier"].names()
     if target is not None:
         return _names(document, target)
-    named = reference["identifier"].names()
     written = reference["reference"].text()
     kind = written.partition("/_history/")[0].rpartition("/")[0].rpartition("/")[2]
     return (*named, f"{kind or reference['type'].text()}|{_id_of(written)}") if written else named
@@ -402,22 +566,6 @@ def _person(document: Document, source: Found, reference: Member) -> Names:
 
 def _id_of(reference: str) -> str:
     return reference.partition("/_history/")[0].rpartition("/")[2]
-
-
-def _medicine(document: Document, source: Found, said: Member) -> tuple[str, Names]:
-    """Return a medicine's display name and product codes. Compounded and ingredient prescriptions have no codes."""
-    concept, substances = said["medicationCodeableConcept"], []
-    target = document.follow(said["medicationReference"].value, source)
-    if target is not None:
-        medicine = member_of(target.value, target.kind)
-        concept = medicine["code"]
-        items = [one["itemCodeableConcept"] for one in medicine["ingredient"]]
-        substances = [one["text"].text() or one["coding"]["display"].text() for one in items]
-    displayed = [one["display"].text() for one in concept["coding"]]
-    called = [concept["text"].text(), *displayed, said["medicationReference"]["display"].text()]
-    products = tuple(one for one in concept["coding"].names() if not one.startswith(NO_PRODUCTS))
-    made_of = ", ".join(filter(None, substances))[:WORD_CHARS_MAX]
-    return next((one for one in (*called, made_of, *products) if one), ""), products[:NAMES_MAX]
 
 
 # --- markers that select the rules ------------------------------------------------------------------------------------

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from decimal import Decimal
 from typing import Any, Final
 
 from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER
-from consilium.formats import Document, Found, Member
+from consilium.formats import Document, Found, Member, strict
 
 DAYS_MAX: Final = 100_000
 OTHERS: Final = frozenset(
@@ -27,7 +28,7 @@ _DAYS: Final = {
     **dict.fromkeys(("a", "year", "years"), Decimal(365)),
     **dict.fromkeys(("mo", "month", "months"), Decimal(30)),
     **dict.fromkeys(("wk", "week", "weeks"), Decimal(7)),
-    **dict.fromkeys(("", "d", "day", "days"), Decimal(1)),
+    **dict.fromkeys(("d", "day", "days"), Decimal(1)),
     **dict.fromkeys(("h", "hour", "hours"), Decimal(1) / 24),
 }
 _METRIC: Final = {
@@ -56,6 +57,13 @@ def document_of(raw: bytes) -> Document:
 def member_of(value: Any, name: str) -> Member:
     """Wrap a FHIR value so that its invalid elements raise `prescription.bad_member`."""
     return Member(value, name, BAD_MEMBER)
+
+
+def report_extensions(element: Member, known: Collection[str]) -> None:
+    """Report each extension of an element by its URL, unless the URL ends with one of the `known` names."""
+    for extension in element["extension"]:
+        if (url := extension["url"].text()).rpartition("/")[2] not in known:
+            strict.skipped(f"{element.path}.extension ({url})")
 
 
 def taken(document: Document, wanted: Found) -> bytes:

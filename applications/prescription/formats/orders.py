@@ -4,21 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
 import msgspec
 
-from consilium.applications.prescription.formats import fhir, typed_orders
+from consilium.applications.prescription.errors import BAD_MEMBER
+from consilium.applications.prescription.formats import fhir, ncpdp, typed_orders
+from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import Limits, Prescription
 from consilium.applications.prescription.model.limits import limits_of
-from consilium.applications.prescription.rules import form
+from consilium.applications.prescription.rules import form, schedules
 from consilium.applications.prescription.rules.adopted import rules_in_force
 from consilium.applications.prescription.rules.form import PLAIN
 from consilium.client import Session, read_given
 from consilium.contracts.api import DAY_MS
-from consilium.formats import DOCUMENT_BYTES_MAX
+from consilium.formats import DOCUMENT_BYTES_MAX, recognition, strict, terminology
 from consilium.ledger.api import Refused
 
 
@@ -30,6 +33,12 @@ class Ordered(NamedTuple):
     source: str
 
 
+def as_fhir(raw: bytes) -> bytes:
+    """Return a prescription file as FHIR, converting an NCPDP SCRIPT NewRx. Raises Refused `bundle.other_format`."""
+    recognition.refuse_other_formats(raw, ("ncpdp",), "FHIR R4 and NCPDP SCRIPT NewRx")
+    return raw if recognition.recognise(raw) is None else ncpdp.as_fhir(raw)
+
+
 async def ordered(
     session: Session,
     order: typed_orders.Order | Path,
@@ -37,18 +46,20 @@ async def ordered(
     until_ms: int | None,
     country: str | None,
     on_skipped: Callable[[fhir.Order], None] = lambda request: None,
+    tables: terminology.Tables | None = None,
 ) -> Sequence[Ordered]:
     """Return one prescription for each medicine, under the network's rules for `country` or the document's country.
 
-    `on_skipped` is called with each request that is omitted because it has ended. Raises Refused `prescription.*`,
+    `on_skipped` is called with each request that is omitted because it has ended. `tables` holds the institution's
+    drug tables, which give controlled-substance schedules. Raises Refused `prescription.*`,
     `bundle.*`, `cli.unreadable`.
     """
     time_ms = await session.tip_ms()
     if isinstance(order, Path):
-        raw = read_given(order, DOCUMENT_BYTES_MAX)
+        raw = as_fhir(read_given(order, DOCUMENT_BYTES_MAX))
     else:
         raw = typed_orders.request(order, doctor, datetime.fromtimestamp(time_ms / 1000, UTC))
-    shown = fhir.read_orders(raw)[0].prescription.country
+    shown = fhir.rules_for_document(document_of(raw)).country
     in_force = await rules_in_force(session.rpc, shown if country is None else country)
     rules = in_force.rules
     if country and rules.country == PLAIN != country.lower():
@@ -57,11 +68,18 @@ async def ordered(
             "cli.bad_value",
             f"{country[:40]!r}: rules exist for {known}; omit the country to use the general rules",
         )
-    requests = fhir.read_orders(raw, rules)
+    tables = tables or terminology.Tables()
+    requests = fhir.read_orders(raw, rules, partial(schedules.marks, tables))
     found = [one.prescription for one in requests if one.status not in fhir.OVER]
     # Check every request before the caller issues the first. If all have ended, the error names a status.
     for prescription in found or [requests[0].prescription]:
         fhir.require_dispensable(prescription, is_new=True)
+        if prescription.amount is None:
+            raise BAD_MEMBER(
+                f"MedicationRequest.dispenseRequest.quantity: missing in {prescription.request!r}"
+            )
+        if notice := schedules.notice(prescription, rules, tables):
+            strict.note(notice)
     for request in requests:
         if request.status in fhir.OVER:
             on_skipped(request)

@@ -140,7 +140,7 @@ def _concept(text: str, codes: Sequence[str]) -> dict[str, Any]:
     for code in codes:
         system, _, value = code.rpartition("|")
         coding.append({"system": system, "code": value} if system else {"code": value})
-    return {"text": text, "coding": coding} if coding else {"text": text}
+    return {name: value for name, value in (("text", text), ("coding", coding)) if value}
 
 
 def _quantity(amount: Amount) -> dict[str, Any]:

@@ -20,7 +20,6 @@ from consilium.applications.prescription.errors import (
     OTHER_PATIENT,
     OTHER_UNIT,
     REST_TOO_LATE,
-    SUBSTITUTION_FORBIDDEN,
     TEXT_DIFFERS,
 )
 from consilium.applications.prescription.model.amounts import is_amount, require_amount, written
@@ -34,6 +33,7 @@ from consilium.applications.prescription.model.document import (
     is_signed,
 )
 from consilium.contracts.api import identity
+from consilium.formats import terminology
 from consilium.ledger.api import StateReader
 
 UNSAID: Final = frozenset({"", "1"})
@@ -126,20 +126,17 @@ def require_transfers(limits: Limits, count: int) -> None:
 
 
 def require_dispenses(text: Text, note: Note, dispenses: Sequence[Dispense]) -> None:
-    """Check that the dispenses are new, for this patient, and for a permitted product.
+    """Check that the dispenses are new, and that their identifiers do not name another patient.
 
-    Raises Refused `prescription.other_patient`, `prescription.substitution_forbidden`,
-    `prescription.given_already`.
+    Raises Refused `prescription.other_patient`, `prescription.given_already`.
     """
-    known, prescription = note.dispenses(), text.prescription
+    known = note.dispenses()
     for dispense in dispenses:
         if dispense.id in known:
             raise GIVEN_ALREADY(f"{dispense.id} is already recorded")
         known.add(dispense.id)
-        if is_same(prescription.patient, dispense.patient) is False:
+        if is_same(text.prescription.patient, dispense.patient) is False:
             raise OTHER_PATIENT(f"{dispense.id} is for another patient")
-        if not text.limits.may_substitute and is_same(prescription.products, dispense.products) is False:
-            raise SUBSTITUTION_FORBIDDEN(f"{', '.join(dispense.products)} instead of {prescription.medicine}")
 
 
 def amount_of(
@@ -204,10 +201,16 @@ def require_amount_left(limits: Limits, note: Note, amount: Decimal, time_ms: in
 
 def is_same(ones: Sequence[str], others: Sequence[str]) -> bool | None:
     """Return whether two lists of identifiers denote the same entity, or None if they have no system in common."""
+    ones, others = ([_plain_identifier(one) for one in names] for names in (ones, others))
     if set(ones) & set(others):
         return True
     systems = {one.partition("|")[0] for one in ones if "|" in one}
     return False if any(other.partition("|")[0] in systems for other in others if "|" in other) else None
+
+
+def _plain_identifier(name: str) -> str:
+    system, bar, value = name.partition("|")
+    return f"{terminology.system_name(system)}|{value}" if bar else name
 
 
 def _portion(limits: Limits, entries: Sequence[Entry]) -> tuple[Decimal, int]:

@@ -24,6 +24,8 @@ ENTRIES_MAX: Final = 1_024
 DISPENSES_MAX: Final = 64
 WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 16
+REASON_PREFIX: Final = "Not a duplicate: "
+"""The start of the entry in `Limits.rules` that holds the prescriber's reason for issuing a suspected duplicate."""
 
 _ACCOUNT: Final = re.compile(r"(?:urn:consilium:person|Patient)\|([0-9a-f]{32})")
 
@@ -100,7 +102,7 @@ class Limits(codec.Wire, frozen=True, kw_only=True):
     zone: Word = "UTC"
     """The time zone in which days begin and end."""
     rules: Names = ()
-    """Citations of the laws that the limits come from, for display."""
+    """Citations of the laws that the limits come from, and notes for the pharmacist, for display."""
 
 
 class Dispense(codec.Wire, frozen=True, kw_only=True):

@@ -46,6 +46,15 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The quantity for each fill."""
     every_days: int = 0
     unit: Word = ""
+    born: Word = ""
+    """The patient's date of birth."""
+    product: str = ""
+    """The medication with its strength, form and pack, if that says more than `medicine`."""
+    directions: str = ""
+    notes: tuple[str, ...] = ()
+    """The prescriber's notes, including the reason for issuing a suspected duplicate."""
+    substitutes: tuple[Word, ...] = ()
+    """The names of the dispensed products, if any of them differs from `medicine`."""
 
     @property
     def is_open(self) -> bool:

@@ -43,8 +43,12 @@ class Filling extends Part {
       ${this.done ? html`<p class="told" role="status">${this.done}</p>` : nothing}
       <cs-refusal .error=${this.problem}></cs-refusal>
       <h2 class="medicine">${seen.medicine}</h2>
-      ${seen.patient ? html`<p class="whom">${t("fill.for", { patient: seen.patient })}</p>` : nothing}
-      ${how ? html`<p>${how}</p>` : nothing}
+      ${seen.product ? html`<p>${seen.product}</p>` : nothing}
+      <p class="whom">${seen.patient ? t("fill.for", { patient: seen.patient }) : t("fill.unnamed")}</p>
+      ${seen.born ? html`<p>${t("fill.born", { born: seen.born })}</p>` : nothing}
+      <p>${how || t("fill.undirected")}</p>
+      ${(seen.notes ?? []).map((note) => html`<p>${t("fill.note", { note })}</p>`)}
+      ${seen.substitutes ? html`<p>${t("fill.substitutes", { products: seen.substitutes.join("; ") })}</p>` : nothing}
       <p>${this.hasGiven && ready ? nothing : html`${this.#state(ready)}<br>`}
         <span class="soft">${t(seen.left === seen.total ? "fill.whole" : "fill.left", { left: this.#amount(seen.left ?? 0), total: this.#amount(seen.total ?? 0), date: last })}</span></p>
       ${ready && !this.hasGiven ? this.#giving(ready) : nothing}

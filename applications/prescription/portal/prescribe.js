@@ -56,6 +56,8 @@ class Prescribe extends Page {
         <label>${t("prescribe.country")}<select name="country"><option value="">${t("prescribe.country.none")}</option>
           ${COUNTRIES.map((one) => html`<option ?selected=${one === country}>${one}</option>`)}</select></label></details>
       <cs-refusal .error=${this.problem}></cs-refusal>
+      ${this.typed.reason || this.problem?.code === "prescription.suspected_duplicate"
+        ? html`<label>${t("prescribe.reason")}<input name="reason" maxlength="180" autocomplete="off" .value=${this.typed.reason ?? ""}></label>` : nothing}
       <div class="buttons"><button ?disabled=${this.isBusy}>${t("prescribe.check")}</button></div>
     </form>`;
   }
@@ -84,6 +86,8 @@ class Prescribe extends Page {
       <p class="whom">${t("prescribe.for", { patient: saidOf(says).whom })}</p>
       <p>${t("prescribe.says", { amount: amount(Number(limits.portion), limits.unit), date: new Date(limits.untilMs - 1) })}
         ${times > 1 ? t("prescribe.says.often", { count: times }) : nothing}<br>${saidOf(says).how}</p>
+      ${this.typed.reason ? html`<p>${limits.rules.at(-1)}</p>` : nothing}
+      <p class="soft">${t("prescribe.unchecked")}</p>
       <p class="soft">${t("prescribe.own")}</p>
       <cs-own-key .session=${this.session} .button=${t("prescribe.sign")} .act=${(wallet) => this.#sign(wallet)}></cs-own-key>
       <p><button class="link" @click=${() => (this.draft = null)}>${t("prescribe.back")}</button></p>`;

@@ -14,6 +14,7 @@ from hypothesis import given, settings, strategies as st
 
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.display import directions_of
+from consilium.applications.prescription.formats.medication import NO_PRODUCTS
 from consilium.applications.prescription.model.document import Dispense, Prescription
 from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.formats.fhir.xml import xml_of
@@ -245,7 +246,7 @@ def test_a_medicine_by_its_substance_has_a_name_and_no_product_number() -> None:
     medicine = {
         "resourceType": "Medication",
         "id": "m",
-        "code": {"coding": [{"system": fhir.NO_PRODUCTS[:-1], "code": "wirkstoff"}]},
+        "code": {"coding": [{"system": NO_PRODUCTS[:-1], "code": "wirkstoff"}]},
         "ingredient": [
             {"itemCodeableConcept": {"text": "Ibuprofen"}},
             {"itemCodeableConcept": {"text": "Codeine"}},

@@ -188,8 +188,8 @@ async def test_an_unknown_op_ends_its_case_alone(tmp_path: Path) -> None:
         "files": ["a.json"],
         "steps": [step(0, "issue", "doctor"), step(0, "burn", "doctor")],
     }
-    right = {"id": "right", "files": ["a.json"], "steps": [step(0, "issue", "doctor")]}
-    found = await replayed(write(tmp_path, wrong, right, a=[request()]))
+    right = {"id": "right", "files": ["b.json"], "steps": [step(0, "issue", "doctor")]}
+    found = await replayed(write(tmp_path, wrong, right, a=[request()], b=[request(2)]))
     assert found["agree"] == 1
     assert "unknown op 'burn'" in found["not_replayable"][0]["reason"]
 

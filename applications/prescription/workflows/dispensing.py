@@ -15,12 +15,14 @@ import msgspec
 from consilium.appkit import Node, Packs, moment, plugins, wall_ms
 from consilium.applications.prescription import client
 from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.errors import OTHER_ORDER
 from consilium.applications.prescription.formats import fhir, typed_orders
-from consilium.applications.prescription.model.document import Dispense, Prescription
+from consilium.applications.prescription.model.document import NAMES_MAX, Dispense, Prescription
+from consilium.applications.prescription.operations import dispense_checks
 from consilium.applications.prescription.operations.submission import Keep
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
-from consilium.client import Session, as_one, read_given
-from consilium.formats import DOCUMENT_BYTES_MAX
+from consilium.client import Session, as_one, read_given, reading_private_data
+from consilium.formats import DOCUMENT_BYTES_MAX, recognition, strict, terminology
 from consilium.ledger.api import Refused
 
 _TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}[T ]\d", re.ASCII)
@@ -40,14 +42,17 @@ def past(text: str) -> int:
 
 
 class DispenseInput(NamedTuple):
-    """What to dispense: a quantity, a MedicationDispense file, and the receipts (`notes`) of any packs.
+    """What to dispense: a quantity, a MedicationDispense file, and the receipts (`notes`) and GTINs of any packs.
 
-    Without any of these, it is the reported quantity or else all that is available now.
+    Without any of these, it is the reported quantity or else all that is available now. `tables` holds the
+    institution's drug tables.
     """
 
     amount: typed_orders.Amount | None
     dispense_file: Path | None
     notes: tuple[str, ...] = ()
+    gtins: tuple[str, ...] = ()
+    tables: terminology.Tables | None = None
 
     async def by(
         self,
@@ -59,7 +64,7 @@ class DispenseInput(NamedTuple):
         at_ms: int | None = None,
     ) -> SlipStatus:
         """Record the dispensing through `client.fill`, `report` or `supply`, as handed over now or at `at_ms`."""
-        is_unsaid = self.amount is None and self.dispense_file is None and not self.notes
+        is_unsaid = self.amount is None and self.dispense_file is None and not self.notes and not self.gtins
         if is_unsaid and act is client.fill and found.state.reported is not None:
             return await act(here.session, found, keep=keep)
         # the operation raises the same error, unless the ledger has a more specific one
@@ -70,9 +75,16 @@ class DispenseInput(NamedTuple):
         states = fhir.BEING_GIVEN if act is client.report else fhir.GIVEN
         event = "" if at_ms is None else f"{here.session.identity.hex()}/{at_ms}"
         dispenses = self._dispenses(prescription, handed_over, event, states)
+        if self.gtins and found.text is not None:
+            with reading_private_data():
+                dispense_checks.require_packs(
+                    found.text, self.gtins, dispenses, self.tables or terminology.Tables()
+                )
         if self.notes:
             dispenses = [typed_orders.with_packs(dispenses[0], self.notes), *dispenses[1:]]
-        return await act(here.session, found, dispenses, keep=keep)
+        if act is client.supply:
+            return await act(here.session, found, dispenses, keep=keep)
+        return await act(here.session, found, dispenses, tables=self.tables, keep=keep)
 
     async def from_packs(
         self, here: DispensingPoint, chosen: Node, codes: Sequence[str], found: SlipStatus, keep: Keep
@@ -83,7 +95,7 @@ class DispenseInput(NamedTuple):
         """
         packs: Packs = plugins.offered("packs")
         async with packs(here.session, chosen, codes) as sale:
-            given = self._replace(notes=tuple(map(str, sale.notes)))
+            given = self._replace(notes=tuple(map(str, sale.notes)), gtins=tuple(sale.gtins))
 
             async def fill(part: Session) -> SlipStatus:
                 return await given.by(client.fill, replace(here, session=part), found, keep)
@@ -96,9 +108,29 @@ class DispenseInput(NamedTuple):
         self, prescription: Prescription | None, handed_over: datetime, event: str, states: Collection[str]
     ) -> list[Dispense]:
         if self.dispense_file is None:
-            return [typed_orders.dispense(prescription, self.amount, handed_over, event)]
-        found = fhir.read_dispenses(read_given(self.dispense_file, DOCUMENT_BYTES_MAX), states=states)
+            return [typed_orders.dispense(self._substituted(prescription), self.amount, handed_over, event)]
+        raw = read_given(self.dispense_file, DOCUMENT_BYTES_MAX)
+        recognition.refuse_other_formats(raw, expected="a FHIR R4 MedicationDispense")
+        every = fhir.read_dispenses(raw, states=states)
+        # A resource id is local to one system, so only business identifiers show that an order is another one.
+        order = () if prescription is None else fhir.identifiers_of(prescription)
+        found = fhir.read_dispenses(raw, order, states=states)
+        if not found:
+            raise OTHER_ORDER(f"{self.dispense_file} has no MedicationDispense for {', '.join(order)}")
+        if len(found) < len(every):
+            strict.note(
+                f"{len(every) - len(found)} dispenses in the file are for other orders, and were not recorded."
+            )
         if self.amount is None or len(found) != 1:
             return found
         amount, unit = typed_orders.counted(self.amount)
         return [msgspec.structs.replace(found[0], amount=amount, unit=unit)]
+
+    def _substituted(self, prescription: Prescription | None) -> Prescription | None:
+        """Return the prescription with the scanned packs as its product, unless they are the ordered product."""
+        if prescription is None or not self.gtins:
+            return prescription
+        codes = tuple(f"{dispense_checks.GTIN_SYSTEM}|{gtin}" for gtin in self.gtins)[:NAMES_MAX]
+        if set(map(terminology.Code.parse, codes)) <= set(map(terminology.Code.parse, prescription.products)):
+            return prescription
+        return msgspec.structs.replace(prescription, medicine="", products=codes)

@@ -17,6 +17,7 @@ from consilium.applications.prescription.formats import orders, typed_orders
 from consilium.applications.prescription.formats.typed_orders import Order
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Text
+from consilium.applications.prescription.operations import order_marks
 from consilium.applications.prescription.workflows.dispensing_point import portal_dispensing_point
 from consilium.client import texts
 from consilium.contracts.api import DAY_MS
@@ -41,6 +42,8 @@ class Ordered(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     days: Annotated[int, msgspec.Meta(ge=0, le=730)] = 0
     repeats: Annotated[int, msgspec.Meta(ge=0, le=REPEATS_MAX)] = 0
     country: Annotated[str, msgspec.Meta(max_length=2)] = ""
+    reason: Annotated[str, msgspec.Meta(max_length=order_marks.REASON_CHARS_MAX)] = ""
+    """Why the order is not a duplicate."""
 
 
 class Draft(msgspec.Struct, frozen=True):
@@ -82,7 +85,9 @@ async def draft(desk: Desk, asked: Ordered) -> Draft:
         session, order, asked.doctor, until_ms, asked.country or None
     )
     key, clinic = slip.signing.public, session.identity
-    text = Text(key, clinic, desk.person, NO_KEY, time_ms, prescription, limits, UNSIGNED)
+    review = order_marks.Review(asked.reason.strip() or None)
+    await order_marks.reserve(session, prescription, key, None, review, time_ms)
+    text = Text(key, clinic, desk.person, NO_KEY, time_ms, prescription, review.recorded_in(limits), UNSIGNED)
     return Draft(slip.code, codec.encode(text).hex())
 
 
@@ -92,9 +97,10 @@ async def issue(desk: Desk, asked: Signed) -> Issued:
     text = codec.decode(bytes.fromhex(asked.text), Text, texts.OPEN_BYTES_MAX)
     if text.doctor != desk.person:
         raise NOT_SIGNED("the signer is not the user who is logged in")
+    review = order_marks.Review.signed_in(text.limits)
     try:
         found = await here.resume(slip) or await here.issue(
-            lambda keep: client.issue_signed(here.session, slip, text, keep=keep)
+            lambda keep: client.issue_signed(here.session, slip, text, review=review, keep=keep)
         )
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:

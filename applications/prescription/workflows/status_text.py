@@ -14,7 +14,7 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import display
 from consilium.applications.prescription.model import amounts, checks
-from consilium.applications.prescription.model.document import Note
+from consilium.applications.prescription.model.document import REASON_PREFIX, Note
 from consilium.applications.prescription.model.last_seen import Seen, State
 
 COUNTED: Final = frozenset({"ampoule", "bottle", "capsule", "dose", "package", "patch", "tablet", "vial"})
@@ -59,12 +59,23 @@ def seen(
         return about if before is None else _recalled(about, before, found)
     prescription = text.prescription
     ready, again_day = checks.ready(text.limits, found.note or Note(), time_ms)
+    patient, product = (
+        display.person_in(prescription.bundle, "MedicationRequest"),
+        display.product_of(prescription),
+    )
+    dispensed = display.dispensed_products(prescription, found.note or Note())
+    reasons = [one for one in text.limits.rules if one.startswith(REASON_PREFIX)]
     return msgspec.structs.replace(
         about,
         medicine=prescription.medicine,
         request=prescription.request,
         products=prescription.products,
-        patient=display.patient_of(prescription),
+        patient=patient.name,
+        born=patient.born,
+        product="" if product == prescription.medicine else product,
+        directions=display.directions_of(prescription),
+        notes=(*display.notes_of(prescription), *reasons),
+        substitutes=() if set(dispensed) <= {prescription.medicine} else dispensed,
         doctor=text.doctor.hex(),
         total=amounts.written(text.limits.total),
         given=amounts.written(found.given or Fraction(0)),
@@ -79,18 +90,23 @@ def seen(
 
 
 _SAID: Final = (
+    "born",
+    "directions",
     "doctor",
     "every_days",
     "last_day",
     "medicine",
+    "notes",
     "patient",
     "portion",
+    "product",
     "products",
     "request",
+    "substitutes",
     "total",
     "unit",
 )
-"""The summary fields that never change."""
+"""The summary fields that are kept if the encrypted text is no longer readable."""
 
 
 def _recalled(about: Seen, before: Seen, found: SlipStatus) -> Seen:
@@ -127,7 +143,21 @@ def short_status(one: Seen) -> str:
 def describe_status(one: Seen) -> str:
     """Describe a prescription's status and the next step."""
     medicine = one.medicine or "The prescription"
-    return f"{medicine}: {short_status(one)}. {_next(one)}"
+    return "\n".join([f"{medicine}: {short_status(one)}. {_next(one)}", *details(one)])
+
+
+def details(one: Seen) -> list[str]:
+    """Return the lines that a pharmacist must check: the patient, the full product, the directions and any notes."""
+    if not one.total:
+        return []
+    lines = [
+        f"Patient: {one.patient or 'the prescription gives no name'}"
+        + (f", born {one.born}" if one.born else ""),
+        *([f"Product: {one.product}"] if one.product else []),
+        f"Dosage: {one.directions or 'the prescription gives no directions'}",
+        *(f"Note: {note}" for note in one.notes),
+    ]
+    return ["".join(char if char.isprintable() else " " for char in line) for line in lines]
 
 
 def amount_of(number: str, unit: str) -> str:
@@ -145,7 +175,8 @@ def _given(one: Seen) -> str:
         return "nothing dispensed"
     over = Decimal(one.given) - Decimal(one.total)
     beyond = f", {amounts.written(over)} more than prescribed" if over > 0 else ""
-    return f"{amount_of(of, one.unit)} dispensed{beyond}"
+    products = f" as {' and '.join(one.substitutes)}" if one.substitutes else ""
+    return f"{amount_of(of, one.unit)} dispensed{products}{beyond}"
 
 
 def ordered(one: Seen) -> str:

@@ -23,6 +23,14 @@ class Sale:
     goods: ScannedGoods
     notes: list[PackReceipt]
 
+    @property
+    def gtins(self) -> list[str]:
+        """The distinct GTINs of the scanned goods."""
+        keys = (*self.goods.items, *(amount.of for amount in self.goods.amounts))
+        return sorted(
+            {key.gtin for key in keys if isinstance(key, gs1_keys.Pack | gs1_keys.Lot | gs1_keys.Product)}
+        )
+
     async def sell(self, session: Session) -> None:
         """Record the sale. Raises Refused `supply.*`, and sells nothing, if any pack must not be dispensed."""
         await context.record(session, self.book, manual_event(Dispensing, self.goods, session.clock_ms))

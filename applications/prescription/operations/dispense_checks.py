@@ -1,0 +1,114 @@
+"""Check a dispense against the signed prescription: its patient, its product, its packs and the drug's schedule."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from consilium.applications.prescription.errors import OTHER_PATIENT
+from consilium.applications.prescription.formats import display, fhir
+from consilium.applications.prescription.model import amounts, checks, limits, products
+from consilium.applications.prescription.model.document import Dispense, Note, Prescription, Text
+from consilium.applications.prescription.model.products import Product, Substitution
+from consilium.applications.prescription.rules import schedules
+from consilium.formats import strict, terminology
+
+GTIN_SYSTEM: Final = "https://www.gs1.org/gtin"
+
+_GERMAN_GTIN: Final = re.compile(r"04150([0-9]{8})[0-9]")
+"""A GTIN that contains a PZN."""
+
+
+def require_matching(text: Text, dispenses: Sequence[Dispense], tables: terminology.Tables) -> None:
+    """Check that the dispenses are for the prescription's patient and for a permitted product.
+
+    Raises Refused `prescription.other_patient`, `prescription.substitution_forbidden`, and an error of the country's
+    rules if the pharmacy's drug table lists a schedule that forbids the prescription.
+    """
+    _require_schedule(text.prescription, tables)
+    for dispense in dispenses:
+        _require_patient(text.prescription, dispense)
+        medication = display.medication_in(dispense.resource, "MedicationDispense")
+        name = "" if medication is None or medication.name in dispense.products else medication.name
+        if name or dispense.products:
+            _require_product(text, name, dispense.products, fhir.declared_substitution(dispense), tables)
+
+
+def require_packs(
+    text: Text, gtins: Sequence[str], dispenses: Sequence[Dispense], tables: terminology.Tables
+) -> None:
+    """Check that each scanned pack holds a permitted product. Raises Refused `prescription.substitution_forbidden`."""
+    declared = max(filter(None, map(fhir.declared_substitution, dispenses)), default=None)
+    for gtin in gtins:
+        pzn = _GERMAN_GTIN.fullmatch(gtin)
+        codes = [f"{GTIN_SYSTEM}|{gtin}", *([f"{terminology.PZN}|{pzn[1]}"] if pzn else [])]
+        _require_product(text, "", codes, declared, tables)
+
+
+def next_fill(text: Text, note: Note, time_ms: int) -> str:
+    """Say how long a fill lasts and when the next one is due, or return an empty string if it is due now."""
+    ready, due = checks.ready(text.limits, note, time_ms)
+    if not due:
+        return ""
+    days = fhir.supply_days(text.prescription)
+    lasts = f"the last fill lasts {days} days, and " if days else ""
+    meanwhile = f"; until then {amounts.written(ready)} {text.limits.unit}".rstrip() if ready else ""
+    return f"{lasts}the next fill is due on {due}{meanwhile}"
+
+
+def _require_product(
+    text: Text, name: str, codes: Sequence[str], declared: Substitution | None, tables: terminology.Tables
+) -> None:
+    prescription, rules = text.prescription, limits.rules_of(text.prescription.country)
+    ordered, given = (
+        Product.of(prescription.medicine, prescription.products, tables),
+        Product.of(name, codes, tables),
+    )
+    allowed = Substitution.NONE
+    if text.limits.may_substitute:
+        allowed = max(fhir.allowed_substitution(prescription), Substitution.GENERIC)
+    # In these systems a pharmacy dispenses brands as a matter of course, so another name proves nothing.
+    has_brands = rules.by_substance or any(code.system == terminology.PZN for code in given.codes)
+    if not products.require_permitted(ordered, given, allowed, declared, compare_names=not has_brands):
+        strict.note(
+            f"No drug table confirms that {given} is equivalent to {ordered}. The pharmacist must check it."
+        )
+
+
+def _require_schedule(prescription: Prescription, tables: terminology.Tables) -> None:
+    """Apply the pharmacy's own table, because the prescriber may have had none."""
+    if marks := schedules.marks(tables, prescription.products):
+        rules = limits.rules_of(prescription.country)
+        if (kind := rules.kind_of(set(marks))) is not rules.kinds[-1] and kind.name != prescription.category:
+            limits.limits_of(msgspec.structs.replace(prescription, category=kind.name), rules)
+
+
+def _require_patient(prescription: Prescription, dispense: Dispense) -> None:
+    """Compare the dates of birth and the names, unless an identifier shows that the patient is the same."""
+    if checks.is_same(prescription.patient, dispense.patient):
+        return
+    given = display.person_in(dispense.resource, "MedicationDispense")
+    if not any(given):
+        return
+    ordered = display.person_in(prescription.bundle, "MedicationRequest")
+    if not (ordered.born.startswith(given.born) or given.born.startswith(ordered.born)):
+        raise OTHER_PATIENT(f"{dispense.id} is for a patient with another date of birth")
+    shorter, longer = sorted((_name_parts(ordered.name), _name_parts(given.name)), key=len)
+    if not all(any(_is_same_part(one, other) for other in longer) for one in shorter):
+        raise OTHER_PATIENT(f"{dispense.id} is for {given.name}, but the prescription is for {ordered.name}")
+
+
+def _name_parts(name: str) -> list[str]:
+    letters = (
+        one for one in unicodedata.normalize("NFKD", name.casefold()) if not unicodedata.combining(one)
+    )
+    return re.findall(r"[^\W\d_]+", "".join(letters))
+
+
+def _is_same_part(one: str, other: str) -> bool:
+    """Return whether two parts of a name are equal, or one is the other's initial."""
+    return one in (other, other[0]) or other == one[0]

@@ -1,0 +1,204 @@
+"""A dispense is checked against the order: its product, patient, packs, timing and schedule."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from consilium.applications.prescription import client
+from consilium.applications.prescription.cli.commands import app
+from consilium.applications.prescription.formats import fhir, orders
+from consilium.applications.prescription.model import checks
+from consilium.applications.prescription.model.document import Note, Text
+from consilium.applications.prescription.model.limits import limits_of, rules_of
+from consilium.applications.prescription.operations import dispense_checks
+from consilium.applications.prescription.tests import test_commands as commands
+from consilium.applications.prescription.tests.test_client import town
+from consilium.applications.prescription.tests.test_fhir import RX, dispense, raw, request
+from consilium.applications.prescription.workflows import status_text
+from consilium.formats import strict
+from consilium.formats.terminology import Drug, DrugTable, Tables
+from consilium.ledger.errors import Refused
+
+files = commands.files
+RXNORM = "http://www.nlm.nih.gov/research/umls/rxnorm"
+US = {"profile": ["http://hl7.org/fhir/us/core/StructureDefinition/us-core-medicationrequest"]}
+FORBIDDEN = "substitution_forbidden"
+# The codes are invented.
+DRUGS = (
+    Drug("rxnorm", "1", ingredients=("simvastatin",), strength="20 mg", schedule="none"),
+    Drug("rxnorm", "3", ingredients=("atorvastatin",), strength="20 mg"),
+    Drug("rxnorm", "4", ingredients=("Simvastatin",), strength="20 mg"),
+    Drug("rxnorm", "9", schedule="II"),
+    Drug("gtin", "09521001000035", ingredients=("atorvastatin",)),
+)
+TABLES = Tables([DrugTable("drugs", DRUGS)])
+
+
+def product(code, name, system=RXNORM):
+    return {"coding": [{"system": system, "code": code, "display": name}]}
+
+
+SIMVASTATIN, GENERIC = product("1", "Simvastatin 20 MG Oral Tablet"), product("2", "simvastatin 20mg (Acme)")
+ATORVASTATIN, BRAND = product("3", "Atorvastatin 20 MG Oral Tablet"), product("4", "Simbrand 20 mg")
+
+
+def kind(code):
+    return {"coding": [{"code": code}]}
+
+
+def order(allowed=None, **other):
+    known = {
+        "medicationCodeableConcept": SIMVASTATIN,
+        "authoredOn": "2023-11-14",
+        "dispenseRequest": {"quantity": {"value": 20, "unit": "capsule"}},
+        "substitution": allowed and {"allowedCodeableConcept": kind(allowed)},
+    }
+    return request(**(known | other))
+
+
+def given(medication=SIMVASTATIN, declared=None, **other):
+    substitution = {"substitution": {"wasSubstituted": True, "type": kind(declared)}} if declared else {}
+    return dispense(medicationCodeableConcept=medication, **substitution, **other)
+
+
+def text_of(resource):
+    prescription = fhir.read_prescription(raw(resource))
+    return Text(
+        b"", b"", b"", b"", 0, prescription, limits_of(prescription, rules_of(prescription.country)), b""
+    )
+
+
+def verdict(ordered, dispensed, tables=None):
+    text, dispenses = text_of(ordered), fhir.read_dispenses(raw(dispensed))
+    try:
+        checks.require_dispenses(text, Note(), dispenses)
+        dispense_checks.require_matching(text, dispenses, tables or Tables())
+    except Refused as refusal:
+        return refusal.code.removeprefix("prescription.")
+    return "ok"
+
+
+@pytest.mark.parametrize(
+    ("allowed", "medication", "declared", "without_table", "with_table"),
+    [
+        ("N", product("1", "Another label", "urn:oid:2.16.840.1.113883.6.88"), None, "ok", "ok"),
+        ("N", GENERIC, "G", FORBIDDEN, FORBIDDEN),
+        ("N", {"text": "Warfarin"}, None, FORBIDDEN, FORBIDDEN),
+        ("an unknown code", GENERIC, "G", FORBIDDEN, FORBIDDEN),
+        (None, GENERIC, None, "ok", "ok"),
+        (None, GENERIC, "E", "ok", "ok"),
+        (None, ATORVASTATIN, None, FORBIDDEN, FORBIDDEN),
+        (None, ATORVASTATIN, "E", FORBIDDEN, FORBIDDEN),
+        (None, product("5", "Simvastatin 40 MG Oral Tablet"), "G", FORBIDDEN, FORBIDDEN),
+        (
+            None,
+            product("0000-1", "Warfarin 20 MG", "http://hl7.org/fhir/sid/ndc"),
+            None,
+            FORBIDDEN,
+            FORBIDDEN,
+        ),
+        (None, BRAND, None, FORBIDDEN, "ok"),
+        ("G", GENERIC, "G", "ok", "ok"),
+        ("G", ATORVASTATIN, "TE", FORBIDDEN, FORBIDDEN),
+        ("G", ATORVASTATIN, "G", "ok", FORBIDDEN),
+        ("TE", ATORVASTATIN, "TG", "ok", "ok"),
+        ("E", ATORVASTATIN, "TE", "ok", "ok"),
+        ("TE", ATORVASTATIN, None, FORBIDDEN, FORBIDDEN),
+    ],
+)
+def test_the_product_must_be_a_permitted_substitute(allowed, medication, declared, without_table, with_table):
+    verdicts = [verdict(order(allowed), given(medication, declared), tables) for tables in (None, TABLES)]
+    assert verdicts == [without_table, with_table]
+
+
+def test_a_substitute_that_cannot_be_verified_is_reported():
+    with strict.collect() as notes:
+        verdict(order("G"), given(BRAND, "G"))
+    assert any("The pharmacist must check it" in line for line in notes.lines)
+
+
+@pytest.mark.parametrize(
+    ("subject", "expected"),
+    [
+        ({"display": "EXAMPLE, Ada M."}, "ok"),
+        ({"display": "A. Example"}, "ok"),
+        ({"display": "Carl Example"}, "other_patient"),
+        ({"identifier": {"system": f"{RX}/party", "value": "pat"}, "display": "Ada Married"}, "ok"),
+        ({"identifier": {"system": f"{RX.upper()}/party/", "value": "kim"}}, "other_patient"),
+    ],
+)
+def test_the_patient_must_be_the_same(subject, expected):
+    ordered = order(subject={**request()["subject"], "display": "Ada Example"})
+    assert verdict(ordered, given(subject=subject)) == expected
+
+
+def test_a_pack_must_hold_the_ordered_product():
+    metformin = product("9521001000011", "Metformin 500 mg", dispense_checks.GTIN_SYSTEM)
+    exactly = text_of(order("N", medicationCodeableConcept=metformin))
+    dispense_checks.require_packs(exactly, ["09521001000011"], [], Tables())
+    with pytest.raises(Refused, match=r"09521001000028 instead of Metformin 500 mg \(09521001000011\)"):
+        dispense_checks.require_packs(exactly, ["09521001000011", "09521001000028"], [], Tables())
+    with pytest.raises(Refused, match=FORBIDDEN):
+        dispense_checks.require_packs(text_of(order()), ["09521001000035"], [], TABLES)
+
+
+async def test_the_schedule_comes_from_the_drug_table(tmp_path):
+    supply = {"quantity": {"value": 20, "unit": "capsule"}, "numberOfRepeatsAllowed": 5}
+    oxycodone = product("9", "Oxycodone 5 MG")
+    refilled = order(meta=US, medicationCodeableConcept=oxycodone, dispenseRequest=supply)
+    (tmp_path / "order.json").write_bytes(raw(refilled))
+    async with town() as here:
+        with pytest.raises(Refused, match=r"no_refills.*schedule II"):
+            await orders.ordered(here.clinic, Path("order.json"), "Lee", None, None, tables=TABLES)
+        with strict.collect() as notes:
+            await orders.ordered(here.clinic, Path("order.json"), "Lee", None, None)
+            await orders.ordered(here.clinic, Path("order.json"), "Lee", None, "any", tables=TABLES)
+    assert "was not checked, because no drug table is loaded" in notes.lines[0]
+    assert "is in schedule II, but the rules in use set no limits" in notes.lines[1]
+    assert verdict(refilled, given(oxycodone), TABLES) == "no_refills"
+
+
+async def issued(here, resource):
+    text = text_of(resource)
+    return await client.issue(here.clinic, here.doctor, text.prescription, text.limits)
+
+
+@pytest.mark.parametrize(("days", "due"), [(30, "2023-12-06"), (8, "2023-11-20")])
+async def test_an_early_refill_is_refused_with_the_supply_duration(days, due):
+    supply = {
+        "quantity": {"value": 20, "unit": "capsule"},
+        "numberOfRepeatsAllowed": 2,
+        "expectedSupplyDuration": {"value": days, "code": "d"},
+    }
+    async with town() as here:
+        slip = (await issued(here, order(dispenseRequest=supply))).slip
+        first, second = (fhir.read_dispenses(raw(given(id=name))) for name in "ab")
+        await client.fill(here.linden, slip, first)
+        with pytest.raises(Refused, match=f"too_early: the last fill lasts {days} days, .* due on {due}"):
+            await client.fill(here.linden, slip, second)
+        await here.days(days - 2)
+        assert (await client.fill(here.linden, slip, second)).given == 40
+
+
+async def test_the_prescriber_sees_the_substitute_and_everyone_sees_patient_and_directions():
+    resource = order("TE", subject={"display": "Ada Example"}, dosageInstruction=[{"text": "One at night"}])
+    async with town() as here:
+        slip = (await issued(here, resource)).slip
+        await client.fill(here.linden, slip, fhir.read_dispenses(raw(given(ATORVASTATIN, "TE"))))
+        shown = status_text.describe_status(status_text.seen(await client.show(here.clinic, slip.view), 0))
+    assert "20 capsules dispensed as Atorvastatin 20 MG Oral Tablet" in shown
+    assert shown.splitlines()[1:] == ["Patient: Ada Example", "Dosage: One at night"]
+
+
+def test_the_command_refuses_another_product_and_another_order():
+    node = commands.node(lambda here: issued(here, order()))
+    other_order = [{"identifier": {"system": f"{RX}/prescription", "value": "rx2"}}]
+    for resource, code in (
+        (given(ATORVASTATIN), FORBIDDEN),
+        (given(authorizingPrescription=other_order), "other_order"),
+    ):
+        Path("given.json").write_bytes(raw(resource))
+        arguments = ("--slip", commands.SLIP.code, "--dispense", "given.json", *commands.LINDEN)
+        assert node.run(app, "fill", *arguments, status=1)["error"]["code"] == f"prescription.{code}"

@@ -1,0 +1,165 @@
+"""An order is issued once, whoever issues it and however its identifier is spelled."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.cli.commands import app
+from consilium.applications.prescription.formats import fhir, orders, typed_orders
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.operations import order_marks
+from consilium.applications.prescription.tests import test_commands as commands
+from consilium.applications.prescription.tests.test_client import given, said, town
+from consilium.applications.prescription.tests.test_fhir import RX, bundle, raw, request
+from consilium.applications.prescription.workflows import status_text
+from consilium.testkit.memory.network import DAY_MS, later, staff
+
+files = commands.files
+NEW_SLIP = slips.new
+DUPLICATE, SUSPECTED, OK = ("duplicate_order", "client"), ("suspected_duplicate", "client"), ("ok", "")
+IBUPROFEN = {"text": "Ibuprofen"}
+
+
+@pytest.fixture(autouse=True)
+def random_slips(files, monkeypatch):
+    monkeypatch.setattr(slips, "new", NEW_SLIP)
+
+
+def order(number=1, **other):
+    known = {"authoredOn": "2023-11-14", "dispenseRequest": {"quantity": {"value": 60, "unit": "tablet"}}}
+    subject = {"identifier": {"system": f"{RX}/party", "value": "pat"}, "display": "Ada Example"}
+    return request(number, **{**known, "subject": subject, **other})
+
+
+def numbered(system, value="rx1", **other):
+    return order(id="another", identifier=[{"system": system, "value": value}], **other)
+
+
+async def issue(here, resource, reason=None, **options):
+    prescription, review = fhir.read_prescription(raw(resource)), client.Review(reason)
+    return await client.issue(here.clinic, here.doctor, prescription, here.limits(), review=review, **options)
+
+
+async def test_an_order_is_recognised_in_every_spelling_and_from_another_doctor():
+    async with town() as here:
+        await client.fill(here.linden, (await issue(here, order())).slip, given(1, 60))
+        colleague = replace(here, doctor=await staff(here.clinic, "kim"))
+        await client.accredit(here.harbour, colleague.doctor.identity, "prescribe", later(here.care, DAY_MS))
+        for again in (
+            order(),
+            order(authoredOn="2023-11-13"),
+            numbered("HTTP://rx.example.org/Prescription/", " RX1"),
+            numbered("urn:oid:2.999.1"),
+            numbered(None),
+            order(identifier=[{"system": "urn:other", "value": "7"}, *order()["identifier"]]),
+        ):
+            assert await said(issue(colleague, again, "A reason does not override this.")) == DUPLICATE
+
+
+async def test_the_sdk_refuses_an_exact_duplicate_without_a_review():
+    async with town() as here:
+        prescription = fhir.read_prescription(raw(order(identifier=None)))
+        outcomes = [
+            await said(client.issue(here.clinic, here.doctor, prescription, here.limits())) for _ in "12"
+        ]
+        assert outcomes == [OK, DUPLICATE]
+
+
+async def test_of_two_concurrent_commands_one_issues(monkeypatch):
+    both_checked, reserve, checks = asyncio.Event(), order_marks.reserve, []
+
+    async def reserve_together(*arguments):
+        checks.append(await reserve(*arguments))
+        marks = checks[-1]
+        if len(checks) == 2:
+            both_checked.set()
+        await both_checked.wait()
+        return marks
+
+    monkeypatch.setattr(order_marks, "reserve", reserve_together)
+    async with town() as here:
+        outcomes = await asyncio.gather(said(issue(here, order())), said(issue(here, order())))
+        assert sorted(outcomes) == [DUPLICATE, OK]
+
+
+async def test_different_orders_are_issued():
+    async with town() as here:
+        for one in (order(1), order(2), numbered("urn:other", medicationCodeableConcept=IBUPROFEN)):
+            assert await said(issue(here, one)) == OK
+
+
+async def test_a_suspected_duplicate_needs_a_reason_that_the_pharmacist_sees():
+    async with town() as here:
+        await issue(here, order())
+        typed = typed_orders.Order(
+            "amoxicillin", None, typed_orders.Amount(Decimal(60)), 0, 0, "Example, Ada", None, True
+        )
+        (retyped,) = await orders.ordered(here.clinic, typed, "Lee", None, None)
+        attempt = client.issue(
+            here.clinic, here.doctor, retyped.prescription, retyped.limits, review=client.Review()
+        )
+        assert await said(attempt) == SUSPECTED
+        changed = order(medicationCodeableConcept=IBUPROFEN)
+        assert await said(issue(here, changed)) == SUSPECTED
+        issued = await issue(here, changed, "Our system reuses numbers")
+        seen = status_text.seen(await client.show(here.linden, slips.read(issued.slip.code)), 0)
+        assert "Note: Not a duplicate: Our system reuses numbers" in status_text.describe_status(seen)
+
+
+async def test_a_lost_slip_is_replaced_but_a_dispensed_part_needs_a_reason():
+    async with town() as here:
+        latest = await issue(here, order())
+        for _ in range(2):
+            latest = await issue(here, order(), replaces=latest.slip.view)
+        await client.release(here.linden, await client.fill(here.linden, latest.slip, given(1)))
+        assert await said(issue(here, order(), replaces=latest.slip.view)) == SUSPECTED
+        unrelated = await issue(here, order(2, medicationCodeableConcept=IBUPROFEN))
+        assert await said(issue(here, order(), replaces=unrelated.slip.view)) == DUPLICATE
+
+
+async def test_marks_share_no_value_and_depend_on_the_issuer():
+    async with town() as here:
+        prescription = fhir.read_prescription(raw(order()))
+        marks = [
+            mark
+            for session in (here.clinic, here.linden)
+            for mark in await order_marks.reserve(session, prescription, bytes(32), None, client.Review(), 0)
+        ]
+        values = [
+            value
+            for mark in marks
+            for value in (mark.place, mark.key, *(mark.text[at : at + 8] for at in range(0, 32, 8)))
+        ]
+        assert len(set(values)) == len(values) == 24
+        assert {mark.until_ms for mark in marks} == {contract.LIFETIME_MS_MAX}
+
+
+def test_the_command_refuses_a_repeated_file_and_resumes_a_partly_issued_one():
+    async def issued_first(here):
+        await issue(here, order())
+
+    node, arguments = commands.node(issued_first), ("issue", "orders.json", "--doctor", "lee.wallet")
+    Path("orders.json").write_bytes(raw(order()))
+    assert node.run(app, *arguments, status=1)["error"]["code"] == "prescription.duplicate_order"
+    Path("orders.json").write_bytes(raw(bundle(order(), order(2, medicationCodeableConcept=IBUPROFEN))))
+    done = node.run(app, *arguments)
+    assert [one["medicine"] for one in done["slips"]] == ["Ibuprofen"]
+    assert done["skipped"] == [{"request": "rx1", "medicine": "Amoxicillin", "status": "already issued"}]
+    assert any("schedule of Ibuprofen was not checked" in line for line in done["reading_notes"])
+
+
+def test_the_command_takes_the_prescribers_reason():
+    async def issued_first(here):
+        await issue(here, order(medicationCodeableConcept={"text": "Amoxicillin 500 mg"}))
+
+    node, arguments = commands.node(issued_first), ("issue", "--doctor", "lee.wallet", *commands.AMOXICILLIN)
+    assert node.run(app, *arguments, status=1)["error"]["code"] == "prescription.suspected_duplicate"
+    node.run(app, *arguments, "--not-duplicate", " ", status=2)
+    (slip,) = node.run(app, *arguments, "--not-duplicate", "Travel supply")["slips"]
+    assert slip["notes"] == ["Not a duplicate: Travel supply"]

@@ -1,0 +1,90 @@
+"""Issue the orders of one file or command, skipping those that the institution has already issued."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER, DUPLICATE_ORDER
+from consilium.applications.prescription.formats import fhir
+from consilium.applications.prescription.formats.orders import Ordered
+from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.operations import order_marks
+from consilium.applications.prescription.operations.order_marks import Review
+from consilium.applications.prescription.operations.submission import Keep
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
+from consilium.client import Session, Wallet
+from consilium.ledger.api import Refused
+
+ALREADY_ISSUED: Final = "already issued"
+NO_SLIP: Final = bytes(32)
+
+
+@contextmanager
+def naming(source: object) -> Iterator[None]:
+    """Add the file's name to an error about its content, if `source` is a file."""
+    try:
+        yield
+    except Refused as refusal:
+        is_about_content = refusal.code in (BAD_DOCUMENT.code, BAD_MEMBER.code) or refusal.code.startswith(
+            "bundle."
+        )
+        if isinstance(source, Path) and is_about_content:
+            refusal.detail = f"{source}: {refusal.words}"
+        raise
+
+
+async def new_orders(
+    session: Session,
+    orders: Sequence[Ordered],
+    replaces: View | None,
+    review: Review,
+    on_skipped: Callable[[fhir.Order], None],
+) -> Sequence[Ordered]:
+    """Check all orders before the first is issued, and return the new ones, so that an interrupted file can be resumed.
+
+    Raises Refused `prescription.suspected_duplicate`, and `prescription.duplicate_order` if no order is new.
+    """
+    if len(orders) == 1 or replaces is not None:
+        return orders
+    new, duplicates, time_ms = [], [], await session.tip_ms()
+    for order in orders:
+        try:
+            await order_marks.reserve(session, order.prescription, NO_SLIP, None, review, time_ms)
+            new.append(order)
+        except Refused as refusal:
+            if refusal.code != DUPLICATE_ORDER.code:
+                raise
+            duplicates.append(refusal)
+            on_skipped(fhir.Order(order.prescription, ALREADY_ISSUED, ()))
+    if not new:
+        raise duplicates[0]
+    return new
+
+
+async def issue(
+    here: DispensingPoint, doctor: Wallet, order: Ordered, replaces: View | None, review: Review
+) -> SlipStatus:
+    """Issue an order. Retry once if a different order took one of its marks at the same moment."""
+
+    async def attempt(keep: Keep) -> SlipStatus:
+        return await client.issue(
+            here.session,
+            doctor,
+            order.prescription,
+            order.limits,
+            replaces=replaces,
+            review=review,
+            keep=keep,
+        )
+
+    try:
+        return await here.issue(attempt)
+    except Refused as refusal:
+        if refusal.code != contract.PLACE_TAKEN.code:
+            raise
+    return await here.issue(attempt)
