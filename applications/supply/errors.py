@@ -47,6 +47,11 @@ BOOK_UNUSABLE: Final = Refusal(
     "An earlier release's inventory file cannot be imported, because the database already has an inventory.",
     "Move the file out of the node's folder. To read it, pass it to a command as `--book FILE`.",
 )
+CAPS_LOCK: Final = Refusal(
+    "supply.caps_lock",
+    "Upper and lower case are inverted in the code. This is a fault of the scanner or keyboard, not of the pack.",
+    "Turn off Caps Lock, or correct the scanner's keyboard settings, and scan the pack again.",
+)
 COMPRESSED_LINK: Final = Refusal(
     "supply.compressed_link",
     "This appears to be a compressed GS1 Digital Link, which is not supported.",
@@ -67,6 +72,11 @@ INSIDE_ANOTHER: Final = Refusal(
     "supply.inside_another",
     "The item is recorded as packed in a case, and cannot be moved without that case.",
     "First record that it was unpacked, or give the code of the case.",
+)
+KEYBOARD_LAYOUT: Final = Refusal(
+    "supply.keyboard_layout",
+    "The scanner and the computer use different keyboard layouts, so some characters of the code were changed.",
+    "Set the scanner to the computer's keyboard layout, and scan the pack again.",
 )
 LOST_SEPARATOR: Final = Refusal(
     "supply.lost_separator",
@@ -113,8 +123,8 @@ NOT_MADE_HERE: Final = Refusal(
 )
 NOT_TAKEN_BACK: Final = Refusal(
     "supply.not_taken_back",
-    "An error declaration cannot undo this event, because it cancelled a shipment or received goods from "
-    "several senders.",
+    "An error declaration cannot undo this event, because it cancelled a shipment, received goods from "
+    "several senders, or belongs to a supplier's history.",
     "Record what actually happened instead: ship the goods again, or return them.",
 )
 NOT_THE_AUTHOR: Final = Refusal(
@@ -148,6 +158,11 @@ TOO_LONG: Final = Refusal(
     "A field of the code is longer than allowed.",
     "Scan the code again. If the error persists, the scanner is omitting the separators between fields.",
 )
+TOO_PRECISE: Final = Refusal(
+    "supply.too_precise",
+    "The quantity is more precise than the step in which its lot is tracked.",
+    "Round the quantity in the system that exported it, or commission the goods in smaller parts.",
+)
 TOO_SHORT: Final = Refusal(
     "supply.too_short",
     "A field of the code is shorter than required.",
@@ -162,10 +177,12 @@ REFUSALS: Final = declared(
     BAD_DATE,
     BAD_DOCUMENT,
     BOOK_UNUSABLE,
+    CAPS_LOCK,
     COMPRESSED_LINK,
     HERE_ALREADY,
     ID_CONFLICT,
     INSIDE_ANOTHER,
+    KEYBOARD_LAYOUT,
     LOST_SEPARATOR,
     NESTING_CYCLE,
     NO_NOTE,
@@ -181,5 +198,6 @@ REFUSALS: Final = declared(
     ROUNDED_NUMBER,
     SERIAL_TAKEN,
     TOO_LONG,
+    TOO_PRECISE,
     TOO_SHORT,
 )

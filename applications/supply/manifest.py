@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store
 APPLICATION = Application(
     name="supply",
     summary="Track and trace for packs of medicines and devices, with recalls.",
-    contracts=("contract",),
+    contracts=("contract", "contract.version_2"),
     client="client",
     commands="cli.commands",
     errors="errors",
@@ -17,6 +17,7 @@ APPLICATION = Application(
             personal=False,
         ),
     ),
+    converter="formats.converter",
     hooks="hooks",
     portal="portal",
     demo="demo",

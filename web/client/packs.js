@@ -51,8 +51,8 @@ function elements(text) {
 }
 
 /**
- * What is so with a pack. `verdict` is `fine`, `sold`, `recalled`, `expired`, `stopped`, `removed`, `unlisted` or `unknown`: nobody in
- * this network makes it. `who` has it, or sold it last, on `dayMs`.
+ * What is so with a pack. `verdict` is `fine`, `sold`, `recalled`, `expired`, `stopped`, `removed`, `unlisted`,
+ * `capsLock` (only the case of its letters differs from a listed pack) or `unknown`: nobody in this network makes it. `who` has it, or sold it last, on `dayMs`.
  * @param {import("./session.js").Session} session @param {string} code
  * @returns {Promise<{verdict: string, gtin: string, serial: string, maker?: string, who?: string, dayMs?: number, untilMs?: number, sinceMs?: number}>}
  */
@@ -61,11 +61,16 @@ export async function verifyPack(session, code) {
   const maker = await makerOf(session, gtin);
   if (!maker) return { verdict: "unknown", gtin, serial };
   const entry = await entryOf(session, maker, gtin, serial);
+  const inverted = serial.replace(/[a-z]/gi, (one) => (one < "a" ? one.toLowerCase() : one.toUpperCase()));
+  for (const meant of entry ? [] : new Set([inverted, serial.toUpperCase()])) {
+    if (meant !== serial && (await entryOf(session, maker, gtin, meant))) return { verdict: "capsLock", gtin, serial, maker };
+  }
   if (!entry) return { verdict: "unlisted", gtin, serial, maker };
   const { value: lot, timeMs } = await session.stateAt("lot", entry.lot);
   require(lot, "supply.unknown", entry.lot);
   const party = lot.told === "never" ? null : partyOf(await session.state("chunk", entry.lot, Math.floor(entry.place / CHUNK_PACKS)), entry.place % CHUNK_PACKS);
-  const known = { gtin, serial, maker, untilMs: lot.until_ms, who: party?.state === "sent" ? undefined : party?.who, dayMs: party?.day ? party.day * 86_400_000 : undefined };
+  const hasExpiry = lot.until_ms % 86_400_000 !== 1; // A lot without an expiry date ends 1 ms after midnight.
+  const known = { gtin, serial, maker, untilMs: hasExpiry ? lot.until_ms : undefined, who: party?.state === "sent" ? undefined : party?.who, dayMs: party?.day ? party.day * 86_400_000 : undefined };
   const parts = await Promise.all(lot.made_of.map((one) => session.state("lot", one)));
   const recalled = [lot, ...parts].find((one) => one?.recalled)?.recalled;
   if (recalled) return { ...known, verdict: "recalled", sinceMs: recalled.since_ms };

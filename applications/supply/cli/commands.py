@@ -35,6 +35,7 @@ from consilium.applications.supply.cli.context import (
     opened,
     record,
 )
+from consilium.applications.supply.errors import TOO_PRECISE
 from consilium.applications.supply.formats import documents
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.model import gs1_keys, pack_receipts as noted
@@ -48,6 +49,8 @@ from consilium.applications.supply.model.events import (
     Shipping,
     VoidShipping,
 )
+from consilium.applications.supply.model.expiry import midnight_after
+from consilium.applications.supply.store.records import Lot
 from consilium.applications.supply.workflows import (
     capture,
     inventory,
@@ -207,7 +210,8 @@ async def capture_(
     async with opened(session, chosen, book) as known:
         for path in files:
             raw = read_given(path, documents.DOCUMENT_BYTES_MAX)
-            captured[path] = await capture.capture(session, known, raw, by_count=by_count)
+            with documents.naming(path):
+                captured[path] = await capture.capture(session, known, raw, by_count=by_count)
             done = output.captured(captured)
             report.stands(done.value, lambda console, shown=done.shown: console.print(shown))  # type: ignore[misc]
     return output.captured(captured)
@@ -242,9 +246,13 @@ async def make(
     book: BookOption = None,
 ) -> Answer:
     """Commission new packs, as their manufacturer, and add them to your stock."""
-    day = last_day.date() if last_day else named.last_day
-    name = lot or named.lot
-    event = manual_event(Commissioning, named, session.clock_ms, lot=name, last_day=day, by_count=by_count)
+    day = last_day.date() if last_day else None
+    first_over = day or named.first_over
+    if first_over is not None and midnight_after(first_over) <= await session.tip_ms():
+        raise contract.BAD_PERIOD(f"{first_over} has passed")
+    event = manual_event(
+        Commissioning, named, session.clock_ms, lot=lot or "", last_day=day, by_count=by_count
+    )
     return await _recorded(session, chosen, book, named, event, "made")
 
 
@@ -550,7 +558,8 @@ async def recalls(
         if lot is None:
             return output.recalls(await inventory.recalls_here(session, known))
         lots = await context.resolve_lots(session, known, lot)
-    return output.standing([await recalling.standing(session, one) for one in lots])
+        steps = {one: own.step for one in lots if (own := await known.lot(one)) is not None}
+    return output.standing([await recalling.standing(session, one) for one in lots], steps)
 
 
 @app.command(
@@ -591,10 +600,21 @@ async def answer(
             found = [one for one in found if one.row.lot.id in meant]
             if not found:
                 raise contract.NOT_RECALLED(lot)
-    said = [(one.row.lot, output.aside_of(one.row) if aside is None else aside, heard) for one in found]
+    said = [
+        (row.lot, output.aside_of(row) if aside is None else _steps(row.lot, aside), _steps(row.lot, heard))
+        for row, _, _ in found
+    ]
     for one, count, of_sold in said:
         await client.answer(session, one.id, count, of_sold)
     return output.answered(said)
+
+
+def _steps(lot: Lot, quantity: int) -> int:
+    """Convert a number of packs, or of a measured lot's unit, to the ledger's count."""
+    steps = lot.step.steps_in(quantity, lot.unit)
+    if steps is None:
+        raise TOO_PRECISE(f"lot {lot.lot} is tracked in steps of {lot.step.text(1)}")
+    return steps
 
 
 # --- accreditation and clean-up ---------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ import re
 import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Final, NoReturn
 
@@ -15,8 +16,10 @@ import typer
 from consilium.appkit import Node, Signer, StoreLocation, argument, nobody, option
 from consilium.applications.supply.cli.output import day_of
 from consilium.applications.supply.contract import NOT_IN_SHIPMENT, NOT_THE_HOLDER, SOLD_ALREADY, UNKNOWN
+from consilium.applications.supply.contract.packs import UNKNOWN_PACK
 from consilium.applications.supply.errors import HERE_ALREADY
 from consilium.applications.supply.formats.codes import scanned
+from consilium.applications.supply.formats.event_members import PIECES
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Commissioning, ErrorDeclaration
 from consilium.applications.supply.store.database import BOOK_FILE, InventoryDatabase
@@ -25,14 +28,18 @@ from consilium.applications.supply.workflows import capture, typed_events
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.lot_transfers import whole_lot
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
+from consilium.applications.supply.workflows.verify import require_sound_scanner
 from consilium.client import Session
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
 
 SCANS_MAX: Final = 100_000
 """The maximum number of codes in one command."""
+DIAGNOSED_MAX: Final = 20
+"""The maximum number of codes in a rejected command that are examined for scanner faults."""
 _ID: Final = re.compile(rf"(?=.*[a-f])[0-9a-f]{{{2 * ID_BYTES}}}")
 """Matches a lot's ledger id. It needs a letter, because a string of digits is treated as a scan."""
+_QUANTITY: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) *([A-Z][A-Z0-9]{1,2})")
 
 BookOption = Annotated[
     Path | None,
@@ -63,6 +70,10 @@ CountOption = Annotated[
         "--count N", "The number of packs of a product or lot, if they are not scanned individually.", min=1
     ),
 ]
+QuantityOption = Annotated[
+    str | None,
+    option("--quantity AMOUNT", "The quantity of measured goods with its unit, such as '2.5 LTR'."),
+]
 LotArgument = Annotated[str, argument("LOT", "The lot: a pack's code, (01)…(10)…, or its ledger id.")]
 
 
@@ -87,20 +98,31 @@ def scans(codes: CodesArgument = None) -> list[str]:
     return found
 
 
-def goods(codes: CodesArgument = None, count: CountOption = None) -> ScannedGoods:
-    """Parse the goods that the command's codes and `--count` identify."""
-    return typed_events.named(scans(codes), count)
+def goods(
+    codes: CodesArgument = None, count: CountOption = None, quantity: QuantityOption = None
+) -> ScannedGoods:
+    """Parse the goods that the command's codes and `--count` or `--quantity` identify."""
+    if quantity is None:
+        return typed_events.named(scans(codes), count)
+    measured = _QUANTITY.fullmatch(quantity.strip().upper())
+    if count is not None or measured is None or not Decimal(measured[1]) or measured[2] in PIECES:
+        raise Refused(
+            "cli.bad_value",
+            "give either --count for packs, or --quantity with a number and a UN/CEFACT unit, such as '2.5 LTR'",
+        )
+    return typed_events.named(scans(codes), Decimal(measured[1]), measured[2])
 
 
 def goods_or_all(
     codes: CodesArgument = None,
     count: CountOption = None,
+    quantity: QuantityOption = None,
     everything: Annotated[
         bool, option("--all", "Receive everything that was shipped to you, without scanning each pack.")
     ] = False,
 ) -> ScannedGoods | None:
     """Parse the goods that the command identifies, or return None for `--all`."""
-    return None if everything else goods(codes, count)
+    return None if everything else goods(codes, count, quantity)
 
 
 @asynccontextmanager
@@ -161,7 +183,12 @@ async def _as_listed(session: Session, book: InventoryDatabase, told: ReportedEv
 async def _refuse(
     session: Session, book: InventoryDatabase, told: ReportedEvent, refusal: Refused
 ) -> NoReturn:
-    """Raise a rejection, rewording it if the user scanned their own pack twice so that it does not suggest a copy."""
+    """Raise a rejection. It must not suggest a copy if the scanner is faulty or the user scanned a pack twice."""
+    if refusal.code in (UNKNOWN_PACK.code, UNKNOWN.code, NOT_IN_SHIPMENT.code):
+        unknown = [one for one in getattr(told.event, "items", ()) if isinstance(one, gs1_keys.Pack)]
+        for one in [one for one in unknown[:DIAGNOSED_MAX] if not await book.pack(one)]:
+            if await serial_lookup.find(session, one) is None:
+                await require_sound_scanner(session, book, one)
     is_own = refusal.detail == session.identity.hex()
     if not is_own and refusal.code != NOT_IN_SHIPMENT.code:
         raise refusal
@@ -200,6 +227,7 @@ async def resolve_lots(session: Session, book: InventoryDatabase, text: str) -> 
         lot = pack.lot if pack else listed.lot if listed else None
         if lot is not None:
             return [one.id for one in await book.ask(lambda store: whole_lot(store, lot))] or [lot]
+    found = [one for one in found if one.is_on_ledger]
     if not found:
         raise UNKNOWN(f"{key} is not in this institution's database: give the code of one of its packs")
     return [one.id for one in found]

@@ -1,7 +1,8 @@
 """Documents for the US Drug Supply Chain Security Act (DSCSA): shipment statements and answers to tracing requests.
 
 They are built from the database, which has no names or addresses. Those come from a CSV table that the
-institution supplies, with a row for each product (by GTIN) and each institution (by id):
+institution supplies, with a row for each product (by GTIN) and each institution (by id, or by GLN if it is a
+supplier outside the network):
 
     code,name,strength,form,container,address
     09521001123457,Amoxicillin,500 mg,capsule,20 capsules,
@@ -17,7 +18,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from consilium.applications.supply.cli.output import day_of, last_day
+from consilium.applications.supply.cli.output import day_of, last_day, quantity_value
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store import trades
 from consilium.applications.supply.store.database import InventoryDatabase
@@ -91,7 +92,7 @@ async def traced(book: InventoryDatabase, me: bytes, asked: gs1_keys.Key, table:
         return _written(store, me, list(_trades(store, asked)), table)
 
     found = await book.ask(look)
-    partners = {one["from" if not one["sent"] else "to"]["id"] for one in found}
+    partners = {one["from" if not one["sent"] else "to"]["id"] for one in found} - {""}
     value = {
         "asked_for": str(asked),
         "transaction_information": found,
@@ -120,7 +121,8 @@ def _written(store: Inventory, me: bytes, found: Sequence[Trade], table: Table) 
     written = []
     for (shipment, lot), trades_of_it in parts.items():
         known, first = store.lots.require(lot), trades_of_it[0]
-        mine, partner = _party(me, table), _party(first.partner, table)
+        count = sum(one.packs for one in trades_of_it)
+        mine, partner = _party(me.hex(), table), _party(first.partner.hex() or first.supplier, table)
         written.append(
             {
                 "product": {
@@ -129,8 +131,9 @@ def _written(store: Inventory, me: bytes, found: Sequence[Trade], table: Table) 
                     **_known(table, known.gtin, OF_PRODUCT),
                 },
                 "lot": known.lot,
-                "expires": last_day(known.until_ms),
-                "containers": sum(one.packs for one in trades_of_it),
+                "expires": last_day(known),
+                "containers": None if known.unit else count,
+                **({"quantity": quantity_value(known.step, count), "unit": known.unit} if known.unit else {}),
                 "serial_numbers": [serial for one in trades_of_it for serial in _serials(store, one)],
                 "date": day_of(first.at_ms),
                 "from": mine if first.is_mine else partner,
@@ -155,8 +158,8 @@ def _serials(store: Inventory, one: Trade) -> list[str]:
     return [pack.serial for pack in sorted(packs, key=lambda pack: pack.place)]
 
 
-def _party(who: bytes, table: Table) -> dict[str, str | None]:
-    return {"id": who.hex(), **_known(table, who.hex(), OF_PARTY)}
+def _party(who: str, table: Table) -> dict[str, str | None]:
+    return {"id": who, **_known(table, who, OF_PARTY)}
 
 
 def _known(table: Table, code: str, names: Sequence[str]) -> dict[str, str | None]:

@@ -13,7 +13,8 @@ from consilium.appkit import Answer, ExitStatus, plural, qr, sheet, table
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.model.events import ErrorDeclaration
+from consilium.applications.supply.model.events import ErrorDeclaration, SupplierShipment
+from consilium.applications.supply.model.measures import Step, described
 from consilium.applications.supply.model.pack_receipts import PackReceipt
 from consilium.applications.supply.store.records import Lot, State
 from consilium.applications.supply.workflows import typed_events
@@ -42,11 +43,17 @@ _STATES: Final = {
 
 def sentence(found: Verdict) -> str:
     """Return the verification verdict as a sentence for the person who holds the pack."""
+    if found.against is None and found.known is not None and found.last_day is None:
+        return f"{_verdict(found)} No expiry date is recorded, so check the date on the pack."
+    return _verdict(found)
+
+
+def _verdict(found: Verdict) -> str:
     if found.against is None:
         if found.place is None:
+            state = "not recalled" if found.last_day is None else "neither recalled nor expired"
             return (
-                "Yes: its lot is neither recalled nor expired. Without a serial number, it cannot be "
-                "distinguished from a copy."
+                f"Yes: its lot is {state}. Without a serial number, it cannot be distinguished from a copy."
             )
         if found.known is not None and found.known.outside:
             return (
@@ -96,8 +103,7 @@ def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
     rows: list[tuple[str, object]] = [("pack", _printed(found.key))]
     if found.number:
         rows.append(("lot", found.number))
-    # an outside lot has only a placeholder expiry
-    if found.last_day is not None and not (found.known and found.known.outside):
+    if found.last_day is not None:
         rows.append(("expiry", found.last_day))
     if found.known is not None:
         made = "brought in by" if found.known.outside else "made by"
@@ -129,16 +135,29 @@ def sold(goods: typed_events.ScannedGoods, notes: Sequence[PackReceipt]) -> Answ
 def called(goods: typed_events.ScannedGoods) -> str:
     """Describe goods as a number of packs and cases."""
     cases = sum(not isinstance(one, gs1_keys.Pack) for one in goods.items)
-    packs = len(goods.items) - cases + sum(one.count or 0 for one in goods.amounts)
-    return " and ".join(plural(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n)
+    packs = len(goods.items) - cases + sum(int(one.count or 0) for one in goods.amounts if not one.unit)
+    counted = [plural(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n]
+    return " and ".join(
+        [*counted, *(described(one.count or 0, one.unit) for one in goods.amounts if one.unit)]
+    )
 
 
 def goods_value(goods: typed_events.ScannedGoods) -> dict[str, Any]:
     """Return goods as JSON fields."""
     return {
         "items": [str(one) for one in goods.items],
-        "amounts": [{"of": str(one.of), "count": one.count} for one in goods.amounts],
+        "amounts": [
+            {"of": str(one.of), "count": None, "quantity": f"{one.count:f}", "unit": one.unit}
+            if one.unit
+            else {"of": str(one.of), "count": one.count}
+            for one in goods.amounts
+        ],
     }
+
+
+def quantity_value(step: Step, count: int) -> int | str:
+    """Return the ledger's count for JSON: a number of packs, or a measured quantity as an exact decimal string."""
+    return f"{step.quantity(count):f}" if step.unit else count
 
 
 def day_of(time_ms: int) -> str:
@@ -187,15 +206,24 @@ def mine(own: Sequence[PackReceipt], found: Sequence[tuple[PackReceipt, contract
 
 def stock(found: Sequence[Row]) -> Answer:
     """Format the stock of each lot in the database."""
-    value = [{"lot_id": one.lot.id.hex(), **_lot(one.lot), **one.packs} for one in found]
+    value = [
+        {
+            "lot_id": one.lot.id.hex(),
+            **_lot(one.lot),
+            **{state: quantity_value(one.lot.step, n) for state, n in one.packs.items()},
+        }
+        for one in found
+    ]
     named: tuple[State, ...] = ("held", "coming", "sent", "sold")
     rows = [
         (
             one.lot.gtin,
             one.lot.lot,
-            last_day(one.lot.until_ms),
-            *(one.packs.get(state, "") for state in named),
-            ", ".join(f"{n} {state}" for state, n in one.packs.items() if state not in named),
+            last_day(one.lot) or "not stated",
+            *(one.lot.step.text(one.packs[state]) if state in one.packs else "" for state in named),
+            ", ".join(
+                f"{one.lot.step.text(n)} {state}" for state, n in one.packs.items() if state not in named
+            ),
         )
         for one in found
     ]
@@ -208,7 +236,8 @@ def incoming(found: Sequence[IncomingShipment]) -> Answer:
     value = [
         {
             "shipment": one.id.hex(),
-            "from": one.sender.hex(),
+            "from": one.sender.hex() or None,
+            **({} if one.supplier is None else {"from_outside": True, "supplier": one.supplier or None}),
             "is_return": one.is_return,
             "packs": one.packs,
             **goods_value(one.goods),
@@ -217,7 +246,7 @@ def incoming(found: Sequence[IncomingShipment]) -> Answer:
     ]
     rows = [
         (
-            one.sender.hex(),
+            one.sender.hex() or f"{one.supplier or 'a supplier'} (outside the network)",
             called(one.goods) or "its packing list cannot be read",
             one.packs,
             "yes" if one.is_return else "",
@@ -252,6 +281,11 @@ def captured(found: Mapping[Path, Sequence[Outcome]]) -> Answer:
     told = f"{plural(len(value) - len(bad), 'event')} recorded" + (
         f", {known} of them already known" if known else ""
     )
+    events = [
+        one.event for outcomes in found.values() for one in outcomes if not (one.refusal or one.is_known)
+    ]
+    if shipments := sum(isinstance(one, SupplierShipment) for one in events):
+        told += f"; {plural(shipments, 'shipment')} from outside the network in transit to you"
     if not bad:
         return Answer(value, told)
     shown = table(f"{told}; {len(bad)} refused", ("file", "event", "kind", "why"), bad)
@@ -273,8 +307,8 @@ def recalls(found: Sequence[RecalledStock]) -> Answer:
             **_lot(one.row.lot),
             "recalled_on": day_of(one.recalled.since_ms),
             "reach": one.recalled.reach,
-            "here": aside_of(one.row),
-            "sold": one.row.packs.get("sold", 0),
+            "here": quantity_value(one.row.lot.step, aside_of(one.row)),
+            "sold": quantity_value(one.row.lot.step, one.row.packs.get("sold", 0)),
         }
         for one in found
     ]
@@ -283,8 +317,8 @@ def recalls(found: Sequence[RecalledStock]) -> Answer:
             one.row.lot.gtin,
             one.row.lot.lot,
             day_of(one.recalled.since_ms),
-            aside_of(one.row),
-            one.row.packs.get("sold", 0),
+            one.row.lot.step.text(aside_of(one.row)),
+            one.row.lot.step.text(one.row.packs.get("sold", 0)),
             one.recalled.reach,
         )
         for one in found
@@ -295,37 +329,40 @@ def recalls(found: Sequence[RecalledStock]) -> Answer:
     )
 
 
-def standing(found: Sequence[RecallProgress]) -> Answer:
-    """Format the progress of recalls: each holder's packs and response."""
+def standing(found: Sequence[RecallProgress], steps: Mapping[bytes, Step]) -> Answer:
+    """Format the progress of recalls: each holder's packs and response. `steps` has the lots' units, if known."""
     value = [
         {
             "lot_id": one.lot.hex(),
             "recalled_on": None if one.known.recalled is None else day_of(one.known.recalled.since_ms),
             "silent": len(one.silent),
+            **({"unit": step.unit} if step.unit else {}),
             "holders": [
                 {
                     "who": holder.who.hex(),
-                    "here": holder.here,
-                    "sold": holder.sold,
+                    "here": quantity_value(step, holder.here),
+                    "sold": quantity_value(step, holder.sold),
                     "answered": holder.answered is not None,
-                    "aside": None if holder.answered is None else holder.answered.aside,
-                    "heard": None if holder.answered is None else holder.answered.heard,
+                    "aside": None if holder.answered is None else quantity_value(step, holder.answered.aside),
+                    "heard": None if holder.answered is None else quantity_value(step, holder.answered.heard),
                 }
                 for holder in one.holders
             ],
         }
         for one in found
+        for step in [steps.get(one.lot, Step())]
     ]
     rows = [
         (
             holder.who.hex(),
-            holder.here,
-            holder.sold,
-            "" if holder.answered is None else holder.answered.aside,
-            "" if holder.answered is None else holder.answered.heard,
+            step.text(holder.here),
+            step.text(holder.sold),
+            "" if holder.answered is None else step.text(holder.answered.aside),
+            "" if holder.answered is None else step.text(holder.answered.heard),
             _answered(one, holder),
         )
         for one in found
+        for step in [steps.get(one.lot, Step())]
         for holder in one.holders
     ]
     silent = sum(len(one.silent) for one in found)
@@ -343,12 +380,19 @@ def _answered(recall: RecallProgress, holder: Holder) -> str:
 def answered(said: Sequence[tuple[Lot, int, int]]) -> Answer:
     """Format this institution's responses to recalls."""
     value = [
-        {"lot_id": lot.id.hex(), **_lot(lot), "aside": aside, "heard": heard} for lot, aside, heard in said
+        {
+            "lot_id": lot.id.hex(),
+            **_lot(lot),
+            "aside": quantity_value(lot.step, aside),
+            "heard": quantity_value(lot.step, heard),
+        }
+        for lot, aside, heard in said
     ]
     if not said:
         return Answer(value, "This institution has never held a recalled lot.")
     lines = [
-        f"lot {lot.lot} of {lot.gtin}: {aside} set aside, {heard} accounted for" for lot, aside, heard in said
+        f"lot {lot.lot} of {lot.gtin}: {lot.step.text(aside)} set aside, {lot.step.text(heard)} accounted for"
+        for lot, aside, heard in said
     ]
     return Answer(value, "\n".join(lines))
 
@@ -358,10 +402,12 @@ def aside_of(row: Row) -> int:
     return sum(row.packs.get(state, 0) for state in SHELF)
 
 
-def last_day(until_ms: int) -> str:
-    """Return the expiry date of a lot that expires at `until_ms`."""
-    return day_of(until_ms - 1)
+def last_day(lot: Lot) -> str | None:
+    """Return a lot's expiry date, or None if none was stated."""
+    return None if lot.last_day is None else lot.last_day.isoformat()
 
 
 def _lot(lot: Lot) -> dict[str, Any]:
-    return {"gtin": lot.gtin, "lot": lot.lot, "last_day": last_day(lot.until_ms)}
+    return {"gtin": lot.gtin, "lot": lot.lot, "last_day": last_day(lot)} | (
+        {"unit": lot.unit} if lot.unit else {}
+    )

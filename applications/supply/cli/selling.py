@@ -39,8 +39,8 @@ class Sale:
 async def prepared(session: Session, book: InventoryDatabase, goods: ScannedGoods) -> Sale:
     """Prepare a sale and its receipts without recording it.
 
-    Raises Refused `supply.expired` if a scanned expiry date has passed. The ledger does not know the expiry of
-    packs from outside the network.
+    Raises Refused `supply.expired` if a scanned expiry date has passed. The ledger knows an expiry date only if it
+    was stated.
     """
     day = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
     if goods.first_over is not None and goods.first_over < day:
@@ -56,7 +56,9 @@ async def prepared(session: Session, book: InventoryDatabase, goods: ScannedGood
     for amount in goods.amounts:
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
             number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
-            found += [(one.gtin, "", one.id) for one in await book.lots(amount.of.gtin, number)]
+            found += [
+                (one.gtin, "", one.id) for one in await book.lots(amount.of.gtin, number) if one.is_on_ledger
+            ]
     known = await session.states(contract.LOTS, [lot for _, _, lot in found])
     notes = [
         PackReceipt(day, (lot, *(one.made_of if one else ())), gtin, serial)

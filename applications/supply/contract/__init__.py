@@ -491,10 +491,15 @@ def _accredit(body: Accredit, context: OperationContext) -> None:
 
 
 def _make(body: Make, context: OperationContext) -> None:
+    commission(body, context, context.time_ms, body.count)
+
+
+def commission(body: Make, context: OperationContext, ends_after_ms: int, charged_packs: int) -> None:
+    """Add packs to a lot that must end after `ends_after_ms`, and charge for the storage of `charged_packs`."""
     _require_institution(context.sender, context)
     if body.prefix is not None and maker_of(context.state, body.prefix, context.time_ms) != context.sender:
         raise NOT_ACCREDITED(body.prefix)
-    if not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
+    if not ends_after_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_PERIOD(f"until {body.until_ms} ms")
     known = LOTS.get(context.state, body.lot)
     if known is None:
@@ -515,7 +520,7 @@ def _make(body: Make, context: OperationContext) -> None:
         known = msgspec.structs.replace(known, made_of=_all_parts([*known.made_of, *body.made_of], context))
     if known.made + body.count > PACKS_MAX:
         raise MADE_ALREADY(f"a lot has at most {PACKS_MAX} packs")
-    context.charge(packs.CHUNK_WEIGHT * (body.count // CHUNK_PACKS + 1))
+    context.charge(packs.CHUNK_WEIGHT * (charged_packs // CHUNK_PACKS + 1))
     mine = Party(context.sender, "held")
     if known.told != "packs":
         packs.count_in(context, body.lot, body.count, mine)

@@ -20,7 +20,10 @@ import msgspec
 from consilium.appkit import utc_now
 from consilium.applications.supply.errors import (
     BAD_CODE,
+    CAPS_LOCK,
     COMPRESSED_LINK,
+    KEYBOARD_LAYOUT,
+    LOST_SEPARATOR,
     NO_KEY,
     ROUNDED_NUMBER,
     TOO_LONG,
@@ -28,7 +31,8 @@ from consilium.applications.supply.errors import (
 )
 from consilium.applications.supply.formats.digital_links import link_fields
 from consilium.applications.supply.formats.gs1_fields import key_of
-from consilium.applications.supply.formats.scans import day_of, fields_of, gtin_of, pzn_of
+from consilium.applications.supply.formats.scanner_faults import in_other_layouts
+from consilium.applications.supply.formats.scans import SYMBOLOGY, day_of, fields_of, gtin_of, pzn_of
 from consilium.applications.supply.formats.urns import of_urn
 from consilium.applications.supply.model.gs1_keys import GTIN_DIGITS, SSCC_DIGITS, Key, Other, gtin, number
 from consilium.applications.supply.model.vocabulary import is_uri
@@ -46,7 +50,10 @@ _ROUNDED: Final = re.compile(r"[0-9][.,][0-9]+[eE]\+?[0-9]{1,2}")
 _IN_CELL: Final = re.compile(r"""=?"(.*)"|'(.*)""", re.DOTALL)
 """Matches the quotes and equals sign that stop a spreadsheet from reading a code as a number."""
 _NUMBER: Final = re.compile(r"[0-9](?:[0-9 \u00a0-]*[0-9])?(?:\.0)?")
-
+_INVERTED_SYMBOLOGY: Final = ("]D1", "]D2", "]q1", "]q3", "]c1")
+"""The identifiers of DataMatrix, QR Code and GS1-128 as they arrive if Caps Lock is on."""
+_USUAL: Final = re.compile(r"[A-Za-z0-9./-]*")
+"""Matches the characters that manufacturers use in serial and lot numbers."""
 
 KEYS_KEPT: Final = 32_768
 """The size of the parse cache. Events repeat the same packs at each step from manufacturer to patient."""
@@ -117,13 +124,35 @@ def scanned(text: str, today: date | None = None) -> Scan:
 
     Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.bad_date`, `supply.no_key`,
     `supply.too_long`, `supply.too_short`, `supply.compressed_link`, `supply.lost_separator`,
-    `supply.rounded_number`.
+    `supply.rounded_number`, `supply.caps_lock`, `supply.keyboard_layout`.
     """
     if len(text) > CODE_CHARS_MAX:
         raise TOO_LONG(f"{len(text)} characters; the limit is {CODE_CHARS_MAX}")
-    text = text.strip("\ufeff \t\r\n")
+    text = text.strip("\ufeff \t\r\n\x02\x03")
+    if text.startswith(_INVERTED_SYMBOLOGY):
+        raise CAPS_LOCK(f"the scanner's prefix {text[:3].swapcase()} was read as {text[:3]}")
+    try:
+        return _scanned(text, today)
+    except Refused as refusal:
+        if refusal.code != LOST_SEPARATOR.code:
+            _require_same_layout(text, today)
+        raise
+
+
+def _require_same_layout(text: str, today: date | None) -> None:
+    """Raise KEYBOARD_LAYOUT if an unreadable text is a usual code in another keyboard layout."""
+    for meant, mismatch in in_other_layouts(text):
+        try:
+            scan = _scanned(meant, today)
+        except Refused:
+            continue
+        if not isinstance(scan.key, Other) and _USUAL.fullmatch(scan.serial + scan.lot):
+            raise KEYBOARD_LAYOUT(f"the code reads as if {mismatch}")
+
+
+def _scanned(text: str, today: date | None) -> Scan:
     cell = _IN_CELL.fullmatch(text)
-    text = (cell[1] or cell[2] or "") if cell else text
+    text = SYMBOLOGY.sub("", (cell[1] or cell[2] or "") if cell else text)
     if not text.strip():
         raise BAD_CODE("it is empty")
     if _WITHOUT_SCHEME.match(text):

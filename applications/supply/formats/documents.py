@@ -11,14 +11,18 @@ import gzip
 import io
 import re
 import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 from consilium.applications.supply.errors import BAD_DOCUMENT
 from consilium.applications.supply.formats import epcis_json, epcis_xml
-from consilium.applications.supply.formats.event_kinds import event_of
+from consilium.applications.supply.formats.event_kinds import events_of
 from consilium.applications.supply.formats.problems import Faults
 from consilium.applications.supply.model.events import ErrorDeclaration, Event
-from consilium.formats import as_utf8, read_json
+from consilium.formats import as_utf8, read_json, recognition
+from consilium.ledger.api import Refused
 
 DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum size of a document after decompression."""
@@ -35,18 +39,42 @@ def read(raw: bytes) -> tuple[Event | ErrorDeclaration, ...]:
     Raises NotValid (`supply.bad_document`) with the event and element of every fault, and `bundle.*` for malformed
     JSON or XML.
     """
-    unpacked = _unpacked(raw)
-    text = as_utf8(unpacked)
     faults = Faults()
-    if text.lstrip()[:1] == b"<":
-        written = epcis_xml.events_in(
-            _declared(text.lstrip()) if text is unpacked else text.lstrip(), VALUES_MAX, DEPTH_MAX, faults
-        )
-    else:
-        written = epcis_json.events_in(read_json(text, DEPTH_MAX, VALUES_MAX), faults)
-    events = [event_of(event, number, place, faults) for number, (place, event) in enumerate(written)]
+    events = events_of(parse(raw, faults), faults)
     faults.require_none()
-    return tuple(one for one in events if one is not None)
+    return tuple(events)
+
+
+@contextmanager
+def naming(path: Path) -> Iterator[None]:
+    """Add the file's name to the refusal of a document."""
+    try:
+        yield
+    except Refused as refusal:
+        if refusal.code != BAD_DOCUMENT.code and not refusal.code.startswith("bundle."):
+            raise
+        raise Refused(refusal.code, f"{path}: {refusal.detail}", refusal.entry) from None
+
+
+def parse(raw: bytes, faults: Faults) -> epcis_json.Parsed:
+    """Return a document's events as they are written. Raises Refused `bundle.*`, `supply.bad_document`."""
+    unpacked = _unpacked(raw)
+    recognition.refuse_other_formats(unpacked, ("epcis",), "EPCIS 1.2 and 2.0")
+    text = as_utf8(unpacked)
+    if text.lstrip()[:1] != b"<":
+        return epcis_json.parse(read_json(text, DEPTH_MAX, VALUES_MAX), faults)
+    xml = _declared(text.lstrip()) if text is unpacked else text.lstrip()
+    return epcis_xml.parse(xml, VALUES_MAX, DEPTH_MAX, faults)
+
+
+def head_of(start: bytes, bytes_max: int) -> bytes:
+    """Return the ASCII characters at the start of a file that may be compressed or in UTF-16."""
+    if start.startswith(_GZIP):
+        try:
+            start = zlib.decompressobj(zlib.MAX_WBITS | 16).decompress(start, bytes_max)
+        except zlib.error:
+            return b""
+    return start.replace(b"\0", b"")
 
 
 def _unpacked(raw: bytes) -> bytes:

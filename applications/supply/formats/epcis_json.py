@@ -8,11 +8,12 @@ Source: EPCIS 2.0, section 10, and its JSON schema.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from consilium.applications.supply.formats.problems import Faults, said
-from consilium.applications.supply.model.timestamps import ms_of
+from consilium.applications.supply.model.timestamps import loose_ms_of
+from consilium.formats import strict
 
 Json = dict[str, Any]
 
@@ -28,11 +29,47 @@ _EPCIS: Final = ("epcis:", "https://ref.gs1.org/epcis/", "https://ns.gs1.org/epc
 _REMARKS: Final = frozenset({"rdfs:comment", "comment"})
 
 
-def events_in(value: Any, faults: Faults) -> list[tuple[str, Json]]:
-    """Return a document's events, each with its path in the document."""
+_HARMLESS: Final = (
+    *(
+        "@context",
+        "id",
+        "@id",
+        "type",
+        "@type",
+        "sender",
+        "receiver",
+        "instanceIdentifier",
+        *sorted(_REMARKS),
+    ),
+    *("schemaVersion", "creationDate", "*.queryName", "*.subscriptionID", "*.vocabularyList.type"),
+)
+"""The fields of a document that say nothing about goods."""
+IGNORE_FIELDS: Final = "ignoreFields"
+"""The name of the document's list of extensions that the event hash excludes."""
+
+
+class Attribute(NamedTuple):
+    """An attribute in a document's master data: the identifier that it describes, its name and its value."""
+
+    subject: str
+    name: str
+    value: Any
+
+
+class Parsed(NamedTuple):
+    """A document's events with their paths, its master data, and the extensions that the event hash excludes."""
+
+    events: Sequence[tuple[str, Json]] = ()
+    master_data: Sequence[Attribute] = ()
+    unhashed: frozenset[str] = frozenset()
+    is_xml: bool = False
+
+
+def parse(value: Any, faults: Faults) -> Parsed:
+    """Parse a document or a single event, and report the fields outside of events that are not read."""
     if not isinstance(value, dict):
         faults.add("", "the document is not an object")
-        return []
+        return Parsed()
     if not value.get("@context"):
         faults.add("@context", "it is missing; EPCIS in JSON requires it")
     kind = _kind(value)
@@ -40,9 +77,15 @@ def events_in(value: Any, faults: Faults) -> list[tuple[str, Json]]:
     if kind not in ("EPCISDocument", "EPCISQueryDocument"):
         if "epcisBody" in value or not kind:
             faults.add("type", f"{said(kind)} is not an EPCIS document type")
-            return []
-        return [("event", _event(value, prefixes, "event", faults))]
-    body, place = _body(value, kind, faults)
+            return Parsed()
+        return Parsed([("event", _event(value, prefixes, "event", faults))])
+    with strict.reading(value, "", _HARMLESS) as tracked:
+        body, place = _body(tracked, kind, faults)
+        master_data = list(_master_data(tracked.get("epcisHeader")))
+        listed = [tracked[name] for name in value if name.rpartition(":")[2] == IGNORE_FIELDS]
+        strict.use([body, listed])
+    names = [name for one in listed if isinstance(one, list) for name in one if isinstance(name, str)]
+    unhashed = frozenset(_named(dict.fromkeys(names), prefixes, IGNORE_FIELDS, faults))
     found = []
     for number, one in enumerate(body):
         here = f"{place}[{number}]"
@@ -51,7 +94,22 @@ def events_in(value: Any, faults: Faults) -> list[tuple[str, Json]]:
             found.append((here, _event(one, inner, here, faults)))
         else:
             faults.add(here, "it is not an object")
-    return found
+    return Parsed(found, master_data, unhashed)
+
+
+def _master_data(header: Any) -> Iterator[Attribute]:
+    for data in _objects(header, "epcisMasterData"):
+        for vocabulary in _objects(data, "vocabularyList"):
+            for element in _objects(vocabulary, "vocabularyElementList"):
+                for one in _objects(element, "attributes"):
+                    yield Attribute(
+                        str(element.get("id")), str(one.get("id")), strict.use(one.get("attribute"))
+                    )
+
+
+def _objects(parent: Any, name: str) -> list[Json]:
+    value = parent.get(name) if isinstance(parent, dict) else None
+    return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, dict)]
 
 
 def _kind(value: Json) -> str:
@@ -83,11 +141,11 @@ def _body(value: Json, kind: str, faults: Faults) -> tuple[list[Any], str]:
 
 
 def require_created(text: Any, faults: Faults) -> None:
-    """Record a fault unless the document has a valid creation date."""
+    """Record a fault unless the document has a valid creation date. It needs no offset, as no rule depends on it."""
     if text is None:
         faults.add("creationDate", "it is missing")
-    elif not isinstance(text, str) or ms_of(text) is None:
-        faults.add("creationDate", f"{said(text)} is not a date with a time and an offset")
+    elif not isinstance(text, str) or loose_ms_of(text) is None:
+        faults.add("creationDate", f"{said(text)} is not a date with a time")
 
 
 def _declared(context: Any, known: Mapping[str, str], place: str, faults: Faults) -> Mapping[str, str]:

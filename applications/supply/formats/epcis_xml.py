@@ -1,7 +1,10 @@
 """Parse EPCIS 1.2 and 2.0 XML into the same objects that `epcis_json.py` produces.
 
 Version 1.2 nests later additions in `extension` and `baseExtension` elements, which are flattened here. A DOCTYPE
-is rejected, which prevents external entities and entity expansion attacks.
+that declares anything is rejected, which prevents external entities and entity expansion attacks.
+
+Some vendors add elements without a namespace. These get the empty namespace, as in `{}SAPExtension`, so that they
+are treated as extensions.
 
 Source: EPCIS 1.2 and 2.0, section 9, and their XML schemas.
 """
@@ -14,9 +17,16 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, Final
 
-from consilium.applications.supply.formats.epcis_json import Json, require_created
+from consilium.applications.supply.formats.epcis_json import (
+    IGNORE_FIELDS,
+    Attribute,
+    Json,
+    Parsed,
+    require_created,
+)
+from consilium.applications.supply.formats.event_kinds import FIELDS
 from consilium.applications.supply.formats.problems import Faults, said
-from consilium.formats import parse_xml as parse, xml_parser_for as parser_for
+from consilium.formats import parse_xml, strict, xml_parser_for as parser_for
 from consilium.ledger.api import Refused
 
 DOCUMENTS: Final = {
@@ -35,6 +45,13 @@ _TYPED: Final = {
     "sourceList": "source",
     "destinationList": "destination",
 }
+_ITEMS: Final = frozenset({"epc", "quantityElement", *_TYPED.values()})
+"""The items of the standard's lists. An unknown element that contains one is a misspelt list."""
+_STANDARD: Final = frozenset(
+    one.lower() for names in (*FIELDS.values(), ("id", "uom", "correctiveEventIDs")) for one in names
+)
+"""The standard's field names in lower case."""
+_HARMLESS: Final = frozenset({"StandardBusinessDocumentHeader", "queryName", "subscriptionID"})
 _DECIMAL: Final = re.compile(r"[+-]?(?:[0-9]{1,40}(?:\.[0-9]{0,40})?|\.[0-9]{1,40})")
 _INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance|"
 
@@ -51,6 +68,10 @@ class _Element:
     def text(self) -> str:
         return "".join(self.parts).strip()
 
+    @property
+    def local_name(self) -> str:
+        return self.name.rpartition("}")[2]
+
     def inner(self) -> Iterator[_Element]:
         """Yield the child elements, flattening extension wrappers."""
         for one in self.children:
@@ -59,49 +80,94 @@ class _Element:
             else:
                 yield one
 
-    def first(self, name: str) -> _Element | None:
-        """Return the first child element with this name, or None."""
-        return next((one for one in self.inner() if one.name == name), None)
+    def find(self, *path: str) -> list[_Element]:
+        """Return the descendants at a path of names, in any namespace."""
+        found = [self]
+        for name in path:
+            found = [one for parent in found for one in parent.inner() if one.local_name == name]
+        return found
 
 
-def events_in(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> list[tuple[str, Json]]:
-    """Return the events of a UTF-8 document, each with its path in the document.
+def parse(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> Parsed:
+    """Parse a UTF-8 document, which may be in a SOAP envelope, or a single event.
 
     Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
     """
     root = _Tree(elements_max, depth_max).root(text)
-    space, _, kind = root.name.removeprefix("{").rpartition("}")
-    if not space.startswith(DOCUMENTS.get(kind, "?")):
-        faults.add("", f"its root element is {said(kind)}, which is not an EPCIS document")
-        return []
-    if kind == "EPCISDocument":
+    if root.local_name == "Envelope" and len(enclosed := root.find("Body", "EPCISDocument")) == 1:
+        (root,) = enclosed
+    elif root.local_name in FIELDS:
+        return Parsed([("event", _event(root, root.local_name, "event", faults))], is_xml=True)
+    elif not root.name.removeprefix("{").startswith(DOCUMENTS.get(root.local_name, "?")):
+        faults.add("", f"its root element is {said(root.local_name)}, which is not an EPCIS document")
+        return Parsed()
+    path = ["EPCISBody", "QueryResults", "resultsBody", "EventList"]
+    if root.local_name == "EPCISDocument":
+        path = ["EPCISBody", "EventList"]
         if not root.attributes.get("schemaVersion"):
             faults.add("schemaVersion", "it is missing")
         require_created(root.attributes.get("creationDate"), faults)
-    body = root.first("EPCISBody")
-    for name in ("QueryResults", "resultsBody") if kind == "EPCISQueryDocument" else ():
-        body = body and next((one for one in body.inner() if one.name.rpartition("}")[2] == name), None)
-    events = body and body.first("EventList")
-    if events is None:
+    if not (lists := root.find(*path)):
         faults.add("EventList", "it is missing: the document has no events")
-        return []
-    found = []
-    for number, one in enumerate(events.inner()):
+    events = []
+    for number, one in enumerate(event for each in lists for event in each.inner()):
         place = f"eventList[{number}]"
-        found.append((place, {**_members(one, place, faults), "type": one.name}))
-    return found
+        events.append((place, _event(one, one.name, place, faults)))
+    _report_unread(root, "", {*path, "EPCISHeader"})
+    unhashed = frozenset(one.name for listed in root.find(IGNORE_FIELDS) for one in listed.inner())
+    return Parsed(events, list(_master_data(root)), unhashed, is_xml=True)
+
+
+def _report_unread(element: _Element, place: str, containers: set[str]) -> None:
+    """Report the elements outside of the events and the master data."""
+    for one in element.inner():
+        name = one.local_name
+        if name in ("EventList", IGNORE_FIELDS, *_HARMLESS) or (place, name) == (
+            "EPCISHeader.",
+            "EPCISMasterData",
+        ):
+            continue
+        if name in containers:
+            _report_unread(one, f"{place}{name}.", containers)
+        else:
+            strict.skipped(place + name)
+
+
+def _master_data(root: _Element) -> Iterator[Attribute]:
+    for vocabulary in root.find("EPCISHeader", "EPCISMasterData", "VocabularyList", "Vocabulary"):
+        for element in vocabulary.find("VocabularyElementList", "VocabularyElement"):
+            for one in element.find("attribute"):
+                value = one.text or one.attributes.get("value", "")
+                yield Attribute(element.attributes.get("id", ""), one.attributes.get("id", ""), value)
+
+
+def _event(element: _Element, kind: str, place: str, faults: Faults) -> Json:
+    found = {**_members(element, place, faults), "type": kind}
+    return _quantity(found) if kind == "QuantityEvent" else found
 
 
 def _members(element: _Element, place: str, faults: Faults) -> Json:
     found: Json = {}
+    direct = set(map(id, element.children))
     for one in element.inner():
+        if one.attributes.get(f"{_INSTANCE}nil") in ("true", "1"):
+            continue
         if one.name.startswith("{"):
             _add(found, one.name, _added(one))
+        elif _is_vendor_element(one, is_wrapped=id(one) not in direct):
+            _add(found, "{}" + one.name, _added(one))
         elif one.name in found:
             faults.add(f"{place}.{one.name}", "it appears twice")
         else:
             found[one.name] = _member(one, f"{place}.{one.name}", faults)
     return found
+
+
+def _is_vendor_element(element: _Element, is_wrapped: bool) -> bool:
+    """Return whether an element without a namespace is a vendor's block, or a vendor's field in `extension`."""
+    if element.name.lower() in _STANDARD or any(one.name in _ITEMS for one in element.children):
+        return False
+    return is_wrapped or bool(element.children)
 
 
 def _member(one: _Element, place: str, faults: Faults) -> Any:
@@ -172,6 +238,13 @@ def _full(name: str) -> str:
     return f"{{{space}}}{local}" if mark else name
 
 
+def _require_empty_doctype(name: str, system_id: str | None, public_id: str | None, has_subset: int) -> None:
+    if system_id or public_id or has_subset:
+        raise Refused(
+            "bundle.not_xml", "its DOCTYPE has declarations or refers to a file; remove the DOCTYPE"
+        )
+
+
 class _Tree:
     """An XML parser that limits the number and depth of elements."""
 
@@ -190,7 +263,8 @@ class _Tree:
         parser = parser_for(self._begin, self._end)
         parser.buffer_text = True
         parser.CharacterDataHandler = self._said
-        parse(parser, text)
+        parser.StartDoctypeDeclHandler = _require_empty_doctype
+        parse_xml(parser, text)
         if self._root is None:
             raise Refused("bundle.not_xml", "it has no element")
         return self._root

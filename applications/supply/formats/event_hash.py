@@ -3,8 +3,9 @@
 It detects duplicate events that have no id. It excludes the event id, the record time and any error declaration,
 because a declaration repeats the event that it retracts.
 
-The standard orders business transactions, sources and destinations differently from its reference implementation.
-This module follows the implementation, whose hashes are in use as event ids.
+The standard differs from its reference implementation in the order of business transactions, sources, destinations
+and a sensor report's `bizRules`, and in the precision of sensor values. This module follows the implementation,
+whose hashes are in use as event ids. It does not round other numbers, because they can be identifiers.
 
 Sources: CBV 2.0, section 8.9; epcis-event-hash-generator of October 2025.
 """
@@ -13,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import sys
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Any, Final
@@ -22,6 +24,7 @@ from consilium.applications.supply.model.timestamps import utc
 from consilium.applications.supply.model.vocabulary import (
     DISPOSITIONS,
     PARTIES,
+    SITE,
     STEPS,
     TRANSACTIONS,
     Vocabulary,
@@ -134,11 +137,31 @@ def event_hash(event: Mapping[str, Any]) -> str:
 
 def hashed_text(event: Mapping[str, Any]) -> str:
     """Return the canonical pre-hash string of an event."""
-    first = "".join(_text("", name, event[name]) for name in _FIRST if name in event)
-    others = sorted(
-        _text("", name, event[name]) for name in event if name not in _APART and name not in _FIRST
-    )
-    return f"eventType={event['type']}{first}{''.join(others)}"
+    sensors, rules = _split_rules(event.get("sensorElementList", []))
+    fields = {**event, "sensorElementList": sensors}
+    first = "".join(_text("", name, fields[name]) for name in _FIRST if name in fields)
+    others = [
+        _text("", name.removeprefix("{}"), event[name])
+        for name in event
+        if name not in _APART and name not in _FIRST
+    ]
+    others.append(_text("", "sensorElementList", rules))
+    return f"eventType={event['type']}{first}{''.join(sorted(others))}"
+
+
+def _split_rules(sensors: Any) -> tuple[Any, list[Any]]:
+    """Separate sensor elements from their reports' `bizRules`, which are hashed among the extensions."""
+    if not isinstance(sensors, list):
+        return sensors, []
+    kept, rules = [], []
+    for element in sensors:
+        reports = element.get("sensorReport") if isinstance(element, dict) else None
+        if not isinstance(reports, list) or not all(isinstance(one, dict) for one in reports):
+            kept.append(element)
+            continue
+        kept.append(element | {"sensorReport": [one | {"bizRules": ""} for one in reports]})
+        rules.append({"sensorReport": [{"bizRules": one.get("bizRules", "")} for one in reports]})
+    return kept, rules
 
 
 def _text(around: str, name: str, value: Any) -> str:
@@ -173,8 +196,12 @@ def _value(around: str, name: str, value: Any) -> str:
         return vocabulary.address(vocabulary.word(text) or text)
     if (around, name) in _MEASUREMENTS:
         return measurement(text)
+    if (around, name) == ("sensorReport", "component") and text.startswith("cbv:"):
+        return SITE + text.removeprefix("cbv:")
     number = _NUMBER.fullmatch(text)
     if number is not None:
         sign, whole, part = number.groups("")
+        if around == "sensorReport" and not part and len(whole) <= sys.float_info.max_10_exp:
+            whole = str(int(float(whole)))
         return ("-" if sign == "-" else "") + whole + (f".{part}" if part else "")
     return link_of(text) or text

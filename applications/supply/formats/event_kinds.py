@@ -9,13 +9,18 @@ Sources: EPCIS 2.0, section 7.4; CBV 2.0, section 7.
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
-from consilium.applications.supply.formats.epcis_json import Json
+import msgspec
+
+from consilium.applications.supply.formats import labels
+from consilium.applications.supply.formats.epcis_json import Json, Parsed
 from consilium.applications.supply.formats.event_hash import event_hash
 from consilium.applications.supply.formats.event_members import EventReader, gln_at, key_at
 from consilium.applications.supply.formats.problems import Faults, said
 from consilium.applications.supply.model.events import (
+    Amount,
     Commissioning,
     Decommissioning,
     Destroying,
@@ -32,7 +37,7 @@ from consilium.applications.supply.model.events import (
     Unpacking,
     VoidShipping,
 )
-from consilium.applications.supply.model.gs1_keys import Case, Lot, Pack, Product
+from consilium.applications.supply.model.gs1_keys import Case, Key, Lot, Pack, Product
 from consilium.applications.supply.model.vocabulary import (
     DISPOSITIONS,
     ERRORS,
@@ -41,6 +46,7 @@ from consilium.applications.supply.model.vocabulary import (
     TRANSACTIONS,
     is_uri,
 )
+from consilium.formats import strict
 
 ACTIONS: Final = ("ADD", "OBSERVE", "DELETE")
 BLOCKED: Final = frozenset(
@@ -80,10 +86,11 @@ _EVERY: Final = frozenset(
     )
 )
 _AGGREGATION: Final = _EVERY | {"action", "parentID", "childEPCs", "childQuantityList"}
-_MEMBERS: Final = {
+FIELDS: Final = {
     "ObjectEvent": _EVERY | {"action", "epcList", "quantityList", "ilmd"},
     "AggregationEvent": _AGGREGATION,
     "AssociationEvent": _AGGREGATION,
+    "QuantityEvent": _EVERY | {"epcClass", "quantity"},
     "TransactionEvent": _EVERY | {"action", "parentID", "epcList", "quantityList"},
     "TransformationEvent": _EVERY
     | {
@@ -96,19 +103,39 @@ _MEMBERS: Final = {
     },
 }
 """The fields that each event type may have, apart from extensions."""
+_NAMESPACE: Final = re.compile(r"\{[^{}]*\}")
 
 
-def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | ErrorDeclaration | None:
-    """Parse and classify one event, recording its faults. Return None if its type is invalid."""
-    written = EventReader(event, place, faults)
+def events_of(document: Parsed, faults: Faults) -> list[Event | ErrorDeclaration]:
+    """Classify a document's events, recording their faults and reporting the fields that are not read."""
+    known = labels.master_data(document.master_data, faults)
+    unhashed = {name for name in document.unhashed if name.startswith("{")}
+    events, unread = [], {}
+    for number, (place, event) in enumerate(document.events):
+        digest = event_hash({name: value for name, value in event.items() if name not in unhashed})
+        written = EventReader(strict.track(event), place, faults, allows_repeats=document.is_xml)
+        if (found := _event(written, number, digest, known)) is not None:
+            events.append(found)
+            unread |= {f"{event['type']}.{path}": None for path in strict.unread(written.event)}
+    if not faults.found:
+        for path in unread:
+            strict.skipped(_NAMESPACE.sub("", path))
+    return events
+
+
+def _event(
+    written: EventReader, number: int, digest: str, known: labels.MasterData
+) -> Event | ErrorDeclaration | None:
+    """Parse and classify one event. Return None if its type is invalid."""
+    event = written.event
     kind = event["type"]
-    if kind not in _MEMBERS and not kind.startswith("{") and not is_uri(kind):
+    if kind not in FIELDS and not kind.startswith("{") and not is_uri(kind):
         written.fault("type", f"{said(kind)} is not an event type" if kind else "it is missing")
         return None
     for name in event:
-        if not name.startswith("{") and name not in _MEMBERS.get(kind, event):
+        if not name.startswith("{") and name not in FIELDS.get(kind, event):
             written.fault(name[:80], f"this field is not allowed in {kind}")
-    told = _told(written, number)
+    told = _told(written, number, digest)
     match kind:
         case "ObjectEvent":
             found = _object(written, told)
@@ -116,8 +143,12 @@ def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | Er
             found = _aggregation(written, told)
         case "TransformationEvent":
             found = _transformation(written, told)
+        case "QuantityEvent":
+            found = _quantity(written, told)
         case _:
             found = _other(written, told)
+    if isinstance(found, Commissioning | Transformation | Receiving | Shipping | Packing):
+        found = _labelled(written, found, known)
     if not isinstance(found, Observation):
         _require_levels(written)
     declaration = written.inner("errorDeclaration")
@@ -125,10 +156,24 @@ def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | Er
         return found
     return ErrorDeclaration(
         event=found,
-        declared_ms=declaration.moment("declarationTime"),
+        declared_ms=declaration.loose_moment("declarationTime"),
         reason=declaration.word("reason", ERRORS),
         instead=declaration.uris("correctiveEventIDs"),
     )
+
+
+def _labelled(written: EventReader, event: Event, known: labels.MasterData) -> Event:
+    """Add the lot numbers and expiry dates of the goods that an event creates, packs or transfers."""
+    goods: tuple[Key | Amount, ...] = (*event.items, *event.amounts, *event.contents)
+    if isinstance(event, Transformation):
+        goods = (*event.made, *event.made_amounts)
+    keys = [one.of if isinstance(one, Amount) else one for one in goods]
+    uris = [uri for name in ("epcList", "childEPCs", "outputEPCList") for uri in _list(written.event, name)]
+    for name in ("quantityList", "childQuantityList", "outputQuantityList"):
+        uris += [one.get("epcClass") for one in _list(written.event, name) if isinstance(one, dict)]
+    shared = labels.of_event(written)
+    own = labels.of_goods(written, keys, uris, shared, known)
+    return msgspec.structs.replace(event, lot=shared.lot, last_day=shared.last_day, labels=own)
 
 
 def _require_levels(written: EventReader) -> None:
@@ -157,14 +202,18 @@ def _list(event: Json, name: str) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-def _told(written: EventReader, number: int) -> dict[str, Any]:
+def _told(written: EventReader, number: int, digest: str) -> dict[str, Any]:
     """Parse the fields that all events share, and validate some that are not otherwise used."""
     if "recordTime" in written.event:
-        written.moment("recordTime")
+        written.loose_moment("recordTime")
+    certificates = written.event.get("certificationInfo", "")
+    if not all(
+        isinstance(one, str) for one in (certificates if isinstance(certificates, list) else [certificates])
+    ):
+        written.fault("certificationInfo", "it must be a URI or a list of URIs")
     written.require_offset("eventTimeZoneOffset")
     written.typed("bizTransactionList", "bizTransaction", TRANSACTIONS, needs_type=False)
     read_point, location = written.point("readPoint"), written.point("bizLocation")
-    digest = event_hash(written.event)
     return {
         "number": number,
         "id": written.uri("eventID") or digest,
@@ -179,68 +228,61 @@ def _told(written: EventReader, number: int) -> dict[str, Any]:
 def _object(written: EventReader, told: dict[str, Any]) -> Event:
     action = _action(written)
     items = written.keys("epcList")
-    amounts, measured = written.amounts("quantityList")
+    amounts = written.amounts("quantityList")
     if not any(name in written.event for name in ("epcList", "quantityList", "sensorElementList")):
         written.fault("epcList", "it is missing, and so is quantityList: the event has no subject")
-    if action != "ADD" and "ilmd" in written.event:
-        written.fault("ilmd", "only events with action ADD can have master data")
-    told |= {"items": items, "amounts": amounts, "measured": measured}
+    told |= {"items": items, "amounts": amounts}
     if action == "ADD":
-        lot, last_day = written.lot()
-        return Commissioning(**told, lot=lot, last_day=last_day)
+        return Commissioning(**told)
     return _seen(written, told, is_end=action == "DELETE")
+
+
+def _quantity(written: EventReader, told: dict[str, Any]) -> Event:
+    """Parse the event type with which EPCIS 1.0 observed a number of packs."""
+    of, (count, _) = written.key("epcClass"), written.quantity()
+    for name in ("epcClass", "quantity"):
+        if name not in written.event:
+            written.fault(name, "it is missing")
+    amounts = () if of is None or count is None else (Amount(of, int(count)),)
+    return _seen(written, told | {"amounts": amounts}, is_end=False)
 
 
 def _aggregation(written: EventReader, told: dict[str, Any]) -> Event:
     action = _action(written)
     case = written.key("parentID")
     items = written.keys("childEPCs")
-    amounts, measured = written.amounts("childQuantityList")
+    amounts = written.amounts("childQuantityList")
     if action in ("ADD", "DELETE") and "parentID" not in written.event:
         written.fault("parentID", f"it is missing, and action {action} needs it")
-    if action == "ADD" and not (items or amounts or measured):
+    if action == "ADD" and not (items or amounts):
         written.fault("childEPCs", "nothing is packed: it is missing, and so is childQuantityList")
     if case is not None and case in items:
         written.fault("childEPCs", f"{case} would be packed into itself")
     if action == "OBSERVE" or case is None:
         # An event for a case applies to all of its contents.
-        seen = (
-            {"items": items, "amounts": amounts, "measured": measured} if case is None else {"items": (case,)}
-        )
+        seen: dict[str, Any] = {"items": items, "amounts": amounts}
+        if case is not None:
+            seen = {"items": (case,), "contents": (*items, *amounts)}
         return _seen(written, told | seen, is_end=False)
-    told |= {"items": items, "amounts": amounts, "measured": measured}
+    told |= {"items": items, "amounts": amounts}
     return Packing(**told, case=case) if action == "ADD" else Unpacking(**told, case=case)
 
 
 def _transformation(written: EventReader, told: dict[str, Any]) -> Event:
     used, made = written.keys("inputEPCList"), written.keys("outputEPCList")
-    used_amounts, used_measured = written.amounts("inputQuantityList")
-    made_amounts, made_measured = written.amounts("outputQuantityList")
+    used_amounts = written.amounts("inputQuantityList")
+    made_amounts = written.amounts("outputQuantityList")
     is_part = bool(written.uri("transformationID"))
-    has_used, has_made = (
-        bool(used or used_amounts or used_measured),
-        bool(made or made_amounts or made_measured),
-    )
+    has_used, has_made = bool(used or used_amounts), bool(made or made_amounts)
     if not (has_used or has_made) or not (is_part or (has_used and has_made)):
         missing = "outputEPCList" if has_used else "inputEPCList"
         written.fault(missing, "a transformation needs inputs and outputs, and one of them is missing")
-    lot, last_day = written.lot()
-    return Transformation(
-        **told,
-        items=used,
-        amounts=used_amounts,
-        measured=used_measured,
-        made=made,
-        made_amounts=made_amounts,
-        made_measured=made_measured,
-        lot=lot,
-        last_day=last_day,
-    )
+    return Transformation(**told, items=used, amounts=used_amounts, made=made, made_amounts=made_amounts)
 
 
 def _other(written: EventReader, told: dict[str, Any]) -> Event:
     """Parse a transaction, association or custom event as an observation."""
-    if "action" in written.event or written.event["type"] in _MEMBERS:
+    if "action" in written.event or written.event["type"] in FIELDS:
         _action(written)
     name = "childEPCs" if "childEPCs" in written.event else "epcList"
     return Observation(**told, items=written.keys(name))

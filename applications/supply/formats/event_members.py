@@ -7,33 +7,33 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from datetime import date
 from decimal import Decimal
 from typing import Any, Final
 
 from consilium.applications.supply.formats.codes import identified
 from consilium.applications.supply.formats.epcis_json import Json
 from consilium.applications.supply.formats.problems import Faults, said
-from consilium.applications.supply.model.events import Amount, Measured
-from consilium.applications.supply.model.gs1_keys import LOT_CHARS_MAX, Key, Party, Place, written
-from consilium.applications.supply.model.timestamps import is_offset, ms_of
+from consilium.applications.supply.model.events import Amount
+from consilium.applications.supply.model.gs1_keys import Key, Party, Place
+from consilium.applications.supply.model.timestamps import is_offset, loose_ms_of, ms_of
 from consilium.applications.supply.model.vocabulary import Vocabulary, is_uri
-from consilium.formats import dates
+from consilium.formats import strict
 from consilium.ledger.api import Refused
 
 COUNT_MAX: Final = 2**53
 """The maximum quantity, which is the largest integer that every JSON parser represents exactly."""
+DECIMALS_MAX: Final = 9
 _UNIT: Final = re.compile(r"[A-Z0-9]{2,3}")
-_MASTER_DATA: Final = "{urn:epcglobal:cbv:mda}"
-_PRODUCTS: Final = "{https://gs1.org/voc/}"
-_DAY: Final = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})(?:T.*|Z|[+-][0-9]{2}:[0-9]{2})?")
+PIECES: Final = frozenset({"C62", "EA", "H87", "NAR", "PCE"})
+"""The units that mean a number of packs."""
 
 
 class EventReader:
     """A reader for one event's fields. A missing or invalid field is read as empty."""
 
-    def __init__(self, event: Json, place: str, faults: Faults) -> None:
+    def __init__(self, event: Json, place: str, faults: Faults, *, allows_repeats: bool = False) -> None:
         self.event = event
+        self._allows_repeats = allows_repeats
         self._place = place
         self._faults = faults
 
@@ -73,6 +73,14 @@ class EventReader:
             )
         return ms or 0
 
+    def loose_moment(self, name: str) -> int:
+        """Return a required timestamp on which no rule depends. It may lack seconds or an offset."""
+        text = self.text(name)
+        ms = loose_ms_of(text)
+        if ms is None and (text or name not in self.event):
+            self.fault(name, f"{said(text)} is not a date with a time" if text else "it is missing")
+        return ms or 0
+
     def require_offset(self, name: str) -> None:
         """Record a fault unless the field is a valid time zone offset."""
         text = self.text(name)
@@ -89,41 +97,43 @@ class EventReader:
     def keys(self, name: str) -> tuple[Key, ...]:
         """Return the distinct keys in a list of URIs.
 
-        A repeated URI is a fault, but two notations of one key are not.
+        A repeated URI is a fault in JSON, but the XML schema allows it. Two notations of one key are no fault.
         """
         seen: dict[str, Key | None] = {}
         for number, text in enumerate(self._list(name)):
             if not isinstance(text, str):
                 self.fault(f"{name}[{number}]", f"{said(text)} is not a text")
+            elif text in seen and self._allows_repeats:
+                strict.note(f"{self._place}.{name} repeats an identifier, which was counted once.")
             elif text in seen:
                 self.fault(f"{name}[{number}]", f"{said(text)} is already in the list")
             else:
                 seen[text] = self._key(f"{name}[{number}]", text)
         return tuple(dict.fromkeys(key for key in seen.values() if key is not None))
 
-    def amounts(self, name: str) -> tuple[tuple[Amount, ...], tuple[Measured, ...]]:
-        """Return a quantity list's counted and measured amounts, summed for each lot or product."""
+    def amounts(self, name: str) -> tuple[Amount, ...]:
+        """Return a quantity list's amounts, summed for each lot or product and unit."""
         found: dict[tuple[Key, str], Decimal | None] = {}
         seen: set[str] = set()
         for number, one in enumerate(self._objects(name)):
-            text = repr(sorted(one.event.items()))
+            text = repr(sorted(dict.items(one.event)))
+            for field in one.event:
+                if field not in ("epcClass", "quantity", "uom") and not field.startswith("{"):
+                    one.fault(field[:80], "this field is not allowed in a quantity")
             if text in seen:
                 self.fault(f"{name}[{number}]", "the same entry is already in the list")
             seen.add(text)
             if "epcClass" not in one.event:
                 one.fault("epcClass", "it is missing")
             of = one.key("epcClass")
-            quantity, unit = one._quantity()
+            quantity, unit = one.quantity()
             if of is not None:
                 known = found.get((of, unit), Decimal(0))
                 found[of, unit] = None if quantity is None or known is None else known + quantity
-        counted = [
-            Amount(of, None if some is None else int(some)) for (of, unit), some in found.items() if not unit
-        ]
-        measured = [
-            Measured(of, some, unit) for (of, unit), some in found.items() if unit and some is not None
-        ]
-        return tuple(counted), tuple(measured)
+        return tuple(
+            Amount(of, some if unit or some is None else int(some), unit)
+            for (of, unit), some in found.items()
+        )
 
     def typed(self, name: str, item: str, vocabulary: Vocabulary, needs_type: bool) -> dict[str, str]:
         """Return a list of typed values as a mapping by type, keeping the first value of each type."""
@@ -181,40 +191,12 @@ class EventReader:
                 self.fault(f"{name}[{number}]", f"{said(text)} is not a URI")
         return tuple(str(one).strip() for one in found)
 
-    def lot(self) -> tuple[str, date | None]:
-        """Return the lot number and expiry date from the event's master data (ILMD)."""
-        data = self.inner("ilmd")
-        if data is None:
-            return "", None
-        lot = data._first(
-            f"{_MASTER_DATA}lotNumber", f"{_PRODUCTS}hasBatchLotNumber", f"{_PRODUCTS}batchLotNumber"
-        )
-        last = data._first(f"{_MASTER_DATA}itemExpirationDate", f"{_PRODUCTS}expirationDate")
-        try:
-            number = data.text(lot) if lot else ""
-            number = written(number, LOT_CHARS_MAX, "lot number") if number else ""
-        except Refused as refusal:
-            data.fault(lot, refusal.detail)
-            number = ""
-        return number, data._day(last) if last else None
-
-    def _first(self, *names: str) -> str:
-        return next((one for one in names if one in self.event), "")
-
-    def _day(self, name: str) -> date | None:
-        text = self.text(name)
-        day = _DAY.fullmatch(text)
-        try:
-            return dates.parse_day(day[1] if day else "")
-        except ValueError:
-            if text:
-                self.fault(name, f"{said(text)} is not a date such as 2028-02-29")
-            return None
-
-    def _quantity(self) -> tuple[Decimal | None, str]:
+    def quantity(self) -> tuple[Decimal | None, str]:
+        """Return the quantity, or None if there is none, and its unit, which is empty for a number of packs."""
         unit = self.text("uom")
         if unit and not _UNIT.fullmatch(unit):
             self.fault("uom", f"{said(unit)} is not a UN/CEFACT unit such as KGM")
+        unit = "" if unit in PIECES else unit
         value = self.event.get("quantity")
         if value is None:
             return None, unit
@@ -223,6 +205,8 @@ class EventReader:
             return None, unit
         if not 0 <= value <= COUNT_MAX:
             self.fault("quantity", f"{said(value)} is negative or too large")
+        elif value != round(Decimal(value), DECIMALS_MAX):
+            self.fault("quantity", f"{said(value)} has more than {DECIMALS_MAX} decimal places")
         elif not unit and value != int(value):
             self.fault("quantity", f"{said(value)} packs: a quantity without a unit must be a whole number")
         else:

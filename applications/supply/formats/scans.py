@@ -16,7 +16,8 @@ import re
 from calendar import monthrange
 from collections.abc import Iterator
 from datetime import date
-from typing import Final
+from functools import lru_cache
+from typing import Final, NamedTuple
 
 from consilium.applications.supply.errors import (
     BAD_CHECK_DIGIT,
@@ -30,10 +31,11 @@ from consilium.applications.supply.formats.gs1_fields import joined
 from consilium.applications.supply.model.gs1_keys import check_digit
 
 GS: Final = "\x1d"
-_SYMBOLOGY: Final = re.compile(r"\A\][A-Za-z][0-9]")
+SYMBOLOGY: Final = re.compile(r"\A\][A-Za-z][0-9]")
 """Matches the symbology identifier that scanners prepend, such as `]d2`, `]C1` or `]Q3`."""
 _SAID: Final = re.compile(
-    r"[<\[{(](?:GS|FNC1|F1|0?x?1D)[>\]})]|\\x1d|\\u001d|_x001D_|%1D|&#(?:29|x1D);|\^\]|\N{SYMBOL FOR GROUP SEPARATOR}",
+    r"[<\[{(](?:GS|FNC1|F1|0?x?1D)[>\]})]|\\x1d|\\u001d|_x001D_|%1D|&#(?:29|x1D);|\^\]|"
+    r"\N{SYMBOL FOR GROUP SEPARATOR}|\N{LEFT RIGHT ARROW}",
     re.IGNORECASE,
 )
 """Matches the notations for GS in screens, logs, JSON, Excel, web forms and terminals."""
@@ -41,32 +43,35 @@ _STRANGE: Final = re.compile(r"[\s#$@\[\\\]^`{|}~\x00-\x1f]+")
 """Matches characters that no field may contain, which a scanner can be configured to send for FNC1."""
 _BRACKETED: Final = re.compile(r"\(([0-9]{2,4})\)")
 
-_FIXED: Final = {"00": 18, "01": 14, "02": 14, "03": 14, "04": 16, "20": 2, "41": 13} | {
-    **{f"{one}": 6 for one in range(11, 20)},
-    **{f"{one}": 6 for one in range(31, 37)},
-}
-"""The lengths of fixed-length fields, which need no separator, by the first two digits of their identifier."""
-_IDENTIFIER_DIGITS: Final = {
-    **{f"{one:02}": 2 for one in (*range(23), 30, 37, *range(90, 100))},
-    **dict.fromkeys(("23", "24", "25", "40", "41", "42", "71"), 3),
-    **dict.fromkeys((*map(str, range(31, 37)), "39", "43", "70", "72", "80", "81", "82"), 4),
-}
-_CHARS_MAX: Final = {
-    "10": 20,
-    "21": 20,
-    "22": 20,
-    "235": 28,
-    "240": 30,
-    "241": 30,
-    "250": 30,
-    "254": 20,
-    "37": 8,
-}
-_OTHER_CHARS_MAX: Final = 90
+_IDENTIFIER_DIGITS_MAX: Final = 4
+_LENGTH: Final = re.compile(r"[NXYZ](?:\.\.)?([0-9]+)")
+"""Matches one part of a field's format, such as `N14` or `X..20`."""
 _LAST_DAY: Final = re.compile(r"17[0-9]{2}(?:0[1-9]|1[0-2])(?:[0-2][0-9]|3[01])(?:(?:10|21).+)?")
 
 _IFA: Final = re.compile(r"(?:\[\)>[\x1d\x1e]*)?(?:06\x1d)?(?=9N|8P)")
 _IFA_FIELDS: Final = {"9N": "PPN", "8P": "01", "1T": "10", "S": "21", "D": "17", "16D": "11"}
+
+
+class _Field(NamedTuple):
+    """An application identifier and the length of its value. A field with a fixed length needs no separator."""
+
+    name: str
+    chars_max: int
+    is_fixed: bool
+
+
+@lru_cache(maxsize=4_096)
+def _field_at(start: str) -> _Field:
+    """Return the field with which a text starts. Raises Refused `supply.bad_code`."""
+    from biip import ParseError
+    from biip.gs1_application_identifiers import GS1ApplicationIdentifier
+
+    try:
+        found = GS1ApplicationIdentifier.extract(start)
+    except ParseError:
+        raise BAD_CODE(f"no GS1 field begins with {start!r}") from None
+    _, *lengths = map(int, _LENGTH.findall(found.format))
+    return _Field(found.ai, sum(lengths), not found.separator_required)
 
 
 def fields_of(text: str) -> dict[str, str]:
@@ -74,7 +79,7 @@ def fields_of(text: str) -> dict[str, str]:
 
     Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`, `supply.lost_separator`.
     """
-    text = _SAID.sub(GS, _SYMBOLOGY.sub("", text, count=1))
+    text = _SAID.sub(GS, text)
     ifa = _IFA.match(text)
     if ifa is not None:
         return joined(_ifa_fields(text[ifa.end() :]))
@@ -89,43 +94,47 @@ def fields_of(text: str) -> dict[str, str]:
 
 def _elements(text: str) -> Iterator[tuple[str, str]]:
     while text := text.lstrip(GS):
-        digits = _IDENTIFIER_DIGITS.get(text[:2], 0)
-        name, rest = text[:digits], text[digits:]
-        if not digits or not name.isdigit():
-            raise BAD_CODE(f"no GS1 field begins with {text[:4]!r}")
-        fixed = _FIXED.get(name[:2])
-        if fixed is None:
-            value, _, text = rest.partition(GS)
+        name, length, is_fixed = _field_at(text[:_IDENTIFIER_DIGITS_MAX])
+        rest = text[len(name) :]
+        if is_fixed:
+            value, text = rest[:length].partition(GS)[0], rest[length:]
         else:
-            value, text = rest[:fixed].partition(GS)[0], rest[fixed:]
+            value, _, text = rest.partition(GS)
+            if len(value) > length and not text:
+                _require_separators({name: value[: 4 * length]}, is_overlong=True)
         yield name, _of_length(name, value)
 
 
 def _bracketed(text: str) -> Iterator[tuple[str, str]]:
     parts = _BRACKETED.split(text)[1:]
     for name, value in zip(parts[::2], parts[1::2], strict=True):
-        plain = value.strip(GS)
-        if name[:2] in _FIXED:
+        field, plain = _field_at(name), value.strip(GS)
+        if field.name != name:
+            raise BAD_CODE(f"({name}) is not a GS1 application identifier")
+        if field.is_fixed:
             plain = plain.replace(GS, "")  # digits are printed in groups
         if name in ("01", "02"):
-            plain = plain.zfill(_FIXED[name])
+            plain = plain.zfill(field.chars_max)
         yield name, _of_length(name, plain)
 
 
 def _of_length(name: str, value: str) -> str:
-    fixed = _FIXED.get(name[:2])
-    chars_max = fixed or _CHARS_MAX.get(name, _OTHER_CHARS_MAX)
+    _, chars_max, is_fixed = _field_at(name)
     if len(value) > chars_max:
         raise TOO_LONG(f"({name}) has {len(value)} characters; {chars_max} are allowed")
-    if len(value) < (fixed or 1):
-        raise TOO_SHORT(f"({name}) has {len(value)} characters, not {fixed or 'one or more'}")
+    if len(value) < (chars_max if is_fixed else 1):
+        raise TOO_SHORT(
+            f"({name}) has {len(value)} characters, not {chars_max if is_fixed else 'one or more'}"
+        )
     return value
 
 
-def _require_separators(found: dict[str, str]) -> None:
-    """Detect a lost separator: a serial or lot number that runs on into an otherwise missing expiry date."""
-    for name in ("10", "21"):
+def _require_separators(found: dict[str, str], *, is_overlong: bool = False) -> None:
+    """Detect a serial or lot number that runs on into an expiry date or, if it is too long, into the other number."""
+    for name, other in (("10", "21"), ("21", "10")):
         value = found.get(name, "")
+        if is_overlong and other in value[1:-1]:
+            raise LOST_SEPARATOR(f"({name}) would be {value!r}, with ({other}) in it")
         if any(_LAST_DAY.fullmatch(value, start) for start in range(1, len(value) - 7)):
             raise LOST_SEPARATOR(f"({name}) would be {value!r}, with a date in it")
 
@@ -139,7 +148,9 @@ def _ifa_fields(text: str) -> Iterator[tuple[str, str]]:
         if name is not None:  # other fields do not identify the pack
             value = part[len(name) :]
             identifier = _IFA_FIELDS[name]
-            yield identifier, value[2:] if name == "16D" else _of_length(identifier, value)
+            if name != "9N":
+                value = value[2:] if name == "16D" else _of_length(identifier, value)
+            yield identifier, value
 
 
 def pzn_of(ppn: str) -> str:

@@ -9,13 +9,14 @@ identify a company by its warehouse.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import date
 from decimal import Decimal
 from typing import Literal, TypeAlias
 
 import msgspec
 
-from consilium.applications.supply.model.gs1_keys import Key
+from consilium.applications.supply.model.gs1_keys import Key, Lot
 
 
 class Amount(msgspec.Struct, frozen=True):
@@ -23,16 +24,18 @@ class Amount(msgspec.Struct, frozen=True):
 
     of: Key
     """The lot or product. It can also be another class of object, such as a type of crate."""
-    count: int | None = None
-    """The number of packs, or None for all that are available."""
+    count: int | Decimal | None = None
+    """The number of packs or of `unit`, or None for all that is available."""
+    unit: str = ""
+    """A UN/CEFACT unit such as `KGM` if the goods are measured, or empty if they are counted in packs."""
 
 
-class Measured(msgspec.Struct, frozen=True):
-    """A quantity of a lot or product in a UN/CEFACT unit such as `KGM`, as opposed to a number of packs."""
+class Label(msgspec.Struct, frozen=True):
+    """The lot number and expiry date of a pack or quantity. Each is empty if it is not stated."""
 
     of: Key
-    quantity: Decimal
-    unit: str
+    lot: str = ""
+    last_day: date | None = None
 
 
 class Common(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,20 +54,31 @@ class Common(msgspec.Struct, frozen=True, kw_only=True):
     items: tuple[Key, ...] = ()
     """The packs, cases and other individually identified objects."""
     amounts: tuple[Amount, ...] = ()
-    """The quantities that are counted in packs."""
-    measured: tuple[Measured, ...] = ()
-    """The quantities that are measured by weight or volume."""
+    """The quantities that are counted in packs or measured."""
+    contents: tuple[Key | Amount, ...] = ()
+    """The contents that the event observed in its only item, which is a case."""
+    lot: str = ""
+    last_day: date | None = None
+    """With `lot`, what the event states about the goods that it creates or takes in."""
+    labels: tuple[Label, ...] = ()
+    """The labels that differ from `lot` and `last_day`."""
     step: str = ""
     """The business step, as a bare CBV term or a custom URI."""
     disposition: str = ""
     """The resulting disposition, as a bare CBV term or a custom URI."""
 
+    def labels_of(self, keys: Iterable[Key]) -> list[Label]:
+        """Return the label of each pack, lot or product."""
+        own = {one.of: one for one in self.labels}
+        return [
+            own.get(key) or Label(key, key.lot if isinstance(key, Lot) else self.lot, self.last_day)
+            for key in keys
+        ]
+
 
 class Commissioning(Common, frozen=True, kw_only=True):
     """Packs were created with the serial numbers that their manufacturer assigned."""
 
-    lot: str = ""
-    last_day: date | None = None
     by_count: bool = False
     """Whether serialised packs are tracked by quantity until sale. The manufacturer chooses this outside of EPCIS."""
 
@@ -120,9 +134,6 @@ class Transformation(Common, frozen=True, kw_only=True):
 
     made: tuple[Key, ...] = ()
     made_amounts: tuple[Amount, ...] = ()
-    made_measured: tuple[Measured, ...] = ()
-    lot: str = ""
-    last_day: date | None = None
 
 
 class Recall(Common, frozen=True, kw_only=True):
@@ -151,6 +162,27 @@ class Observation(Common, frozen=True, kw_only=True):
     """An event that changes nothing, such as a sighting of goods."""
 
 
+class SupplierHistory(Observation, frozen=True, kw_only=True):
+    """An event of a supplier outside the network. It describes the goods of a `SupplierShipment`."""
+
+
+class Packed(msgspec.Struct, frozen=True):
+    """A pack, case or quantity in a supplier's shipment, and the name of the case that contains it, if any."""
+
+    goods: Key | Amount
+    inside: str = ""
+    label: Label | None = None
+    """The label of a pack or quantity. A case has none."""
+
+
+class SupplierShipment(Common, frozen=True, kw_only=True):
+    """A supplier outside the network shipped goods to this institution. Each case precedes its contents."""
+
+    supplier: str
+    """The supplier's GLN, or empty if it is not stated."""
+    packed: tuple[Packed, ...]
+
+
 Event: TypeAlias = (
     Commissioning
     | Packing
@@ -166,6 +198,7 @@ Event: TypeAlias = (
     | Hold
     | Correction
     | Observation
+    | SupplierShipment
 )
 
 

@@ -141,8 +141,9 @@ def issued_under(gtin: str, prefix: str) -> bool:
 
 def check_digit(digits: str) -> str:
     """Compute the check digit for the preceding digits of a GS1 number."""
-    total = sum(int(one) * (1 if place % 2 else 3) for place, one in enumerate(reversed(digits)))
-    return str(-total % 10)
+    from biip.checksums import gs1_standard_check_digit
+
+    return str(gs1_standard_check_digit(digits))
 
 
 @lru_cache(maxsize=4_096)

@@ -15,10 +15,13 @@ import msgspec
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
 from consilium.applications.supply.model.gs1_keys import GTIN_DIGITS, LOT_CHARS_MAX, SERIAL_CHARS_MAX
+from consilium.applications.supply.model.measures import EXPONENT_MAX
 from consilium.client import boxes
 from consilium.ledger.api import Refused, codec
 
 LIST_VERSION: Final = 1
+MEASURED_VERSION: Final = 2
+"""The version of a list that has measured goods. Other lists stay readable for earlier releases."""
 LISTED_MAX: Final = 1_000
 """The maximum number of serialised packs in one list, so that it fits in private data and in one operation."""
 CASES_MAX: Final = 2_048
@@ -75,6 +78,20 @@ class ShipmentList(codec.Wire, frozen=True):
     lots: Annotated[list[Lot], msgspec.Meta(max_length=LOTS_MAX)]
 
 
+class Measure(codec.Wire, frozen=True):
+    """The step in which the ledger counts a measured lot: `10 ** exponent` of `unit`."""
+
+    lot: codec.Bytes16
+    unit: Annotated[str, msgspec.Meta(pattern=r"^[A-Z0-9]{2,3}\Z")]
+    exponent: Annotated[int, msgspec.Meta(ge=-EXPONENT_MAX, le=EXPONENT_MAX)]
+
+
+class MeasuredList(ShipmentList, frozen=True):
+    """A packing list with measured goods."""
+
+    measures: Annotated[list[Measure], msgspec.Meta(max_length=LOTS_MAX)]
+
+
 def seal(listed: ShipmentList, receiver: bytes) -> bytes:
     """Compress a packing list and encrypt it for the receiver's encryption key."""
     return boxes.seal_to(receiver, zlib.compress(codec.encode(listed)))
@@ -87,8 +104,9 @@ def opened(sealed: bytes, key: boxes.BoxKey) -> ShipmentList:
         raw = unpacking.decompress(boxes.open_sealed(key, sealed), LIST_BYTES_MAX + 1)
     except zlib.error as error:
         raise Refused("codec.malformed", f"invalid packing list: {error}") from None
-    codec.require_known("the packing list", codec.leading_version(raw), LIST_VERSION)
-    found = codec.decode(raw, ShipmentList, LIST_BYTES_MAX)
+    version = codec.leading_version(raw)
+    codec.require_known("the packing list", version, MEASURED_VERSION)
+    found = codec.decode(raw, MeasuredList if version == MEASURED_VERSION else ShipmentList, LIST_BYTES_MAX)
     cases = [one.inside for one in found.cases]
     named = [one.inside for lot in found.lots for one in lot.runs]
     named += [one.inside for lot in found.lots for one in lot.amounts]

@@ -104,24 +104,33 @@ async def find(session: Session, pack: gs1_keys.Pack, others: Sequence[RpcClient
 
     Raises Refused `letters.*` or `rpc.*` if a page cannot be fetched.
     """
-    firm = await firm_of(session, pack.gtin)
+    found = await find_any(session, [pack], others)
+    return None if found is None else found[1]
+
+
+async def find_any(
+    session: Session, packs: Sequence[gs1_keys.Pack], others: Sequence[RpcClient] = ()
+) -> tuple[gs1_keys.Pack, ListedPack] | None:
+    """Return one of several packs of a product that is listed, in one pass. Raises the same errors as `find`."""
+    gtin = packs[0].gtin
+    firm = await firm_of(session, gtin)
     if firm is None:
         return None
     maker = firm.who
     for start in range(0, PAGES_MAX, PAGES_AT_ONCE):
-        names = [name_of(maker, pack.gtin, number) for number in range(start, start + PAGES_AT_ONCE)]
+        names = [name_of(maker, gtin, number) for number in range(start, start + PAGES_AT_ONCE)]
         for number, known in enumerate(await session.states(contract.LIST_PAGES, names), start):
             if known is None:
                 return None
             if known.maker != maker:  # anyone who can read the code could have registered this page
                 continue
-            key = key_of(maker, pack.gtin, number)
+            key = key_of(maker, gtin, number)
             text = await private_data.fetch(
                 session, others, contract.PAGE_LETTER, names[number - start], key, digest=known.text
             )
-            entry = look_up(text, pack)
-            if entry is not None:
-                return ListedPack(maker, entry.lot, entry.place)
+            for pack in packs:
+                if (entry := look_up(text, pack)) is not None:
+                    return pack, ListedPack(maker, entry.lot, entry.place)
     return None
 
 

@@ -19,6 +19,17 @@ def ms_of(text: str) -> int | None:
     return dates.to_ms(found.start) + (found.fraction[3:4] >= "5") if found.is_instant else None
 
 
+def loose_ms_of(text: str) -> int | None:
+    """Return milliseconds since 1970 for a time on which no rule depends, or None if it is invalid.
+
+    The time may lack seconds. If it lacks an offset, it is read as UTC.
+    """
+    try:
+        return dates.to_ms(dates.parse_datetime(text.strip()))
+    except ValueError:
+        return None
+
+
 def is_offset(text: str) -> bool:
     """Return whether a text is a UTC offset such as `+01:00`."""
     return _OFFSET.fullmatch(text) is not None

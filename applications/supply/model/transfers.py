@@ -49,6 +49,8 @@ class OutgoingShipment:
     packs: int = 0
     lots: set[bytes] = field(default_factory=set)
     text: bytes | None = None
+    count: int = 0
+    """The ledger's count of the contents, including quantities."""
 
 
 Shipments: TypeAlias = Mapping[bytes, OutgoingShipment]

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from datetime import date
 from typing import Literal, NamedTuple
+
+from consilium.applications.supply.model.expiry import last_day_of
+from consilium.applications.supply.model.measures import Step
 
 State = Literal[
     "aside",
@@ -30,9 +34,10 @@ Origin = Literal["made", "outside", "received"]
 
 
 class Lot(NamedTuple):
-    """A lot with its ledger `id`, its printed `lot` number (empty if unknown) and its expiry `until_ms`.
+    """A lot with its ledger `id`, its printed `lot` number (empty if unknown) and its end `until_ms`.
 
-    If this institution commissioned it, `made` is its number of packs on the ledger.
+    If this institution commissioned it, `made` is its number of packs on the ledger. If it is measured, each
+    "pack" is `10 ** exponent` of `unit`.
     """
 
     id: bytes
@@ -42,6 +47,23 @@ class Lot(NamedTuple):
     told: str
     made: int
     origin: Origin
+    unit: str = ""
+    exponent: int = 0
+
+    @property
+    def step(self) -> Step:
+        """What the ledger counts as one."""
+        return Step(self.unit, self.exponent)
+
+    @property
+    def last_day(self) -> date | None:
+        """The expiry date, or None if none was stated."""
+        return last_day_of(self.until_ms, is_outside=self.origin == "outside")
+
+    @property
+    def is_on_ledger(self) -> bool:
+        """False if a supplier outside the network has announced the lot, and none of it has been received."""
+        return self.origin != "outside" or self.made > 0
 
 
 class Pack(NamedTuple):
@@ -107,13 +129,17 @@ class Case(NamedTuple):
 
 
 class Shipment(NamedTuple):
-    """A shipment to or from a partner. `is_read` means that its packing list has been read."""
+    """A shipment to or from a partner. `is_read` means that its packing list has been read.
+
+    A supplier outside the network has no `partner` id. `supplier` is its GLN, and the shipment is not on the ledger.
+    """
 
     id: bytes
     partner: bytes
     is_mine: bool
     is_return: bool
     is_read: bool
+    supplier: str = ""
 
 
 class Transfer(NamedTuple):

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from decimal import Decimal
+from fractions import Fraction
 from typing import TYPE_CHECKING, Any
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE, UNKNOWN_PACK
-from consilium.applications.supply.errors import INSIDE_ANOTHER, NESTING_CYCLE
+from consilium.applications.supply.errors import INSIDE_ANOTHER, NESTING_CYCLE, TOO_PRECISE
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
+from consilium.applications.supply.model.measures import described
 from consilium.applications.supply.model.serial_lookup import ListedPack
 from consilium.applications.supply.store import tally
 from consilium.applications.supply.store.records import Case, Lot, Pack, PackQuantity, State
@@ -83,6 +86,8 @@ def pick(
             goods.packs[item.gtin, item.serial] = one
     for amount in amounts:
         goods.amounts += _pick_amount(store, amount, states)
+    if "coming" not in states:
+        require_registered(store, goods)
     if not alone:
         for pack in goods.packs.values():
             if pack.state in states and pack.inside and pack.inside not in goods.cases:
@@ -92,6 +97,19 @@ def pick(
             if state in states and outer and outer not in goods.cases:
                 raise INSIDE_ANOTHER(f"{name} is in {outer}")
     return goods
+
+
+def require_registered(store: Inventory, goods: Goods) -> None:
+    """Raise ON_ITS_WAY for goods from outside the network that have not been received. The ledger lacks them."""
+    every: list[Pack | PackQuantity] = [*goods.packs.values(), *goods.amounts]
+    if any(is_from_supplier(store, one) for one in {one.shipment for one in every if one.state == "coming"}):
+        raise contract.ON_ITS_WAY("it comes from a supplier outside the network")
+
+
+def is_from_supplier(store: Inventory, shipment: bytes) -> bool:
+    """Return whether a shipment comes from outside the network."""
+    found = store.shipments.get(shipment)
+    return found is not None and not found.partner
 
 
 def put(
@@ -248,15 +266,35 @@ def _pick_amount(store: Inventory, amount: Amount, states: Sequence[State]) -> l
         raise contract.UNKNOWN(str(amount.of))
     if all(one.told == "packs" for one in lots):
         raise contract.TOLD_OTHERWISE(f"{amount.of}: identify each pack")
-    found: list[PackQuantity] = []
-    left = amount.count
-    for some in (one for lot in lots for one in tally.quantities(store, lot.id, states)):
-        if left == 0 or (some.inside and some.state != "coming"):
-            continue
-        count = some.packs if left is None else min(left, some.packs)
-        found.append(some._replace(packs=count))
-        left = None if left is None else left - count
-    if left or not found:
-        there = sum(one.packs for one in found)
-        raise MORE_THAN_THERE(f"{amount.of}: {there} of {amount.count or 'all'}")
+    if amount.count is not None and all(one.step.size_in(amount.unit) is None for one in lots):
+        raise contract.TOLD_OTHERWISE(
+            f"{amount.of} is tracked in {lots[0].unit or 'packs'}, not in {amount.unit or 'packs'}"
+        )
+    there = [one for lot in lots for one in tally.quantities(store, lot.id, states)]
+    found, lacking = portion(store, amount, [one for one in there if not one.inside or one.state == "coming"])
+    if lacking or not found:
+        wanted = described(amount.count, amount.unit) if amount.count else "all"
+        raise MORE_THAN_THERE(f"{amount.of}: {(amount.count or 0) - lacking:f} of {wanted}")
     return found
+
+
+def portion(
+    store: Inventory, amount: Amount, there: Iterable[PackQuantity]
+) -> tuple[list[PackQuantity], Decimal]:
+    """Select an amount from quantities, in their order. Return the parts, and how much of the amount they lack.
+
+    Raises Refused `supply.too_precise`.
+    """
+    if amount.count is None:
+        return list(there), Decimal(0)
+    found, left, too_coarse = [], Fraction(amount.count), ""
+    for some in there:
+        step = store.lots.require(some.lot).step
+        if (size := step.size_in(amount.unit)) is not None:
+            count = min(left // size, some.packs)
+            left -= count * size
+            found += [some._replace(packs=count)] if count else []
+            too_coarse = step.text(1) if count < some.packs else too_coarse
+    if left and too_coarse:
+        raise TOO_PRECISE(f"{amount.of} is tracked in steps of {too_coarse}")
+    return found, Decimal(left.numerator) / left.denominator

@@ -27,6 +27,8 @@ class Trade(NamedTuple):
     first: int
     packs: int
     at_ms: int
+    supplier: str = ""
+    """The GLN of a supplier outside the network, which has no `partner` id."""
 
 
 def write(store: Inventory, move: Move, time_ms: int) -> None:
@@ -64,7 +66,15 @@ def of_shipment(store: Inventory, shipment: bytes) -> list[Trade]:
 def _trades(store: Inventory, transfers: Iterable[Transfer]) -> list[Trade]:
     return [
         Trade(
-            known.id, known.partner, known.is_mine, known.is_return, one.lot, one.first, one.packs, one.at_ms
+            known.id,
+            known.partner,
+            known.is_mine,
+            known.is_return,
+            one.lot,
+            one.first,
+            one.packs,
+            one.at_ms,
+            known.supplier,
         )
         for one in transfers
         if (known := store.shipments.get(one.shipment)) is not None

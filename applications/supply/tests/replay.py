@@ -22,10 +22,11 @@ from consilium.applications.supply.model.events import (
     Transformation,
     Unpacking,
 )
+from consilium.applications.supply.model.expiry import midnight_after
 from consilium.applications.supply.tests.replay_facts import Found
 from consilium.applications.supply.tests.replay_order import Order
 from consilium.applications.supply.tests.replay_parties import Numbers, Parties
-from consilium.applications.supply.workflows.event_rules import ReportedEvent, midnight_after
+from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
 from consilium.testkit.cases import Adapter, Case, Network, NotReplayable, Step

@@ -18,7 +18,7 @@ import msgspec
 from consilium.applications.supply import client
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.model.events import Amount, ErrorDeclaration, Event, Measured
+from consilium.applications.supply.model.events import Amount, ErrorDeclaration, Event, Label
 from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.capture import Recorder
 from consilium.client.rpc import RpcClient
@@ -124,7 +124,7 @@ class Numbers:
     def _one(self, case: Case, one: Any) -> Any:
         if isinstance(one, gs1_keys.Key):
             return self.key(case, one)
-        if isinstance(one, Amount | Measured):
+        if isinstance(one, Amount | Label):
             return msgspec.structs.replace(one, of=self.key(case, one.of))
         return one
 

@@ -17,7 +17,7 @@ from consilium.applications.supply.formats import documents
 from consilium.applications.supply.formats.documents import read
 from consilium.applications.supply.formats.problems import FAULTS_MAX, NotValid
 from consilium.applications.supply.model import events
-from consilium.applications.supply.model.events import Amount, ErrorDeclaration, Measured
+from consilium.applications.supply.model.events import Amount, ErrorDeclaration
 from consilium.applications.supply.model.gs1_keys import Case, Lot, Pack, Product
 from consilium.applications.supply.tests.papers import (
     CASE,
@@ -174,7 +174,7 @@ KINDS: list[tuple[str, dict[str, Any], type, dict[str, Any]]] = [
         "made, and weighed",
         event(action="ADD", quantityList=[{"epcClass": LOT, "quantity": 3.5, "uom": "KGM"}]),
         events.Commissioning,
-        {"amounts": (), "measured": (Measured(Lot(GTIN, "LA26"), Decimal("3.5"), "KGM"),)},
+        {"amounts": (Amount(Lot(GTIN, "LA26"), Decimal("3.5"), "KGM"),)},
     ),
     (
         "packed",
@@ -316,7 +316,8 @@ WRONG: list[tuple[str, dict[str, Any]]] = [
     ("quantityList[1]", shipping(quantityList=[{"epcClass": LOT}] * 2)),
     ("quantityList[0].epcClass", shipping(quantityList=[{"epcClass": PACKS[0], "quantity": 1}])),
     ("epcList[0]", shipping(epcList=[LOT])),
-    ("ilmd", shipping(ilmd=ILMD)),
+    ("certificationInfo", shipping(certificationInfo=[{}])),
+    ("quantityList[0].weight", shipping(quantityList=[{"epcClass": LOT, "weight": 1}])),
     (
         "ilmd.itemExpirationDate",
         event(action="ADD", epcList=PACKS, ilmd={"cbvmda:itemExpirationDate": "29/02/2028"}),

@@ -55,7 +55,7 @@ def test_what_is_no_list_is_refused(raw: bytes) -> None:
 
 
 def test_a_newer_list_says_so() -> None:
-    raw = zlib.compress(codec.encode([packing_lists.LIST_VERSION + 1, "something"]))
+    raw = zlib.compress(codec.encode([packing_lists.MEASURED_VERSION + 1, "something"]))
     with pytest.raises(Refused, match=r"codec\.newer_version"):
         packing_lists.opened(boxes.seal_to(KEY.public, raw), KEY)
 

@@ -41,8 +41,8 @@ def stored_bytes(database):
 
 def rows_of(file):
     return {
-        name: file.execute(f"SELECT * FROM {table} ORDER BY rowid").fetchall()
-        for table, (name, _) in legacy._TABLES.items()
+        name: [record(*row) for row in file.execute(f"SELECT * FROM {table} ORDER BY rowid")]
+        for table, (name, record) in legacy._TABLES.items()
     }
 
 

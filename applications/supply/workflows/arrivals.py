@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.model import packing_lists
+from consilium.applications.supply.model.measures import Step
 from consilium.applications.supply.model.transfers import OutgoingShipment
 from consilium.applications.supply.store import stock, tally
 from consilium.applications.supply.store.database import InventoryDatabase
@@ -98,9 +99,12 @@ def announce(store: Inventory, shipment: bytes, listed: packing_lists.ShipmentLi
             stock.begin_case(store, case.name, "coming")
         if state != "held":
             stock.update_case(store, case.name, inside=names[case.inside], shipment=shipment)
+    measures = listed.measures if isinstance(listed, packing_lists.MeasuredList) else []
+    steps = {one.lot: Step(one.unit, one.exponent) for one in measures}
     for lot in listed.lots:
         if store.lots.get(lot.id) is None:
-            store.lots.put(Lot(lot.id, lot.gtin, lot.lot, lot.until_ms, lot.told, 0, "received"))
+            step = steps.get(lot.id, Step())
+            store.lots.put(Lot(lot.id, lot.gtin, lot.lot, lot.until_ms, lot.told, 0, "received", *step))
         packs = [
             Pack(lot.gtin, serial, lot.id, place, "coming", names[run.inside], shipment, 0)
             for run in lot.runs
@@ -147,4 +151,7 @@ def listed(store: Inventory, shipment: bytes, sent: OutgoingShipment) -> packing
                 lot, gtin, number, until_ms, cast(contract.TrackingMode, told), runs.get(lot, []), counted
             )
         )
+    steps = {one.id: store.lots.require(one.id).step for one in lots}
+    if measures := [packing_lists.Measure(lot, *step) for lot, step in steps.items() if step.unit]:
+        return packing_lists.MeasuredList(packing_lists.MEASURED_VERSION, cases, lots, measures)
     return packing_lists.ShipmentList(packing_lists.LIST_VERSION, cases, lots)

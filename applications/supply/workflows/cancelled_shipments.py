@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
-from consilium.applications.supply.store import tally
+from consilium.applications.supply.store import stock, tally
 from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.store.records import Pack
 from consilium.client import CertifiedState, Session
@@ -68,7 +68,7 @@ def _coming(store: Inventory) -> dict[bytes, list[Pack]]:
         found[pack.shipment].append(pack)
     for amount in store.amounts.where(state="coming"):
         found[amount.shipment] += []
-    return found
+    return {name: packs for name, packs in found.items() if not stock.is_from_supplier(store, name)}
 
 
 def _drop(store: Inventory, shipment: bytes, gone: Iterable[Pack], *, is_over: bool) -> None:

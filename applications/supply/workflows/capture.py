@@ -16,7 +16,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from datetime import date
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -24,9 +25,10 @@ import msgspec
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
+from consilium.applications.supply.contract import version_2
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE
-from consilium.applications.supply.formats import documents
-from consilium.applications.supply.model import packing_lists, serial_lookup
+from consilium.applications.supply.formats import documents, supplier_files
+from consilium.applications.supply.model import gs1_keys, packing_lists, serial_lookup
 from consilium.applications.supply.model.events import (
     Commissioning,
     ErrorDeclaration,
@@ -34,6 +36,8 @@ from consilium.applications.supply.model.events import (
     Hold,
     Recall,
     Receiving,
+    Shipping,
+    SupplierShipment,
     Transformation,
     VoidShipping,
 )
@@ -56,6 +60,7 @@ from consilium.client import (
     RefusedByLedger,
     RpcClient,
     Session,
+    contract_version,
     deliver,
     letter_digest,
     private_data,
@@ -63,6 +68,7 @@ from consilium.client import (
     rehearse,
     slices,
 )
+from consilium.formats import dates, strict
 from consilium.ledger.api import Operation, Refused, open_transaction
 
 TOGETHER_MAX: Final = 512
@@ -73,7 +79,10 @@ ALONE: Final = (ErrorDeclaration, Hold, Recall, Transformation, VoidShipping)
 NOT_COMING: Final = (contract.NOT_IN_SHIPMENT.code, MORE_THAN_THERE.code)
 KINDS: Final = {"page": contract.PAGE_LETTER, "shipment": contract.SHIPMENT_LETTER}
 
-_RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
+_RULES: Final = {
+    one.version: registry.Registry((*registry.CONTRACTS, one))
+    for one in (contract.CONTRACT, version_2.CONTRACT)
+}
 
 
 class Outcome(NamedTuple):
@@ -121,8 +130,35 @@ class Recorder:
             msgspec.structs.replace(event, by_count=by_count) if isinstance(event, Commissioning) else event
             for event in await asyncio.to_thread(documents.read, document)
         ]
+        events = await self._with_suppliers(events)
         digest = hashlib.sha256(document).digest()
-        return await self.record([ReportedEvent(event, digest) for event in events])
+        outcomes = await self.record([ReportedEvent(event, digest) for event in events])
+        today = dates.day_of(self.session.clock_ms)
+        for one in outcomes:
+            if one.refusal is None and not one.is_known and not isinstance(one.event, ErrorDeclaration):
+                _note_gaps(one.event, today)
+            elif isinstance(one.event, Shipping) and one.refusal and one.refusal.detail == one.event.receiver:
+                strict.note(
+                    f"If the GLN {one.event.receiver} is yours or a member's, map it with `consilium supply introduce`."
+                )
+        return outcomes
+
+    async def _with_suppliers(self, events: list[Event | ErrorDeclaration]) -> list[Event | ErrorDeclaration]:
+        """Recognise the shipments that suppliers outside the network address to this institution."""
+        members: dict[str, bytes | None] = {}
+
+        async def look_up(glns: Iterable[str]) -> None:
+            for gln in set(glns) - members.keys() - {""}:
+                members[gln] = await _member_at(self.session, self.book, gln)
+
+        shipments = [one for one in events if isinstance(one, Shipping)]
+        await look_up(one.place for one in shipments)
+        shipments = [one for one in shipments if members.get(one.place) is None]
+        await look_up(gln for one in shipments for gln in (one.sender, one.receiver))
+        if not any(supplier_files.is_inbound(one, members, self.session.identity) for one in shipments):
+            return events
+        await look_up((one.event if isinstance(one, ErrorDeclaration) else one).place for one in events)
+        return await asyncio.to_thread(supplier_files.combined, events, members, self.session.identity)
 
     async def record(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
         """Record events in order. Raises the same errors as `capture`."""
@@ -187,6 +223,13 @@ async def _leave(
     await book.left(letter)
 
 
+async def _member_at(session: Session, book: InventoryDatabase, gln: str) -> bytes | None:
+    """Return the institution that a GLN is mapped to or whose company prefix it has, or None."""
+    who = await book.partner(gln)
+    firm = None if who else await serial_lookup.firm_of(session, gln)
+    return who or (firm.who if firm else None)
+
+
 class _EventBatch:
     """Builds and submits one transaction for several events."""
 
@@ -198,6 +241,7 @@ class _EventBatch:
         self._acts: list[Act] = []
         self._state = CertifiedState(session.rpc)
         self._has_forgotten = False
+        self._version = 0
 
     async def record(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
         """Record as many leading events as can share a transaction, and return their outcomes."""
@@ -255,18 +299,24 @@ class _EventBatch:
             case "firms":
                 facts.firms[name] = await serial_lookup.firm_of(self._session, name)
             case "places":
-                who = await self._book.partner(name)
-                firm = None if who else await serial_lookup.firm_of(self._session, name)
-                facts.places[name] = who or (firm.who if firm else None)
+                facts.places[name] = await _member_at(self._session, self._book, name)
 
     async def _rehearse(self, decided: EventEffects) -> None:
         """Dry-run an event's operations. Raises RefusedByLedger if the ledger would reject them."""
         for acts, counts in ((decided.asked, False), (decided.acts, True)):
             tried = [one for act in acts for one in self._alone(act)]
             if tried:
-                changes = await rehearse(self._session, _RULES, tried, self._state, self._facts.time_ms)
+                changes = await rehearse(
+                    self._session, await self._rules(acts), tried, self._state, self._facts.time_ms
+                )
                 if counts:
                     self._state = self._state.after(changes)
+
+    async def _rules(self, acts: Sequence[Act]) -> registry.Registry:
+        """Return the network's rules. The versions differ only in commissioning, so other operations need no query."""
+        if not self._version and any(isinstance(one, contract.Make) for one in acts):
+            self._version = await contract_version(self._session, "supply", self._facts.time_ms)
+        return _RULES.get(self._version, _RULES[contract.CONTRACT.version])
 
     def _alone(self, act: Act) -> list[Operation]:
         """Return the operations for a dry run of one move. Each send gets a temporary id, as they are merged later."""
@@ -305,6 +355,34 @@ class _EventBatch:
             )
         sent.text = letter_digest(text)
         return PendingPrivateData(shipment, "shipment", text)
+
+
+def _note_gaps(event: Event, today: date) -> None:
+    """Tell the user which goods of a recorded event are not tracked, have expired or have no expiry date."""
+    items, amounts = (
+        (event.made, event.made_amounts)
+        if isinstance(event, Transformation)
+        else (event.items, event.amounts)
+    )
+    for one in (*event.amounts, *amounts):
+        if not isinstance(one.of, gs1_keys.Lot | gs1_keys.Product):
+            strict.note(f"The quantity of {one.of} is not tracked, because it has no GTIN.")
+    labels = []
+    if isinstance(event, SupplierShipment):
+        labels = [one.label for one in event.packed if one.label is not None]
+    elif isinstance(event, Commissioning | Transformation):
+        labels = event.labels_of([*items, *(one.of for one in amounts if one.count)])
+        for one in amounts:
+            if not one.count:
+                strict.note(f"None of {one.of} was commissioned, because the event states no quantity.")
+    for gtin, lot, last_day in dict.fromkeys(
+        (getattr(one.of, "gtin", ""), one.lot, one.last_day) for one in labels
+    ):
+        goods = f"lot {lot} of {gtin}" if lot else f"goods of {gtin} without a lot number"
+        if gtin and last_day is None:
+            strict.note(f"An event states no expiry date for {goods}.")
+        elif gtin and last_day is not None and last_day < today:
+            strict.note(f"The expiry date {last_day} of {goods} has passed, so they cannot be sold.")
 
 
 def _is_verdict(refusal: Refused) -> bool:

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, date, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
+from consilium.applications.supply.contract.packs import PACKS_MAX
 from consilium.applications.supply.errors import (
     ALREADY_PACKED,
     ID_CONFLICT,
@@ -28,6 +28,7 @@ from consilium.applications.supply.errors import (
     REPEATED_EVENT,
     SERIAL_TAKEN,
 )
+from consilium.applications.supply.formats import supplier_files
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import (
     Amount,
@@ -39,37 +40,38 @@ from consilium.applications.supply.model.events import (
     ErrorDeclaration,
     Event,
     Hold,
+    Label,
     Observation,
     Packing,
     Recall,
     Receiving,
     Shipping,
+    SupplierHistory,
+    SupplierShipment,
     Transformation,
     Unpacking,
     VoidShipping,
 )
+from consilium.applications.supply.model.measures import described
 from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
 from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
 from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, PackSelection
 from consilium.applications.supply.store import stock, tally, trades
 from consilium.applications.supply.store.records import (
-    Lot,
+    Case,
     Note,
-    Origin,
     Pack,
     PackQuantity,
     RecordedEvent,
     State,
 )
 from consilium.applications.supply.store.stock import lots_of, pack_of
-from consilium.applications.supply.workflows import lot_transfers
+from consilium.applications.supply.workflows import lot_transfers, new_lots, supplier_shipments
 from consilium.contracts.api import DAY_MS
 
 if TYPE_CHECKING:
     from consilium.applications.supply.store.unit_of_work import Inventory
 
-UNSAID_MS: Final = 10 * 366 * DAY_MS
-"""The lifetime of a lot whose expiry date is not stated."""
 HERE: Final[tuple[State, ...]] = ("held",)
 HERE_OR_ASIDE: Final[tuple[State, ...]] = ("held", "aside")
 OPENED: Final[tuple[State, ...]] = ("opened",)
@@ -79,7 +81,6 @@ _Lifted = TypeVar("_Lifted", Hold, Recall)
 _T = TypeVar("_T")
 _EMPTIED: Final = "emptied "
 _CALLED_OFF: Final = "called off "
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class MissingInformation(Exception):
@@ -155,14 +156,16 @@ class Facts:
     def ready(self, to: bytes, is_return: bool, goods: stock.Goods) -> bytes:
         """Add the goods to a prepared shipment that has room for them, or start a new one. Return its id."""
         lots = {one.lot for one in goods.packs.values()} | {one.lot for one in goods.amounts}
+        count = len(goods.packs) + sum(one.packs for one in goods.amounts)
         for shipment, sent in self.shipments.items():
             has_room = sent.packs + len(goods.packs) <= LISTED_MAX and len(sent.lots | lots) <= LOTS_MAX
-            if has_room and (sent.to, sent.is_return) == (to, is_return):
+            if has_room and sent.count + count <= PACKS_MAX and (sent.to, sent.is_return) == (to, is_return):
                 sent.packs += len(goods.packs)
+                sent.count += count
                 sent.lots |= lots
                 return shipment
         shipment = new_id()
-        self.shipments[shipment] = OutgoingShipment(to, is_return, len(goods.packs), lots)
+        self.shipments[shipment] = OutgoingShipment(to, is_return, len(goods.packs), lots, count=count)
         return shipment
 
 
@@ -170,19 +173,31 @@ def decide(store: Inventory, told: ReportedEvent, facts: Facts) -> EventEffects:
     """Apply an event and return its ledger operations. Raises Refused `supply.*`, Unknown, `stock.LookupNeeded`."""
     event = told.event
     if isinstance(event, ErrorDeclaration):
-        return _written(store, _take_back(store, event.event, facts), facts)
+        return _written(store, _take_back(store, _with_cases(store, event.event), facts), facts)
     if _is_known(store, event, told.document):
         return EventEffects(is_known=True)
     if event.place and facts.at(event.place) not in (None, facts.me):
         return EventEffects(
             is_known=True
         )  # upstream history, which the institution at that location recorded
-    decided = _written(store, _decide(store, event, facts), facts)
+    decided = _written(store, _decide(store, _with_cases(store, event), facts), facts)
     kind = type(event).__name__
     store.events.put(
         RecordedEvent(event.id, event.hash, told.document, event.number, kind, event.time_ms, False)
     )
     return decided
+
+
+def _with_cases(store: Inventory, event: Event) -> Event:
+    """Treat a serial number as a case if goods were packed into it, so that the event applies to its contents."""
+    if isinstance(event, Commissioning | Recall | Observation):
+        return event
+    names = [(str(one),) for one in event.items if isinstance(one, gs1_keys.Pack)]
+    cases = {one.name for one in store.cases.get_many(names)}
+    if not cases:
+        return event
+    items = tuple(gs1_keys.Other(str(one)) if str(one) in cases else one for one in event.items)
+    return msgspec.structs.replace(event, items=items)
 
 
 def _written(store: Inventory, decided: EventEffects, facts: Facts) -> EventEffects:
@@ -256,6 +271,10 @@ def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
                 if event.of == "selling"
                 else _remove(store, event, "void", facts)
             )
+        case SupplierShipment():
+            _require_outside(supplier_shipments.packs_of(event), facts)
+            supplier_shipments.announce(store, event, facts.time_ms)
+            return EventEffects()
         case Observation():
             return EventEffects()
 
@@ -265,43 +284,36 @@ def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
 
 def _make(
     store: Inventory,
-    event: Commissioning | Transformation | Receiving,
+    event: Commissioning | Transformation,
     items: Iterable[gs1_keys.Key],
-    amounts: Iterable[Amount],
+    amounts: Sequence[Amount],
     facts: Facts,
-    made_of: Sequence[bytes],
+    made_of: tuple[bytes, ...],
 ) -> list[Act]:
-    """Create new packs and cases.
-
-    Goods from outside have no company prefix, because their manufacturer is not a member.
-    """
-    is_outside = isinstance(event, Receiving)
-    number = "" if isinstance(event, Receiving) else event.lot
-    last_day = None if isinstance(event, Receiving) else event.last_day
-    packs: dict[str, list[gs1_keys.Pack]] = defaultdict(list)
-    for item in items:
+    """Create new packs, cases and quantities."""
+    packs: dict[Label, list[gs1_keys.Pack]] = defaultdict(list)
+    for label in event.labels_of(items):
+        item = label.of
         if isinstance(item, gs1_keys.Pack):
-            packs[item.gtin].append(item)
+            packs[Label(gs1_keys.Product(item.gtin), label.lot, label.last_day)].append(item)
         elif stock.case_state(store, str(item)) not in (None, "sent", "void"):
             raise SERIAL_TAKEN(str(item))
         else:
             stock.begin_case(store, str(item))
-
-    def lot_for(gtin: str, name: str, told: contract.TrackingMode, count: int) -> tuple[Lot, Act]:
-        prefix = None if is_outside else _own_prefix(gtin, facts)
-        lot = _lot_for(store, gtin, name, told, last_day, "outside" if is_outside else "made", facts)
-        store.lots.put(lot._replace(made=lot.made + count))
-        return lot, contract.Make(lot.id, lot.made, count, told, lot.until_ms, prefix, list(made_of))
-
     acts: list[Act] = []
-    for gtin, new in packs.items():
+    for label, new in packs.items():
+        gtin = new[0].gtin
         for known in stock.known_packs(store, new):
             if known.state != "void":
                 raise SERIAL_TAKEN(f"{known.gtin} {known.serial}: {known.state}")
-        counted = lots_of(store, gtin, number, told="sales", origin="made")
+        counted = lots_of(store, gtin, label.lot, told="sales", origin="made")
         by_count = isinstance(event, Commissioning) and event.by_count
-        is_loose = not is_outside and (by_count or any(one.until_ms > facts.time_ms for one in counted))
-        lot, act = lot_for(gtin, number, "sales" if is_loose else "packs", len(new))
+        is_loose = by_count or any(one.until_ms > facts.time_ms for one in counted)
+        prefix, amount = _own_prefix(gtin, facts), Amount(label.of, len(new))
+        lot, _ = new_lots.lot_for(
+            store, label, amount, "sales" if is_loose else "packs", "made", facts.time_ms
+        )
+        acts.append(new_lots.grow(store, lot, len(new), prefix, made_of))
         state: State = "loose" if is_loose else "held"
         store.packs.put_many(
             Pack(gtin, pack.serial, lot.id, place, state, tally.NOWHERE, tally.NO_SHIPMENT, 0)
@@ -309,13 +321,12 @@ def _make(
         )
         if is_loose:
             tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new)))
-        acts.append(act)
-    for amount in amounts:
+    for amount, label in zip(amounts, event.labels_of(one.of for one in amounts), strict=True):
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and amount.count:
-            name = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else number
-            lot, act = lot_for(amount.of.gtin, name, "never", amount.count)
-            tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, amount.count))
-            acts.append(act)
+            prefix = _own_prefix(amount.of.gtin, facts)
+            lot, steps = new_lots.lot_for(store, label, amount, "never", "made", facts.time_ms)
+            acts.append(new_lots.grow(store, lot, steps, prefix, made_of))
+            tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, steps))
     return acts
 
 
@@ -334,36 +345,6 @@ def _own_prefix(gtin: str, facts: Facts) -> str:
     if firm is None or firm.who != facts.me:
         raise contract.NOT_ACCREDITED(f"{gtin} belongs to another company")
     return firm.prefix
-
-
-def _lot_for(
-    store: Inventory,
-    gtin: str,
-    name: str,
-    told: contract.TrackingMode,
-    last_day: date | None,
-    origin: Origin,
-    facts: Facts,
-) -> Lot:
-    """Return this institution's unexpired lot with this number, creating it if necessary."""
-    until_ms = None if last_day is None else midnight_after(last_day)
-    mine = [
-        one for one in lots_of(store, gtin, name, told=told, origin=origin) if one.until_ms > facts.time_ms
-    ]
-    if mine:
-        if until_ms not in (None, mine[-1].until_ms):
-            raise contract.BAD_PERIOD(f"lot {name} has a different expiry date")
-        return mine[-1]
-    until_ms = until_ms or (facts.time_ms + UNSAID_MS) // DAY_MS * DAY_MS
-    lot = Lot(new_id(), gtin, name, until_ms, told, 0, origin)
-    store.lots.put(lot)
-    return lot
-
-
-def midnight_after(day: date) -> int:
-    """Return the end of a date (UTC) in milliseconds since 1970."""
-    after = datetime(day.year, day.month, day.day, tzinfo=UTC) + timedelta(days=1)
-    return (after - _EPOCH) // timedelta(milliseconds=1)
 
 
 # --- cases ----------------------------------------------------------------------------------------------------------
@@ -392,6 +373,11 @@ def _pack(store: Inventory, event: Packing, facts: Facts) -> EventEffects:
         if known.state == "held" and known.inside and known.inside not in goods.cases:
             raise ALREADY_PACKED(f"{known.serial} is in {known.inside}")
     stock.put_into(store, goods, event.items, case)
+    own = pack_of(store, event.case) if isinstance(event.case, gs1_keys.Pack) else None
+    if own is not None and own.state == "held" and own.inside != case:
+        # A case with a serial number of its own is also a pack, which must move with it.
+        stock.update_case(store, case, inside=own.inside)
+        store.packs.put(own._replace(inside=case))
     return EventEffects(loosened, asked=_whose(goods))
 
 
@@ -399,10 +385,12 @@ def _unpack(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
     case = str(event.case)
     whole = stock.contents(store, case)
     if whole.cases[case] != "held":
+        stock.require_registered(store, whole)
         return EventEffects(asked=_whose(whole))
     amounts = [one for one in whole.amounts if one.inside == case]
-    if not event.items and not event.amounts and not event.measured:
+    if not event.items and not event.amounts:
         packs = [gs1_keys.Pack(*name) for name, one in whole.packs.items() if one.inside == case]
+        packs = [one for one in packs if one != event.case]
         cases = [name for name in whole.cases if stock.inside_of(store, name) == case]
         emptied = UnpackedContents(packs, cases, [(one.lot, one.packs) for one in amounts])
         _note(store, _EMPTIED + event.id, emptied)
@@ -468,26 +456,22 @@ def _refill(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
             raise NOT_TAKEN_BACK("the former contents of the case were not recorded")
         lots = [(store.lots.require(name), count) for name, count in emptied.amounts]
         told["items"] = (*emptied.packs, *(gs1_keys.Other(name) for name in emptied.cases))
-        told["amounts"] = tuple(Amount(gs1_keys.Lot(lot.gtin, lot.lot), count) for lot, count in lots)
+        told["amounts"] = tuple(
+            Amount(gs1_keys.Lot(lot.gtin, lot.lot), lot.step.quantity(count), lot.unit) for lot, count in lots
+        )
     return _pack(store, Packing(**told, case=event.case), facts)
 
 
-def _of_case(store: Inventory, amount: Amount, there: Sequence[PackQuantity]) -> Iterable[PackQuantity]:
-    """Yield a quantity from among the packs in a case."""
-    left = amount.count
-    for some in there:
-        lot = store.lots.require(some.lot)
-        is_meant = (
-            (lot.gtin, lot.lot) == (amount.of.gtin, amount.of.lot)
-            if isinstance(amount.of, gs1_keys.Lot)
-            else isinstance(amount.of, gs1_keys.Product) and lot.gtin == amount.of.gtin
-        )
-        if is_meant and left != 0:
-            count = some.packs if left is None else min(left, some.packs)
-            left = None if left is None else left - count
-            yield some._replace(packs=count)
-    if left and isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
-        raise NOT_IN_CASE(f"{left} of {amount.of}")
+def _of_case(store: Inventory, amount: Amount, there: Sequence[PackQuantity]) -> list[PackQuantity]:
+    """Select a quantity from among the packs in a case."""
+    if not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
+        return []
+    number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
+    lots = {one.id for one in lots_of(store, amount.of.gtin, number)}
+    found, lacking = stock.portion(store, amount, [one for one in there if one.lot in lots])
+    if lacking:
+        raise NOT_IN_CASE(f"{described(lacking, amount.unit)} of {amount.of}")
+    return found
 
 
 # --- shipping and receiving -------------------------------------------------------------------------------------------
@@ -523,12 +507,15 @@ def _sent(
 
 def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
     """Split goods into parts that each fit in one shipment. The cases go with the first part."""
-    part, lots = stock.Goods(cases=goods.cases), set[bytes]()
+    part, lots, count = stock.Goods(cases=goods.cases), set[bytes](), 0
     every: list[Pack | PackQuantity] = [*goods.packs.values(), *goods.amounts]
     for one in every:
-        if len(part.packs) == LISTED_MAX or (len(lots) == LOTS_MAX and one.lot not in lots):
+        size = 1 if isinstance(one, Pack) else one.packs
+        is_full = len(part.packs) == LISTED_MAX or count + size > PACKS_MAX
+        if is_full or (len(lots) == LOTS_MAX and one.lot not in lots):
             yield part
-            part, lots = stock.Goods(), set()
+            part, lots, count = stock.Goods(), set(), 0
+        count += size
         lots.add(one.lot)
         if isinstance(one, Pack):
             part.packs[one.gtin, one.serial] = one
@@ -538,6 +525,8 @@ def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
 
 
 def _call_off(store: Inventory, event: VoidShipping | Shipping, facts: Facts) -> EventEffects:
+    if _is_from_supplier(store, event):
+        return _withdraw(store, event, facts)
     goods = stock.pick(store, event.items, event.amounts, ("sent",), facts.listed, alone=True)
     if goods.states != {"sent"}:
         raise contract.NOT_IN_SHIPMENT("it was not sent from here")
@@ -546,6 +535,23 @@ def _call_off(store: Inventory, event: VoidShipping | Shipping, facts: Facts) ->
         _note(store, _CALLED_OFF + event.id, [act.of[0] for act in acts])
     stock.put(store, goods, "held")
     return EventEffects(acts)
+
+
+def _is_from_supplier(store: Inventory, event: Event) -> bool:
+    """Return whether an event refers to no shipment other than those of suppliers outside the network."""
+    packs = [one for one in event.items if isinstance(one, gs1_keys.Pack)]
+    found: list[Pack | Case | PackQuantity] = [*stock.known_packs(store, packs)]
+    found += store.cases.get_many((str(one),) for one in event.items if not isinstance(one, gs1_keys.Pack))
+    for of in (one.of for one in event.amounts if isinstance(one.of, gs1_keys.Lot | gs1_keys.Product)):
+        for lot in lots_of(store, of.gtin, of.lot if isinstance(of, gs1_keys.Lot) else None):
+            found += tally.quantities(store, lot.id, ("coming", "sent"))
+    return bool(found) and all(stock.is_from_supplier(store, one.shipment) for one in found)
+
+
+def _withdraw(store: Inventory, event: Event, facts: Facts) -> EventEffects:
+    goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, alone=True)
+    supplier_shipments.withdraw(store, goods)
+    return EventEffects()
 
 
 def _send_again(store: Inventory, event: VoidShipping, facts: Facts) -> EventEffects:
@@ -570,7 +576,7 @@ def _receive(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     is_new = [_state(store, item) is None and not _comes_by_count(store, item) for item in event.items]
     sender = facts.at(event.sender) if event.sender else None
     if sender is None and all(is_new) and not _is_coming(store, event.amounts):
-        return EventEffects(_from_outside(store, event, facts))
+        return _from_outside(store, event, facts)
     for item, is_unknown in zip(event.items, is_new, strict=True):
         if is_unknown:
             raise contract.NOT_IN_SHIPMENT(str(item))
@@ -580,10 +586,17 @@ def _receive(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, alone=True)
     if any(one != "coming" for one in goods.states):
         raise contract.NOT_IN_SHIPMENT("some of the goods are not in an incoming shipment")
-    acts = [
-        act._replace(kind="call_off") if _is_mine(store, act.of[0]) else act
-        for act in _by_shipment("receive", goods)
-    ]
+    return _take_in(store, goods, facts)
+
+
+def _take_in(store: Inventory, goods: stock.Goods, facts: Facts) -> EventEffects:
+    """Add incoming goods to the stock. Those from outside the network are new to the ledger."""
+    acts: list[Act] = [*supplier_shipments.register(store, goods)]
+    for act in _by_shipment("receive", goods):
+        if isinstance(act.of[0], bytes) and stock.is_from_supplier(store, act.of[0]):
+            trades.write(store, act, facts.time_ms)
+        else:
+            acts.append(act._replace(kind="call_off") if _is_mine(store, act.of[0]) else act)
     stock.put(store, goods, "held")
     return EventEffects(acts)
 
@@ -604,7 +617,7 @@ def _hand_back(store: Inventory, event: Receiving, facts: Facts) -> EventEffects
         return _remove(store, event, "void", facts)
     came = [[one for one in trades.of_lot(store, *lot) if not one.is_mine] for lot in lots.items()]
     senders = {one[-1].partner for one in came if one}
-    if len(senders) != 1:
+    if len(senders) != 1 or b"" in senders:
         raise NOT_TAKEN_BACK("the goods came from several senders")
     return EventEffects(list(_sent(store, goods, senders.pop(), True, facts, "coming")))
 
@@ -641,16 +654,26 @@ def _coming_told(store: Inventory, gtin: str) -> set[str]:
     return {one.told for one in lots_of(store, gtin) if one.id in coming}
 
 
-def _from_outside(store: Inventory, event: Receiving, facts: Facts) -> list[Act]:
-    """Register goods from outside the network. Reject packs that a member made, because a member must hold them."""
-    for item in event.items:
-        if isinstance(item, gs1_keys.Pack) and facts.firm(item.gtin) is not None:
-            if item not in facts.listed:
-                raise stock.LookupNeeded(item)
-            if facts.listed[item] is None:
-                raise contract.UNKNOWN(f"its maker's list has no {item}")
-            raise contract.NOT_IN_SHIPMENT(f"{item} is held by another institution")
-    return _make(store, event, event.items, event.amounts, facts, ())
+def _from_outside(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
+    """Receive goods from outside the network that no shipment has announced."""
+    shipment = supplier_files.shipment_of(event)
+    _require_outside(supplier_shipments.packs_of(shipment), facts)
+    supplier_shipments.announce(store, shipment, facts.time_ms)
+    items = _with_cases(store, event).items
+    return _take_in(
+        store, stock.pick(store, items, event.amounts, ("coming",), facts.listed, alone=True), facts
+    )
+
+
+def _require_outside(packs: Iterable[gs1_keys.Pack], facts: Facts) -> None:
+    """Reject packs that a member made, because they can come only from a member."""
+    for pack in packs:
+        if facts.firm(pack.gtin) is not None:
+            if pack not in facts.listed:
+                raise stock.LookupNeeded(pack)
+            if facts.listed[pack] is None:
+                raise contract.UNKNOWN(f"its maker's list has no {pack}")
+            raise contract.NOT_IN_SHIPMENT(f"{pack} is held by another institution")
 
 
 # --- selling, decommissioning and blocking ----------------------------------------------------------------------------
@@ -689,7 +712,7 @@ def _hold(store: Inventory, event: Hold, facts: Facts) -> EventEffects:
 
 def _recall(store: Inventory, event: Recall, facts: Facts) -> list[Act]:
     lots: dict[bytes, None] = {}
-    for item in (*event.items, *(one.of for one in event.amounts), *(one.of for one in event.measured)):
+    for item in (*event.items, *(one.of for one in event.amounts)):
         if isinstance(item, gs1_keys.Pack):
             known = pack_of(store, item)
             found = [] if known is None else lot_transfers.whole_lot(store, known.lot)
@@ -699,6 +722,7 @@ def _recall(store: Inventory, event: Recall, facts: Facts) -> list[Act]:
             found = lots_of(store, item.gtin)
         else:
             continue
+        found = [one for one in found if one.is_on_ledger]
         if not found:
             firm = facts.firm(getattr(item, "gtin", ""))
             is_mine = firm is not None and firm.who == facts.me
@@ -723,6 +747,12 @@ def _take_back(store: Inventory, event: Event, facts: Facts) -> EventEffects:
     if known.is_void:
         return EventEffects(is_known=True)
     store.events.put(known._replace(is_void=True))
+    if known.kind == SupplierHistory.__name__ and not isinstance(event, SupplierHistory):
+        raise NOT_TAKEN_BACK(
+            "it describes a supplier's shipment: cancel that, and capture the corrected file"
+        )
+    if known.kind == SupplierShipment.__name__:
+        return _withdraw(store, event, facts)
     match event:
         case Commissioning():
             return _remove(store, event, "void", facts)

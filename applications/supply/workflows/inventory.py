@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing
+from decimal import Decimal
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.applications.supply import client, contract
@@ -12,7 +13,8 @@ from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
 from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Case, Lot, Pack, State
+from consilium.applications.supply.store.records import Case, Lot, Pack, PackQuantity, State
+from consilium.applications.supply.store.stock import is_from_supplier
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.recalls import recalled
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
@@ -40,6 +42,9 @@ class IncomingShipment(NamedTuple):
     is_return: bool
     goods: ScannedGoods
     packs: int
+    """The number of packs, which excludes measured goods."""
+    supplier: str | None = None
+    """The GLN of a supplier outside the network, which has no `sender` id. It is empty if it is not stated."""
 
 
 class RecalledStock(NamedTuple):
@@ -66,10 +71,13 @@ async def coming(session: Session, book: InventoryDatabase) -> list[IncomingShip
     async with book.changing():
         await arrivals.look(session, book)
         await cancelled_shipments.forget(session, book)
-    ids = await book.ask(lambda store: [one.id for one in store.shipments.where(is_mine=False)])
+    ids = await book.ask(
+        lambda store: [one.id for one in store.shipments.where(is_mine=False) if one.partner]
+    )
     standing = await session.states(contract.SHIPMENTS, ids)
     left = {shipment: known.left for shipment, known in zip(ids, standing, strict=True) if known is not None}
-    return [one._replace(packs=left[one.id]) for one in await book.ask(lambda store: _coming(store, left))]
+    found = await book.ask(lambda store: _coming(store, [*left, *_of_suppliers(store)]))
+    return [one if one.goods else one._replace(packs=left[one.id]) for one in found]
 
 
 async def recalls_here(session: Session, book: InventoryDatabase) -> list[RecalledStock]:
@@ -97,9 +105,21 @@ async def watched(session: Session, book: InventoryDatabase) -> AsyncIterator[li
             await anext(recalls)
 
 
+def _of_suppliers(store: Inventory) -> list[bytes]:
+    """Return the shipments from outside the network that still have goods in transit."""
+    every: list[Pack | PackQuantity | Case] = [
+        *store.packs.where(state="coming"),
+        *store.amounts.where(state="coming"),
+        *store.cases.where(state="coming"),
+    ]
+    return [one for one in dict.fromkeys(one.shipment for one in every) if is_from_supplier(store, one)]
+
+
 def _coming(store: Inventory, shipments: Iterable[bytes]) -> list[IncomingShipment]:
     return [
-        IncomingShipment(one.id, one.partner, one.is_return, *_goods(store, one.id))
+        IncomingShipment(
+            one.id, one.partner, one.is_return, *_goods(store, one.id), None if one.partner else one.supplier
+        )
         for one in store.shipments.get_many((one,) for one in shipments)
     ]
 
@@ -114,11 +134,16 @@ def _goods(store: Inventory, shipment: bytes) -> tuple[ScannedGoods, int]:
     items = [_case(one.name) for one in cases if not one.inside]
     items += [gs1_keys.Pack(one.gtin, one.serial) for one in packs if not one.inside]
     loose = [
-        Amount(gs1_keys.Lot(lot.gtin, lot.lot) if lot.lot else gs1_keys.Product(lot.gtin), one.packs)
+        Amount(
+            gs1_keys.Lot(lot.gtin, lot.lot) if lot.lot else gs1_keys.Product(lot.gtin),
+            lot.step.quantity(one.packs),
+            lot.unit,
+        )
         for one in amounts
         if not one.inside and (lot := store.lots.get(one.lot)) is not None
     ]
-    return ScannedGoods(tuple(items), tuple(loose)), len(packs) + sum(one.packs for one in amounts)
+    counted = sum(one.packs for one in amounts if not store.lots.require(one.lot).unit)
+    return ScannedGoods(tuple(items), tuple(loose)), len(packs) + counted
 
 
 def _case(name: str) -> gs1_keys.Key:
@@ -128,9 +153,12 @@ def _case(name: str) -> gs1_keys.Key:
 
 def all_of(found: Sequence[IncomingShipment]) -> ScannedGoods:
     """Combine the goods of several shipments."""
+    sums: dict[tuple[gs1_keys.Key, str], int | Decimal] = defaultdict(int)
+    for amount in (amount for one in found for amount in one.goods.amounts):
+        sums[amount.of, amount.unit] += amount.count or 0
     return ScannedGoods(
         tuple(item for one in found for item in one.goods.items),
-        tuple(amount for one in found for amount in one.goods.amounts),
+        tuple(Amount(of, count, unit) for (of, unit), count in sums.items()),
     )
 
 

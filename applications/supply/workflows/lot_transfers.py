@@ -30,7 +30,7 @@ def lots_to_convert(store: Inventory, amounts: Iterable[Amount]) -> list[Lot]:
     """
     found: list[Lot] = []
     for amount in amounts:
-        if not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
+        if amount.unit or not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
             continue
         number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
         made = lots_of(store, amount.of.gtin, number, told="packs", origin="made")

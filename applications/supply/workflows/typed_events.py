@@ -6,11 +6,12 @@ import hashlib
 import uuid
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date
+from decimal import Decimal
 from typing import Any, Final, NamedTuple, TypeVar
 
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys, serial_lookup
-from consilium.applications.supply.model.events import Amount, Event
+from consilium.applications.supply.model.events import Amount, Event, Label
 from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.client import Session
@@ -27,9 +28,8 @@ class ScannedGoods(NamedTuple):
 
     items: tuple[gs1_keys.Key, ...]
     amounts: tuple[Amount, ...]
-    last_day: date | None = None
-    lot: str = ""
-    """The lot number in the codes if they all agree. The same applies to `last_day`."""
+    labels: tuple[Label, ...] = ()
+    """The lot number and expiry date in each code."""
     first_over: date | None = None
     """The earliest expiry date in the codes."""
 
@@ -37,8 +37,8 @@ class ScannedGoods(NamedTuple):
         return bool(self.items or self.amounts)
 
 
-def named(texts: Sequence[str], count: int | None = None) -> ScannedGoods:
-    """Parse codes into distinct goods. `count` applies to each lot or product.
+def named(texts: Sequence[str], count: int | Decimal | None = None, unit: str = "") -> ScannedGoods:
+    """Parse codes into distinct goods. `count`, in `unit` if the goods are measured, applies to each lot or product.
 
     Raises Refused `cli.bad_value`, `supply.*`.
     """
@@ -52,13 +52,10 @@ def named(texts: Sequence[str], count: int | None = None) -> ScannedGoods:
             "cli.bad_value",
             "--count is for packs without serial numbers, but these codes identify individual items",
         )
-    days = {one.expiry for one in scans}
-    lots = {one.lot for one in scans}
     return ScannedGoods(
         tuple(dict.fromkeys(items)),
-        tuple(Amount(one, count) for one in dict.fromkeys(kinds)),
-        days.pop() if len(days) == 1 else None,
-        lots.pop() if len(lots) == 1 else "",
+        tuple(Amount(one, count, unit) for one in dict.fromkeys(kinds)),
+        tuple(Label(one.key, one.lot, one.expiry) for one in scans),
         min((one.expiry for one in scans if one.expiry is not None), default=None),
     )
 
@@ -80,8 +77,19 @@ async def as_listed(
 
 
 def manual_event(kind: Callable[..., _E], goods: ScannedGoods, time_ms: int, **more: Any) -> ReportedEvent:
-    """Build an event of the given kind for these goods, with a new random id."""
-    name = uuid.uuid4().urn
+    """Build an event of the given kind for these goods, with a new random id.
+
+    A `lot` or `last_day` among the further fields takes precedence over the codes.
+    """
+    name, lot, last_day = uuid.uuid4().urn, more.get("lot"), more.get("last_day")
+    more["labels"] = tuple(
+        Label(
+            one.of,
+            one.of.lot if isinstance(one.of, gs1_keys.Lot) else lot or one.lot,
+            last_day or one.last_day,
+        )
+        for one in goods.labels
+    )
     event = kind(
         number=0, id=name, hash=name, time_ms=time_ms, items=goods.items, amounts=goods.amounts, **more
     )

@@ -15,10 +15,12 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods, packs
 from consilium.applications.supply.contract.packs import Party, Span
 from consilium.applications.supply.errors import NO_SERIAL, NOT_AS_PRINTED, NOT_LISTED, NOT_MADE_HERE
+from consilium.applications.supply.formats import scanner_faults
 from consilium.applications.supply.formats.codes import Scan
-from consilium.applications.supply.model import gs1_keys, serial_lookup
+from consilium.applications.supply.model import expiry, gs1_keys, serial_lookup
 from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.store.trades import COUNTED, of_lot
+from consilium.applications.supply.workflows.supplier_shipments import UNNUMBERED
 from consilium.client import CertifiedState, RefusedByLedger, RpcClient, Session, registry, rehearse
 from consilium.contracts.api import identity
 from consilium.ledger.api import Refused
@@ -48,13 +50,15 @@ class Verdict(NamedTuple):
     party: Party | None = None
     sender: bytes | None = None
     """The institution that shipped it here."""
+    announced_day: date | None = None
+    """The expiry date that a supplier outside the network stated for a pack in transit."""
 
     @property
     def last_day(self) -> date | None:
-        """The last day on which the pack may be dispensed."""
+        """The last day on which the pack may be dispensed, or None if none is recorded."""
         if self.known is None:
-            return None
-        return datetime.fromtimestamp(self.known.until_ms / 1000 - 1, UTC).date()
+            return self.announced_day
+        return expiry.last_day_of(self.known.until_ms, is_outside=self.known.outside)
 
 
 async def verify(
@@ -69,8 +73,10 @@ async def verify(
         found = (
             await _found(session, book, scan.key, others)
             if isinstance(scan.key, gs1_keys.Pack)
-            else await _counted(book, scan.key)
+            else await _counted(session, book, scan.key, others)
         )
+        if found.place == UNNUMBERED:
+            raise contract.ON_ITS_WAY("it comes from a supplier outside the network")
         name, place = found.lot, found.place
         state, time_ms = await asyncio.gather(_read(session, name, place), session.tip_ms())
         lot = await state.judge(lambda reader: contract.LOTS.get(reader, name))
@@ -99,17 +105,37 @@ async def _found(
             found = await _in_book(book, key) or await _in_list(session, key, others)
             if found is not None:
                 return found
+    await require_sound_scanner(session, book, pack, others)
     if await serial_lookup.firm_of(session, pack.gtin) is None:
         raise NOT_MADE_HERE(str(pack))
     raise NOT_LISTED(str(pack))
 
 
-async def _counted(book: InventoryDatabase | None, key: gs1_keys.Key) -> Verdict:
+async def require_sound_scanner(
+    session: Session, book: InventoryDatabase | None, key: gs1_keys.Key, others: Sequence[RpcClient] = ()
+) -> None:
+    """Raise the scanner's fault if an unknown code is a garbled form of a known pack's code."""
+    faults = dict(scanner_faults.suspicions(key))
+    for pack, fault in faults.items():
+        if book is not None and await book.pack(pack):
+            raise fault
+    if faults and (listed := await serial_lookup.find_any(session, list(faults), others)):
+        raise faults[listed[0]]
+
+
+async def _counted(
+    session: Session, book: InventoryDatabase | None, key: gs1_keys.Key, others: Sequence[RpcClient]
+) -> Verdict:
     """Find a local lot whose packs have no serial numbers. Raises Refused `supply.no_serial` if there is none."""
     known = [] if book is None or not isinstance(key, gs1_keys.Lot) else await book.lots(key.gtin, key.lot)
     for lot in reversed(known):
-        if lot.told == "never":
+        if lot.told == "never" and lot.is_on_ledger:
             return Verdict(key, None, "book", lot.id, None, lot.lot)
+    await require_sound_scanner(session, book, key, others)
+    if book is not None and isinstance(key, gs1_keys.Lot) and not known:
+        for lot in await book.lots(key.gtin):
+            if fault := scanner_faults.fault_in(key.lot, lot.lot, "lot number"):
+                raise fault
     raise NO_SERIAL(str(key))
 
 
@@ -118,9 +144,11 @@ async def _in_book(book: InventoryDatabase | None, key: gs1_keys.Pack) -> Verdic
     if book is None or pack is None:
         return None
     lot = await book.lot(pack.lot)
+    if lot is not None and pack.place == UNNUMBERED:
+        return Verdict(key, None, "book", b"", pack.place, lot.lot, announced_day=lot.last_day)
     place = COUNTED if lot and lot.told == "sales" else pack.place
     trades = await book.ask(lambda store: of_lot(store, pack.lot, place))
-    sender = next((one.partner for one in reversed(trades) if not one.is_mine), None)
+    sender = next((one.partner for one in reversed(trades) if not one.is_mine), None) or None
     return Verdict(key, None, "book", pack.lot, pack.place, lot.lot if lot else "", sender=sender)
 
 
@@ -164,14 +192,16 @@ async def _require_sellable(session: Session, state: CertifiedState, found: Verd
 def _require_as_printed(found: Verdict, scan: Scan, time_ms: int) -> None:
     """Check the scanned expiry and lot number against the manufacturer's record, to detect relabelled packs.
 
-    The recorded expiry may be a placeholder, so an earlier scanned date is accepted.
+    An earlier release may have recorded a placeholder expiry, so an earlier scanned date is accepted.
     """
-    if scan.expiry is not None and found.last_day is not None:
-        if scan.expiry > found.last_day + timedelta(days=1):
+    if scan.expiry is not None:
+        if found.last_day is not None and scan.expiry > found.last_day + timedelta(days=1):
             raise NOT_AS_PRINTED(
                 f"its code says {scan.expiry}, but its manufacturer recorded {found.last_day}"
             )
         if scan.expiry < datetime.fromtimestamp(time_ms / 1000, UTC).date():
             raise contract.EXPIRED(f"its code says {scan.expiry}")
     if scan.lot and found.number and scan.lot != found.number:
-        raise NOT_AS_PRINTED(f"its code says lot {scan.lot}, but its manufacturer recorded {found.number}")
+        raise scanner_faults.fault_in(scan.lot, found.number, "lot number") or NOT_AS_PRINTED(
+            f"its code says lot {scan.lot}, but its manufacturer recorded {found.number}"
+        )

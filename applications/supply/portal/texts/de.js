@@ -16,6 +16,7 @@ export default {
   "packs.stopped": "{who} hat gemeldet, dass mit ihr etwas nicht stimmt.",
   "packs.removed": "Es dürfte sie nicht mehr geben: Sie wurde vernichtet oder verbraucht.",
   "packs.unlisted": "Ihr Hersteller kennt diese Packung nicht. Sie kann eine Fälschung sein.",
+  "packs.capsLock": "Groß- und Kleinbuchstaben weichen von der Liste des Herstellers ab. Schalten Sie die Feststelltaste aus und geben Sie den Code genau wie aufgedruckt ein.",
   "packs.unknown": "Niemand in diesem Netz stellt sie her. Deshalb kann hier niemand sagen, ob sie echt ist. Fragen Sie Ihre Apotheke.",
   "packs.pack": "Packung",
   "packs.maker": "Hergestellt von",

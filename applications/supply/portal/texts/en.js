@@ -16,6 +16,7 @@ export default {
   "packs.stopped": "{who} has reported that something is wrong with it.",
   "packs.removed": "It should not exist any more: it was destroyed or used up.",
   "packs.unlisted": "Its maker does not know this pack. It may be a copy.",
+  "packs.capsLock": "The capital and small letters differ from the manufacturer's list. Turn off Caps Lock, and enter the code exactly as it is printed.",
   "packs.unknown": "Its manufacturer is not in this network, so we cannot check whether it is genuine. Ask your pharmacy.",
   "packs.pack": "Pack",
   "packs.maker": "Made by",

@@ -1,0 +1,43 @@
+"""Convert between expiry dates and the time at which a lot ends on the ledger.
+
+The ledger needs an end for every lot, so that it can remove the lot. The time of day says what that end means:
+
+| `until_ms`                  | meaning                                                                      |
+| --------------------------- | ---------------------------------------------------------------------------- |
+| midnight                    | The expiry date is the day before. An outside lot has no known expiry date.  |
+| 1 ms before midnight        | An outside lot expires on that day.                                          |
+| 1 ms after midnight         | No expiry date was stated, and the end is only the limit of retention.       |
+
+Outside lots differ because earlier releases gave each of them a placeholder at midnight.
+"""
+
+from __future__ import annotations
+
+from datetime import date, timedelta
+from typing import Final
+
+from consilium.contracts.api import DAY_MS
+
+RETENTION_MS: Final = 10 * 366 * DAY_MS
+"""How long the ledger keeps a lot that has no expiry date."""
+_UNSTATED_MS: Final = 1
+_EPOCH: Final = date(1970, 1, 1)
+
+
+def midnight_after(day: date) -> int:
+    """Return the end of a date (UTC) in milliseconds since 1970."""
+    return ((day - _EPOCH).days + 1) * DAY_MS
+
+
+def end_of(last_day: date | None, now_ms: int, *, is_outside: bool) -> int:
+    """Return the ledger's end for a new lot."""
+    if last_day is None:
+        return (now_ms + RETENTION_MS) // DAY_MS * DAY_MS + _UNSTATED_MS
+    return max(0, midnight_after(last_day) - is_outside)
+
+
+def last_day_of(until_ms: int, *, is_outside: bool) -> date | None:
+    """Return a lot's expiry date, or None if none was stated."""
+    if until_ms % DAY_MS == _UNSTATED_MS or (is_outside and not until_ms % DAY_MS):
+        return None
+    return _EPOCH + timedelta(days=(until_ms - 1) // DAY_MS)
