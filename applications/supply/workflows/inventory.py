@@ -77,7 +77,7 @@ async def coming(session: Session, book: InventoryDatabase) -> list[IncomingShip
     standing = await session.states(contract.SHIPMENTS, ids)
     left = {shipment: known.left for shipment, known in zip(ids, standing, strict=True) if known is not None}
     found = await book.ask(lambda store: _coming(store, [*left, *_of_suppliers(store)]))
-    return [one if one.goods else one._replace(packs=left[one.id]) for one in found]
+    return [one if one.goods else one._replace(packs=left.get(one.id, one.packs)) for one in found]
 
 
 async def recalls_here(session: Session, book: InventoryDatabase) -> list[RecalledStock]:
