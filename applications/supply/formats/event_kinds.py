@@ -110,7 +110,8 @@ def events_of(document: Parsed, faults: Faults) -> list[Event | ErrorDeclaration
     """Classify a document's events, recording their faults and reporting the fields that are not read."""
     known = labels.master_data(document.master_data, faults)
     unhashed = {name for name in document.unhashed if name.startswith("{")}
-    events, unread = [], {}
+    events: list[Event | ErrorDeclaration] = []
+    unread: dict[str, None] = {}
     for number, (place, event) in enumerate(document.events):
         digest = event_hash({name: value for name, value in event.items() if name not in unhashed})
         written = EventReader(strict.track(event), place, faults, allows_repeats=document.is_xml)

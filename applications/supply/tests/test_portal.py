@@ -37,8 +37,8 @@ async def test_a_patient_scans_a_pack(consilium_cluster: Any, visitor: Visitor, 
             consilium_cluster.session(ISSUER), PREFIX, maker.session.identity, end_ms
         )
         await maker.session.rpc.wait(done.id, certified=True)
-        await maker.make(1001, 1002)
-        await maker.send(pharmacy, 1001, 1002)
+        await maker.make(1001, 1002, "AB7")
+        await maker.send(pharmacy, 1001, 1002, "AB7")
         await pharmacy.receive()
         await pharmacy.sell(1001)
 
@@ -52,6 +52,7 @@ async def test_a_patient_scans_a_pack(consilium_cluster: Any, visitor: Visitor, 
         await visitor.look("packs")
         await ask(f"https://id.gs1.org/01/{GTIN}/21/1002", "has not handed it out yet")
         await ask(code(9999), "Its maker does not know this pack")
+        await ask(code("ab7"), "Turn off Caps Lock")
         await ask("(01)04150123456782(21)1", "Its manufacturer is not in this network")
         await ask(GTIN, "no serial number")
         (lot,) = await mine.lots(GTIN)
