@@ -137,7 +137,9 @@ async def import_files(
                 try:
                     taken.append(await intake.take(file, progress, again=again))
                 except Refused as refusal:
-                    about = "" if refusal.code.startswith("wallet.") else f"{file.path}: "
+                    about = (
+                        "" if refusal.code.startswith("wallet.") else f"{file.patient_file or file.path}: "
+                    )
                     told = f"{about}{said(refusal)} Files imported before: {len(taken)}."
                     raise Refused(refusal.code, told) from None
             taken[-1] = replace(taken[-1], patient_file=file.patient_file)
@@ -150,7 +152,7 @@ async def import_files(
                 {"imported": [imported_file_value(one) for one in taken]}, partial(show_imported_files, taken)
             )
             for note in taken[-1].notes:
-                report.note(f"{file.path}: {note}.")
+                report.note(f"{file.patient_file or file.path}: {note}.")
             if taken[-1].unserved:
                 report.note(unserved_note(taken[-1]))
     return taken
@@ -206,7 +208,7 @@ async def _importable(
             if left_out is not None and refusal.code in (*PERSON_CODES, _BEFORE):
                 left_out(file, refusal)
                 continue
-            named = Refused(refusal.code, f"{file.path}: {said(refusal)}")
+            named = Refused(refusal.code, f"{file.patient_file or file.path}: {said(refusal)}")
             if refusal.code == _BEFORE:
                 before.append(named)
                 continue

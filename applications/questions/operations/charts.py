@@ -107,7 +107,7 @@ class ChartReader:
         if unit:
             if not column.unit:
                 strict.note(
-                    f"The column {column.name} has no `unit`, so it is in {unit}, FHIR's standard unit."
+                    f"The column {column.name} has no `unit`, so its values were converted to {unit}."
                 )
             return quantity.to(unit, terminology.analyte_of(measurement.concept.codes))
         first = self._first_units.setdefault(place, quantity.unit)
