@@ -137,7 +137,7 @@ class Concept(NamedTuple):
 
 
 def match(found: Iterable[Code], wanted: Iterable[Code]) -> Truth:
-    """Return whether the thing that `found` describes is one of the `wanted` codes, or a descendant of one.
+    """Return whether the concept with the codes `found` is one of the `wanted` codes, or a descendant of one.
 
     The result is unknown if the two have no system in common, or if a found code is too general to tell.
     """

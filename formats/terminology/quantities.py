@@ -25,7 +25,7 @@ _EXPONENT_MAX: Final = 100
 
 
 class Quantity(NamedTuple):
-    """A value and its unit. With a comparator, such as `<`, the real value lies on that side of `value`."""
+    """A value and its unit. With a comparator, such as `<`, `value` is only a bound."""
 
     value: Decimal
     unit: str = ""
@@ -55,7 +55,7 @@ class Quantity(NamedTuple):
     def compare(
         self, relation: str, limit: Decimal | float, unit: str = "", analyte: str | None = None
     ) -> Truth:
-        """Return whether the real value stands in `relation`, a key of OPERATORS, to a limit.
+        """Return whether the real value satisfies `relation`, a key of OPERATORS, with a limit.
 
         The result is unknown if the units cannot be converted, or if the comparator allows both answers. A limit
         without a unit can be compared only with a quantity without a unit.

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from consilium.applications.trials import client
+from consilium.applications.trials.formats import readers
 from consilium.applications.trials.model import eligibility, screening
 from consilium.applications.trials.operations import recruiting
 from consilium.applications.trials.store import SiteLog
@@ -82,7 +83,7 @@ def test_criteria_that_would_lose_a_condition_are_refused(content, message):
 def test_every_field_of_the_criteria_is_used(tmp_path):
     def converted(said):
         (path := tmp_path / "call.json").write_text(json.dumps(said))
-        return eligibility.convert(path)
+        return readers.convert(path)
 
     document = json.loads(raw(about="12 weeks", **{"not": {"history": ["C34"], **HBA1C}}))
     assert ignored_fields(document, converted) == set()
