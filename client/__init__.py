@@ -17,7 +17,12 @@ if TYPE_CHECKING:
     from consilium.client.events import Bookmark, EventCursor, first_position, wait_until_visible
     from consilium.client.format_version import refuse_newer
     from consilium.client.operations.charts import charts, research
-    from consilium.client.operations.charts.patient_data import is_erased, log_disclosure, require_not_erased
+    from consilium.client.operations.charts.patient_data import (
+        erased_patients,
+        is_erased,
+        log_disclosure,
+        require_not_erased,
+    )
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
     from consilium.client.operations.consent import consent
     from consilium.client.operations.consent.representation import new_key_proof
@@ -122,6 +127,7 @@ __all__ = [
     "did_of_identity",
     "encode_json",
     "enrolment_tags",
+    "erased_patients",
     "events_of",
     "first_position",
     "former_keys",

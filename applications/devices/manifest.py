@@ -8,6 +8,7 @@ APPLICATION = Application(
     contracts=("contract",),
     client="client",
     commands="cli.commands",
+    converter="formats.converter",
     errors="errors",
     stores=(Store("devices.sqlite", "Device assignments, readings and alerts.", schema="store.schema"),),
     privacy="privacy",

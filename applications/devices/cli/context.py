@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -17,10 +16,10 @@ from consilium.applications.devices.store.alerts import State, StoredAlert
 from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase, Owner
 from consilium.client import Session
 from consilium.contracts.api import identity
+from consilium.formats import local_zone, strict
 from consilium.ledger.api import Refused
 
 EMPLOYED: Final = (identity.APPLICATION, identity.PRACTITIONER)
-LOCALTIME: Final = Path("/etc/localtime")
 
 BookOption = Annotated[
     Path | None,
@@ -101,12 +100,19 @@ async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIter
 
 
 def local_time_zone() -> str:
-    """Return this computer's time zone, which determines where each day starts and ends."""
-    named = os.environ.get("TZ", "").lstrip(":") or str(LOCALTIME.resolve()).rpartition("zoneinfo/")[2]
+    """Return the institution's time zone or else this computer's, which determines where each day starts and ends."""
+    configured = strict.institution_zone()
+    return (configured if isinstance(configured, ZoneInfo) else local_zone()).key
+
+
+def zone_named(name: str) -> ZoneInfo:
+    """Parse a typed time zone. Raises `cli.bad_value`."""
     try:
-        return ZoneInfo(named).key if named else "UTC"
+        return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        return "UTC"
+        raise Refused(
+            "cli.bad_value", f"{name[:40]!r} is not a time zone: give one such as Europe/Berlin"
+        ) from None
 
 
 async def select_alerts(

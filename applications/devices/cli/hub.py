@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from contextlib import AsyncExitStack
+from enum import StrEnum
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
@@ -35,15 +36,22 @@ from consilium.applications.devices.cli import output
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
 from consilium.applications.devices.store import assignments
 from consilium.applications.devices.store.pruning import KEPT_MS, KEPT_MS_MIN
-from consilium.applications.devices.workflows import listener, proofs
+from consilium.applications.devices.workflows import file_import, listener, proofs
 from consilium.applications.devices.workflows.hub import Gateway, TickResult, is_network_outage
 from consilium.client import Session, Wallet, free_path, read_given, save, write_new
+from consilium.formats import strict
 from consilium.ledger.api import Refused
 
-FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 LOOK_EVERY_S: Final = 1.0
 
 app = group()
+
+
+class DateOrder(StrEnum):
+    """The order of day and month in a table."""
+
+    DAY_FIRST = "day-first"
+    MONTH_FIRST = "month-first"
 
 
 @app.command(
@@ -62,7 +70,8 @@ async def gateway(
         list[Path] | None,
         argument(
             "[FILE]...",
-            "Files of readings: JSON lines, FHIR R4, Open mHealth or a table.",
+            "Files of readings: JSON lines, FHIR R4, Open mHealth, a table, or an export from Apple Health, Dexcom, "
+            "LibreView, Omron or Withings.",
             show_default="standard input",
         ),
     ] = None,
@@ -70,7 +79,7 @@ async def gateway(
         int | None,
         option("--listen PORT", "Keep running and accept readings on this local port.", min=0, max=65_535),
     ] = None,
-    device: Annotated[str, option("--device DEVICE", "The device that produced a table of readings.")] = "",
+    device: Annotated[str, option("--device DEVICE", "The device that produced a table or an export.")] = "",
     keep: Annotated[
         int,
         option(
@@ -81,6 +90,14 @@ async def gateway(
         ),
     ] = KEPT_MS,
     *,
+    dates: Annotated[
+        DateOrder | None,
+        option(
+            "--dates ORDER",
+            "How a table writes a date such as 2/3/2026: day-first or month-first.",
+            show_default="as its other dates show",
+        ),
+    ] = None,
     book: BookOption = None,
 ) -> Answer:
     """Receive device readings, anchor them on the ledger every minute and add completed days to the charts.
@@ -88,30 +105,28 @@ async def gateway(
     Each line received on the port is acknowledged once it is stored. A sender can safely retry, because duplicates
     count once. You can stop and restart the gateway at any time.
     """
+    day_first = None if dates is None else dates is DateOrder.DAY_FIRST
     if keep < KEPT_MS_MIN:
         raise Refused("cli.bad_value", "--keep must be at least 35d")
     async with opened(session, chosen, book) as known, AsyncExitStack() as stack:
         at = Gateway(session, known.book, known.owner, _recorder(session, chosen), kept_ms=keep)
         await at.begin()
         tally, wrong = listener.Tally(), []
+        zone = strict.institution_zone() or known.zone
         for path in files or ():
             names = (device,) if device else ()
-            raw = read_given(path, FILE_BYTES_MAX)
-            try:
-                found = await listener.take_file(at, raw, known.zone, names, tally)
-            except Refused as refusal:
-                raise Refused(refusal.code, f"{path}: {refusal.detail}") from None
+            found = await file_import.take_path(at, path, zone, names, tally, day_first)
             wrong += [{"file": str(path), **one} for one in found]
             so_far = output.taken(tally, wrong, TickResult(0, 0, ()))
             report.stands(so_far.value, partial(say, text=str(so_far.shown)))
         if listen is not None:
-            port = await stack.enter_async_context(listener.serving(at, listen, known.zone, tally))
+            port = await stack.enter_async_context(listener.serving(at, listen, zone, tally))
             report.note(f"listening on {listener.HOST}:{port}; press Ctrl-C to stop. {output.NOT_WOKEN}")
             await _run_every_minute(at, report, tally)
         if not files:
             async with asyncio.TaskGroup() as tasks:
                 ticking = tasks.create_task(_run_every_minute(at, report, tally))
-                await listener.take_input(at, sys.stdin.buffer, known.zone, tally)
+                await listener.take_input(at, sys.stdin.buffer, zone, tally)
                 ticking.cancel()
         done = await at.tick(is_last=True)
     return output.taken(tally, wrong, done)

@@ -58,7 +58,7 @@ def why(code: str) -> str:
 def number(value: Value) -> str:
     """Format a value without its unit."""
     if value.number is None:
-        return {"<": "below the measurable range", ">": "above the measurable range"}.get(
+        return {"<": "below the measuring range", ">": "above the measuring range"}.get(
             value.bound, "without a value"
         )
     return f"{value.bound}{value.number}"
@@ -78,7 +78,8 @@ def measured(reading: Reading) -> str:
 def _one(value: Value) -> str:
     kind = kind_of(value.kind)
     name = kind.title.lower() if kind else next(iter(value.kind), "").rpartition("|")[2] or "unknown"
-    return " ".join(f"{name} {number(value)} {shown(value.unit)}".split())
+    unit = "" if value.number is None else shown(value.unit)
+    return " ".join(f"{name} {number(value)} {unit}".split())
 
 
 # --- command results --------------------------------------------------------------------------------------------------
@@ -156,6 +157,7 @@ def readings(
                         "kind": list(each.kind),
                         "number": None if each.number is None else str(each.number),
                         "unit": each.unit,
+                        "bound": each.bound,
                     }
                     for each in one.reading.values
                 ],

@@ -19,11 +19,11 @@ from consilium.appkit import (
     variant,
 )
 from consilium.applications.devices.cli import output, plot_commands
-from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
+from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.model.acceptance import Binding
-from consilium.applications.devices.store import assignments, device_names, patients
+from consilium.applications.devices.store import assignments, device_names, device_zones, patients
 from consilium.applications.devices.store.days import StoredReading, gaps, readings
 from consilium.client import Session, general_compartment, lacks_reason, require_not_erased
 from consilium.contracts.api import DAY_MS, classes, identity
@@ -161,12 +161,21 @@ async def bind(
         str, option("--class CLASS", "The sensitivity category under which its readings are recorded.")
     ] = classes.NAMES[classes.GENERAL],
     *,
+    zone: Annotated[
+        str,
+        option(
+            "--zone ZONE",
+            "The time zone of the device's clock, such as Asia/Tokyo, for times that have none.",
+            show_default="unchanged, at first the institution's",
+        ),
+    ] = "",
     book: BookOption = None,
 ) -> Answer:
     """Assign a device to a patient, so that its readings go into that patient's chart.
 
     Readings that were taken after the start time and have already arrived are included.
     """
+    new_zone = zone_named(zone) if zone else None
     code = next((code for code, name in classes.NAMES.items() if name == sensitivity), None)
     if code is None:
         raise Refused(
@@ -185,6 +194,8 @@ async def bind(
             known = device_names.new_device(file, (device,))
         others = {one.person for one in assignments.bindings_of(file, known)} - {patient}
         assignments.bind(file, known, binding, now_ms)
+        if new_zone is not None:
+            device_zones.set_zone(file, known, new_zone)
         return known, device_names.label_of(file, known), near, bool(others)
 
     async with opened(session, chosen, book) as known:
@@ -192,9 +203,11 @@ async def bind(
         binding = Binding(patient, since_ms, is_cleared=cleared, sensitivity=code)
         number, device, near, was_others = await known.book.change(partial(write, binding=binding))
         taken = await known.book.take_up(number)
+        own_zone = await known.book.ask(partial(device_zones.zone_of, device=number))
         unfounded = await lacks_reason(session, known.owner.who, patient)
         since_ = output.clock(binding.since_ms, known.zone)
     said = f"{device} is assigned to {patient.hex()} since {since_}."
+    said += f" Its times without a zone are read in {own_zone}." if own_zone else ""
     said += f" {taken} readings that had already arrived are included." if taken else ""
     said += f" It is a new device, distinct from {', '.join(near)}." if near else ""
     if was_others and not cleared:
@@ -211,6 +224,33 @@ async def bind(
         )
     value = {"device": device, "patient": patient.hex(), "since_ms": binding.since_ms}
     return Answer({**value, "taken_up": taken, "has_reason": not unfounded}, said)
+
+
+@app.command("zone", epilog=example("consilium devices zone 4711 Asia/Tokyo --node demo/node-0"))
+@signed(by=anybody)
+async def zone_(
+    session: Session,
+    chosen: Node,
+    device: DeviceArgument,
+    zone: Annotated[str, argument("ZONE", "A time zone such as Asia/Tokyo, or `institution`.")],
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Set the time zone in which a device writes times that have none. Stored readings do not change."""
+    new_zone = None if zone == "institution" else zone_named(zone)
+
+    def write(file: Any) -> str:
+        number = device_names.require_device(file, device)
+        device_zones.set_zone(file, number, new_zone)
+        return device_names.label_of(file, number)
+
+    async with opened(session, chosen, book) as known:
+        device = await known.book.change(write)
+    shown = "the institution's zone" if new_zone is None else new_zone.key
+    return Answer(
+        {"device": device, "zone": None if new_zone is None else new_zone.key},
+        f"{device}: times without a zone will be read in {shown}",
+    )
 
 
 @app.command("release", epilog=example("consilium devices release 4711 --node demo/node-0"))

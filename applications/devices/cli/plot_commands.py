@@ -9,7 +9,7 @@ from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo
 
 from consilium.appkit import (
     Answer,
@@ -24,15 +24,16 @@ from consilium.appkit import (
     wall_ms,
 )
 from consilium.applications.devices.cli import plot_selection, plots
-from consilium.applications.devices.cli.context import BookOption, local_time_zone, opened
+from consilium.applications.devices.cli.context import BookOption, local_time_zone, opened, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.cli.plot_descriptions import Plot, Target, describe_plot
 from consilium.applications.devices.formats.readers import read
 from consilium.applications.devices.model.readings import Reading
-from consilium.applications.devices.model.timestamps import HOUR_MS, at, day_of
+from consilium.applications.devices.model.timestamps import HOUR_MS, AssumedZone, at, day_of
 from consilium.applications.devices.store import assignments, days
 from consilium.applications.devices.store.days import ReadingFlag, StoredReading
 from consilium.client import Session, read_given, write_new
+from consilium.formats import strict
 from consilium.ledger.api import Refused
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -110,8 +111,11 @@ def plot_file(
     dark: DarkOption = False,
 ) -> Answer:
     """Plot the readings in a file and mark the gaps. Needs no node, and defaults to the whole file."""
-    form, wanted, place = _form(out), _target(target), _zone(zone or local_time_zone())
-    kept = _as_kept(read(read_given(file, FILE_BYTES_MAX), place).readings)
+    form, wanted, place = _form(out), _target(target), zone_named(zone or local_time_zone())
+    assumed = AssumedZone(place)
+    kept = _as_kept(read(read_given(file, FILE_BYTES_MAX), assumed, file_name=file.name).readings)
+    if assumed.was_used:
+        strict.note(f"Times without a zone were read in {place}.")
     if not kept:
         raise Refused("cli.bad_value", f"{file}: no reading in it has a time")
     since_ms = None if since is None else since.moment_ms(wall_ms(), place)
@@ -154,13 +158,6 @@ def _target(text: str) -> Target | None:
             "cli.bad_value", f"--target {text[:40]!r}: give a low and a high number, such as 70-180"
         )
     return Decimal(found[1]), Decimal(found[2])
-
-
-def _zone(name: str) -> ZoneInfo:
-    try:
-        return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise Refused("cli.bad_value", f"--zone {name[:40]!r}: give one such as Europe/Berlin") from None
 
 
 def _bounds(since_ms: int, count: int, zone: ZoneInfo) -> tuple[int, int]:

@@ -10,10 +10,12 @@ datatypes.html#SampledData; HL7 PHD, "Coincident Time Stamp" and "Base Observati
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import tzinfo
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
-from consilium.applications.devices.errors import BAD_DOCUMENT, TOO_MANY
+from consilium.applications.devices.errors import BAD_DOCUMENT, BAD_MEMBER, TOO_MANY
 from consilium.applications.devices.formats import fhir_references
 from consilium.applications.devices.formats.fhir_observation import Observation
 from consilium.applications.devices.model.measurements import IEEE
@@ -29,15 +31,32 @@ from consilium.applications.devices.model.readings import (
 )
 from consilium.applications.devices.model.timestamps import span
 from consilium.applications.devices.model.units import ucum
-from consilium.formats import Document, Found, Member
+from consilium.formats import Document, Found, Member, read_resource, strict
 
 KNOWN: Final = ("Observation", "Device", "DeviceMetric", "DeviceUseStatement")
+HARMLESS: Final = {
+    "Observation": (
+        "identifier",
+        "category",
+        "code.text",
+        "component.code.text",
+        "*interpretation.text",
+        "*valueCodeableConcept.text",
+        "*Quantity.system",
+        "*origin.system",
+    ),
+    "Device": ("identifier", "type.text", "specialization", "deviceName", "version", "udiCarrier"),
+    "DeviceMetric": ("identifier", "category", "color"),
+    "DeviceUseStatement": ("identifier",),
+}
+"""The elements that do not change a reading, and the identifiers, which `fhir_references.names` reads."""
+_T = TypeVar("_T")
 GATEWAY: Final = f"{IEEE}|531981"
 """The device type that the PHD guide uses for a gateway (an application hosting device)."""
 
 
 def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
-    """Read all device data from a FHIR file. `zone` is the patient's time zone, used for dates without a time.
+    """Read all device data from a FHIR file. `zone` applies to dates and times without one.
 
     Raises:
         Refused: `devices.bad_document`, `devices.bad_member`, `devices.wrong_unit`, `devices.too_many` or
@@ -49,27 +68,39 @@ def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
     clocks: list[ClockNote] = []
     remarks: list[Remark] = []
     for found in document.of("Observation"):
-        one = Observation(document, found, zone)
-        if one.is_clock:
-            clocks += filter(None, [one.clock()])
-            continue
-        for reading in one.readings():
-            if len(readings) == READINGS_MAX:
-                raise TOO_MANY(f"more than {READINGS_MAX} readings")
-            readings.append(reading)
-        remarks += one.remarks()
+        with read_resource(found.value, BAD_MEMBER, HARMLESS["Observation"]) as said:
+            one = Observation(document, found, said, zone)
+            if one.is_clock:
+                clocks += filter(None, [one.clock()])
+                continue
+            for reading in one.readings():
+                if len(readings) == READINGS_MAX:
+                    raise TOO_MANY(f"more than {READINGS_MAX} readings")
+                readings.append(reading)
+            remarks += one.remarks()
+    for kind in sorted({one.kind for one in document.found} - {*KNOWN, "Bundle", "Patient"}):
+        strict.skipped(kind)
     return DeviceFileContents(
         readings=tuple(readings),
         clocks=tuple(clocks),
-        devices=tuple(map(_device, document.of("Device"))),
-        uses=tuple(_use(document, one, zone) for one in document.of("DeviceUseStatement")),
-        metrics=tuple(_metric(document, one, zone) for one in document.of("DeviceMetric")),
+        devices=_read_each(document, "Device", _device),
+        uses=_read_each(document, "DeviceUseStatement", partial(_use, document, zone)),
+        metrics=_read_each(document, "DeviceMetric", partial(_metric, document, zone)),
         remarks=tuple(remarks),
     )
 
 
-def _device(found: Found) -> Device:
-    said = fhir_references.member(found)
+def _read_each(document: Document, kind: str, read: Callable[[Found, Member], _T]) -> tuple[_T, ...]:
+    results = []
+    for found in document.of(kind):
+        with read_resource(found.value, BAD_MEMBER, HARMLESS[kind]) as said:
+            results.append(read(found, said))
+    return tuple(results)
+
+
+def _device(found: Found, said: Member) -> Device:
+    if said["status"].text() not in ("", "active", "unknown"):
+        strict.note("A Device is not active. Its readings count unless you run `consilium devices stop`.")
     types = (
         *said["type"].names(),
         *(name for one in said["specialization"] for name in one["systemType"].names()),
@@ -84,8 +115,7 @@ def _device(found: Found) -> Device:
     )
 
 
-def _use(document: Document, found: Found, zone: tzinfo) -> DeviceUse:
-    said = fhir_references.member(found)
+def _use(document: Document, zone: tzinfo, found: Found, said: Member) -> DeviceUse:
     period, moment = said["timingPeriod"], said["timingDateTime"]
     until = _time(period["end"], zone)
     return DeviceUse(
@@ -97,8 +127,7 @@ def _use(document: Document, found: Found, zone: tzinfo) -> DeviceUse:
     )
 
 
-def _metric(document: Document, found: Found, zone: tzinfo) -> Metric:
-    said = fhir_references.member(found)
+def _metric(document: Document, zone: tzinfo, found: Found, said: Member) -> Metric:
     units = [ucum(one.rpartition("|")[2]) for one in said["unit"].names()]
     calibrated = [_time(one["time"], zone)[0] for one in said["calibration"]]
     return Metric(

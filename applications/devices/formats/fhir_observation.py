@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from consilium.applications.devices.formats import fhir_references, fhir_values
 from consilium.applications.devices.model.measurements import IEEE
-from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Remark
+from consilium.applications.devices.model.readings import VOID, ClockNote, Names, Reading, Remark
 from consilium.applications.devices.model.timestamps import span
-from consilium.formats import Document, Found, Member
+from consilium.formats import Document, Found, Member, strict
 
 NUMBER_SYSTEM: Final = "urn:consilium:reading"
 """The identifier system under which exported Observations carry their run and sequence number, such as `2/41`."""
@@ -43,16 +43,13 @@ _NUMBERED: Final = re.compile(rf"{NUMBER_SYSTEM}\|([0-9]{{1,18}})/([0-9]{{1,18}}
 class Observation:
     """A parser for one FHIR Observation. It raises `devices.bad_member` or `devices.wrong_unit` on invalid content."""
 
-    def __init__(self, document: Document, found: Found, zone: tzinfo) -> None:
-        """`zone` is the patient's time zone, used for dates without a time."""
+    def __init__(self, document: Document, found: Found, said: Member, zone: tzinfo) -> None:
+        """`said` is the resource from `read_resource`. `zone` applies to dates and times without one."""
         self.document = document
         self.found = found
         self.zone = zone
-        self.said = fhir_references.member(found)
-        if self.said["modifierExtension"]:
-            raise self.said["modifierExtension"].refuse(
-                "this unsupported extension may change the meaning of the reading"
-            )
+        self.said = said
+        self.status = said["status"].word(STATES) or "unknown"
         self.code = fhir_references.codes(self.said["code"])
 
     @property
@@ -127,7 +124,9 @@ class Observation:
                 self.device,
             )  # since edition 2 of the guide
         gateway_ms = self.taken[0]
-        if gateway_ms is None:
+        if self.status in VOID:
+            strict.note("A clock comparison is void, so it corrects no time.")
+        if gateway_ms is None or self.status in VOID:
             return None
         device_ms = None
         if self.said["valueDateTime"]:
@@ -171,7 +170,6 @@ class Observation:
         """Build a reading with every field except its values."""
         names = fhir_references.names(self.found)
         numbered = next(filter(None, map(_NUMBERED.fullmatch, names)), None)
-        status = self.said["status"].word(STATES) or "unknown"
         is_trial = any(one["code"].text() == TRIAL for one in self.said["meta"]["security"])
         is_person = not fhir_references.refers_to_type(
             self.document, self.found, self.said["subject"], "Device"
@@ -187,7 +185,7 @@ class Observation:
             arrived_ms=self._time(self.said["issued"])[0] if self.said["issued"] else None,
             clock_known=self._clock_known(),
             values=(),
-            status="trial" if is_trial else status,
+            status="trial" if is_trial else self.status,
             names=tuple(one for one in names if not one.startswith(NUMBER_SYSTEM)),
             corrected=bool(self._clock_notes),
         )

@@ -12,7 +12,7 @@ from consilium.applications.devices.formats.fhir_references import bounded, code
 from consilium.applications.devices.model import units
 from consilium.applications.devices.model.measurements import is_measurable, kind_of, measured
 from consilium.applications.devices.model.readings import READINGS_MAX, VALUES_MAX, Names, Value
-from consilium.formats import Member
+from consilium.formats import Member, strict
 
 DIGITS_MAX: Final = 40
 EXPONENT_MAX: Final = 1_000
@@ -20,6 +20,8 @@ EXPONENT_MAX: Final = 1_000
 BOUNDS: Final = {"": "", "<": "<", "<=": "<", ">": ">", ">=": ">"}
 OFF_SCALE: Final = {"<", ">"}
 """The `interpretation` codes for a value below or above the sensor's range, which has no number."""
+ABSENT_BOUNDS: Final = {"negative-infinity": "<", "positive-infinity": ">"}
+"""The reasons for an absent value with which IEEE 11073 devices report one outside their range."""
 INTERVAL_MS: Final = {"h": 3_600_000, "min": 60_000, "ms": 1, "s": 1_000}
 WORDS: Final = ("valueCodeableConcept", "valueString", "valueBoolean")
 
@@ -98,8 +100,10 @@ def _number(said: Member, code: Names) -> Value | None:
     """Return the value of an Observation or component, or None if it has neither a number nor an absence reason."""
     bound = next((one for one in _words(said["interpretation"]) if one in OFF_SCALE), "")
     quantity = said["valueQuantity"]
+    if any(one not in OFF_SCALE for one in _words(said["interpretation"])):
+        strict.skipped(said["interpretation"].path)
     if quantity and quantity["value"]:
-        bound = BOUNDS.get(quantity["comparator"].text(), "")
+        bound = BOUNDS[quantity["comparator"].word(BOUNDS)] or bound
         number = decimal(quantity["value"])
         return measured(code, number, _unit(quantity), where=quantity.path, bound=bound)
     if said["valueInteger"]:
@@ -107,6 +111,9 @@ def _number(said: Member, code: Names) -> Value | None:
     if quantity or said["dataAbsentReason"]:
         kind = kind_of(code)
         unit = units.ucum(_unit(quantity)) if quantity else ""
+        bound = bound or BOUNDS[quantity["comparator"].word(BOUNDS)]
+        reasons = [ABSENT_BOUNDS[one] for one in _words(said["dataAbsentReason"]) if one in ABSENT_BOUNDS]
+        bound = bound or next(iter(reasons), "")
         return Value(kind=code, number=None, unit=unit or (kind.scale.usual if kind else ""), bound=bound)
     return None
 

@@ -12,6 +12,7 @@ the same notations as tables, because many gateways forward the text that a mete
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import MAXYEAR, UTC, datetime, time, timedelta, tzinfo
 from decimal import Decimal
@@ -22,7 +23,7 @@ import msgspec
 from consilium.applications.devices.errors import BAD_LINE, WRONG_UNIT
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.formats.table_cells import decimal_sign, is_pair, number_in, pressures_in
-from consilium.applications.devices.formats.table_columns import BOTH_PRESSURES, is_called
+from consilium.applications.devices.formats.table_columns import BOTH_PRESSURES, is_called, unit_by_numbers
 from consilium.applications.devices.formats.table_times import time_in
 from consilium.applications.devices.model.alert_rules import kind_called
 from consilium.applications.devices.model.entries import require_readable
@@ -34,10 +35,10 @@ from consilium.applications.devices.model.measurements import (
     MeasurementType,
     measured,
 )
-from consilium.applications.devices.model.readings import ClockNote, Reading, Value, Word
+from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Value, Word
 from consilium.applications.devices.model.timestamps import at, device_clock_ms
 from consilium.applications.devices.model.units import UNITS, ucum
-from consilium.formats import dates
+from consilium.formats import dates, strict
 from consilium.ledger.api import codec
 
 LINE_BYTES_MAX: Final = 1024 * 1024
@@ -85,13 +86,15 @@ _SAYS: Final = {
 """The expected content of each field, for error messages. All other fields are short strings."""
 
 
-def read_line(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
-    """Parse a line into readings and clock comparisons.
+def read_line(raw: bytes, zone: tzinfo, now_ms: int, device: Names = ()) -> list[Reading | ClockNote]:
+    """Parse a line into readings and clock comparisons. `device` applies if a document names none.
 
     Raises:
         Refused: `devices.bad_line`, `devices.bad_member`, `devices.wrong_unit`, or any error of `readers.read`.
     """
-    found = _read(raw, zone, now_ms)
+    found = [
+        one if one.device else msgspec.structs.replace(one, device=device) for one in _read(raw, zone, now_ms)
+    ]
     for one in found:
         require_readable(one)
     return found
@@ -109,11 +112,15 @@ def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if _is_document(_members(raw)):
             found = readers.read(raw, zone)
+            readers.report_unstored(found)
             return [*found.clocks, *found.readings]
         raise BAD_LINE(_explain_error(str(error))) from None
     arrived_ms = _arrived(line.arrived, zone) or now_ms
     device, gateway = (str(line.device),), (line.gateway,) if line.gateway else ()
     if line.clock is not msgspec.UNSET:
+        _report_unused(
+            line, ("run", "number", "taken", "value", "values", "unit", "kind"), "a clock comparison"
+        )
         shown_ms, _ = _shown("clock", line.clock, zone)
         return [ClockNote(device=device, gateway=gateway, device_ms=shown_ms, gateway_ms=arrived_ms)]
     taken_ms, until_ms = _shown("taken", line.taken, zone)
@@ -129,6 +136,12 @@ def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
             values=_values(line),
         )
     ]
+
+
+def _report_unused(line: Line, fields: Sequence[str], beside: str) -> None:
+    for name in fields:
+        if getattr(line, name) not in (None, msgspec.UNSET):
+            strict.skipped(f"in {beside}, the field {name}")
 
 
 def _explain_error(error: str) -> str:
@@ -149,7 +162,10 @@ def _explain_error(error: str) -> str:
 def _values(line: Line) -> tuple[Value, ...]:
     many = line.value if isinstance(line.value, dict) else line.values
     kind, unit = line.kind or "", line.unit or ""
+    if many and line.values and line.value not in (None, msgspec.UNSET):
+        raise BAD_LINE("it has both `value` and `values`: give one of them")
     if many:
+        _report_unused(line, ("kind",), "a reading with several values")
         return tuple(_value(name, number, unit) for name, number in many.items())
     if line.value is msgspec.UNSET or isinstance(line.value, dict):
         raise BAD_LINE("it has neither a value nor a clock")
@@ -166,6 +182,10 @@ def _pressures(text: str, unit: str) -> tuple[Value, ...]:
         found = pressures_in(text)
     except ValueError as error:
         raise BAD_LINE(f"`value`: {error}") from None
+    if not unit and "hg" not in text.casefold():
+        if found and unit_by_numbers(SYSTOLIC, found[:1]) != SYSTOLIC.scale.usual:
+            raise WRONG_UNIT(f"`value`: {text[:40]!r} is not plausible in mmHg: give the `unit`")
+        strict.note("A blood pressure has no unit. It was read in mmHg, the only plausible one.")
     parts = zip((SYSTOLIC, DIASTOLIC, PULSE), found, strict=False)
     return tuple(
         measured(kind.names(""), number, "" if kind is PULSE else unit or kind.scale.usual, where="value")
@@ -182,7 +202,7 @@ def _value(name: str, written: RawValue, unit: str) -> Value:
         return measured(kind.names(code), number, unit, where=name or "value", bound=bound)
     if code and not name and code not in UNITS:
         raise WRONG_UNIT(f"{unit[:40]!r} is not a known unit: correct it, or give the `kind`")
-    # Keep the value. The chart shows it as an unknown measurement.
+    strict.note(f"The kind {name[:40] or 'of a reading'} is not known, so no alert rule evaluates it.")
     return Value(kind=(f"|{name or 'unknown'}",), number=number, unit=code, bound=bound)
 
 

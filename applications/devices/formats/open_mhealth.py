@@ -35,7 +35,7 @@ from consilium.applications.devices.model.readings import (
     Value,
 )
 from consilium.applications.devices.model.timestamps import span
-from consilium.formats import as_utf8, in_a_line, read_json
+from consilium.formats import as_utf8, dates, in_a_line, read_json, strict
 from consilium.ledger.api import Refused
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -44,6 +44,9 @@ VALUES_MAX: Final = 1_000_000
 HEADER: Final = ("id", "creation_date_time", "schema_id")
 SCHEMA_ID: Final = ("namespace", "name", "version")
 PROVENANCE: Final = "acquisition_provenance"
+HARMLESS: Final = ("header.schema_id", f"header.{PROVENANCE}.source_*")
+"""The schema's name, which selects the schema, and the name of the app that made the data point."""
+NOT_BLOOD: Final = ("breath", "lacrimal fluid", "saliva", "sweat", "tears", "urine")
 MODALITY: Final = "modality"
 """The field that says whether a value was sensed or self-reported."""
 
@@ -68,6 +71,7 @@ def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> DeviceFileC
         found = _Point(point, place, zone, schema)
         readings += found.readings()
         remarks += found.remarks()
+        found.report_unread()
     return DeviceFileContents(readings=tuple(readings), remarks=tuple(remarks))
 
 
@@ -92,6 +96,15 @@ class _Point:
             raise BAD_DOCUMENT(f"{place}not a supported Open mHealth reading; found {known or 'nothing'}")
         if self.schema is not None:
             self._refuse(schema_violations(self.body, self.schema))
+        self._tracked = strict.track(point)  # Validation looks at every field, so tracking starts after it.
+        if self.header:
+            self.header, self.body = self._tracked["header"], self._tracked["body"]
+        else:
+            self.body = self._tracked
+
+    def report_unread(self) -> None:
+        """Report the fields that neither `readings` nor `remarks` used."""
+        strict.report_unread(self._tracked, "", HARMLESS)
 
     def _refuse(self, found: list[str]) -> None:
         if found:
@@ -113,6 +126,7 @@ class _Point:
             until_ms=until,
             arrived_ms=moment_in_utc(created) if created else None,
             values=values,
+            status="entered-in-error" if self.body.get("measurement_quality") == "rejected" else "final",
             names=(f"{OPEN_MHEALTH}|{in_a_line(self.header['id'])}",) if self.header else (),
         )
 
@@ -127,7 +141,9 @@ class _Point:
             yield Remark(device=(), taken_ms=self._time()[0], about=about, says=(f"|{in_a_line(value)}",))
 
     def _values(self, schema: Schema) -> Iterator[Value]:
-        statistic = self.body.get(STATISTIC)
+        statistic, specimen = self.body.get(STATISTIC), self.body.get("specimen_source")
+        if statistic is None and specimen in NOT_BLOOD:
+            statistic = specimen  # Glucose in urine is no more a blood glucose reading than a statistic is.
         for name in (*schema.numbers, *(one for one in schema.beside if one in self.body)):
             said = self.body[name]
             number, unit = (said["value"], said["unit"]) if isinstance(said, dict) else (said, "")
@@ -139,13 +155,13 @@ class _Point:
         """Return the start and end of the measurement."""
         frame = self.body.get(TIME, {})
         if "date_time" in frame:
-            return moment_in_utc(frame["date_time"]), None
+            return _moment(frame["date_time"]), None
         said = frame.get("time_interval")
         if not said:
             return None, None
         if "part_of_day" in said:
             return span(said["date"], self.zone)
-        start, end = (moment_in_utc(said.get(name, "")) for name in ("start_date_time", "end_date_time"))
+        start, end = (_moment(said.get(name, "")) for name in ("start_date_time", "end_date_time"))
         length = said.get("duration")
         if length:
             length_ms = int(Decimal(length["value"]) * DURATION_MS[length["unit"]])
@@ -155,6 +171,13 @@ class _Point:
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
+
+
+def _moment(text: str) -> int | None:
+    found = moment_in_utc(text)
+    if found is not None and dates.parse(text).start.tzinfo is None:
+        strict.note("Times without a zone were read in UTC, as Open mHealth defines.")
+    return found
 
 
 def _points(text: bytes) -> Iterator[tuple[str, Any]]:

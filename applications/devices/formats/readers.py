@@ -3,24 +3,33 @@
     found = read(path.read_bytes(), ZoneInfo("Europe/Berlin"))
     found.readings, found.clocks, found.devices
 
-The formats are FHIR R4 (including HL7's Personal Health Device guide), Open mHealth and tables. Data from IEEE
+The formats are FHIR R4 (including HL7's Personal Health Device guide), Open mHealth, Apple Health and
+tables, including the exports of Dexcom, LibreView, Omron and Withings. Data from IEEE
 11073 devices must arrive as FHIR with 11073 codes; their binary protocol is left to the device's own gateway.
 """
 
 from __future__ import annotations
 
+import io
 import re
 from datetime import tzinfo
+from functools import partial
 from typing import Final
 
 from consilium.applications.devices.errors import BAD_DOCUMENT
+from consilium.applications.devices.formats.apple_health import AppleHealthExport
+from consilium.applications.devices.formats.dexcom import read_dexcom
 from consilium.applications.devices.formats.fhir import read_fhir
+from consilium.applications.devices.formats.libreview import read_libreview
 from consilium.applications.devices.formats.open_mhealth import read_open_mhealth
-from consilium.applications.devices.formats.tables import read_table
+from consilium.applications.devices.formats.table_rows import Table, sheet_of, table_of
+from consilium.applications.devices.formats.tables import readings_of
+from consilium.applications.devices.formats.withings import read_withings
 from consilium.applications.devices.model.readings import DeviceFileContents, Names
-from consilium.formats import as_utf8, in_a_line
+from consilium.formats import as_utf8, in_a_line, recognition, strict
 
 HEAD_BYTES: Final = 4_096
+SUPPORTED: Final = "FHIR R4, Open mHealth, Apple Health exports and tables"
 FENCE: Final = b"```"
 
 _ASSOCIATION: Final = re.compile(rb"[\xe2-\xe7]\x00..", re.DOTALL)
@@ -30,13 +39,23 @@ _BRACED: Final = re.compile(rb'^[{\[]\s*["{]', re.MULTILINE)
 _RESOURCE: Final = re.compile(rb'"resourceType"\s*:')
 
 
-def read(raw: bytes, zone: tzinfo, *, device: Names = (), schema: str = "") -> DeviceFileContents:
+def read(
+    raw: bytes,
+    zone: tzinfo,
+    *,
+    device: Names = (),
+    schema: str = "",
+    file_name: str = "",
+    day_first: bool | None = None,
+) -> DeviceFileContents:
     """Read all device data from a file in any supported format.
 
     Args:
-        zone: The patient's time zone, used for times without one.
+        zone: The zone of times without one.
         device: The device that produced a table.
         schema: The schema of an Open mHealth body without a header.
+        file_name: The file's name, which says what some Withings files measure.
+        day_first: Whether a table's 2/3/2026 is in March. By default, the other dates must show that.
 
     Raises:
         Refused: `devices.bad_document`, `devices.bad_member`, `devices.bad_table`, `devices.wrong_unit`,
@@ -44,6 +63,11 @@ def read(raw: bytes, zone: tzinfo, *, device: Names = (), schema: str = "") -> D
     """
     if raw.startswith(_WORKBOOK):
         raise BAD_DOCUMENT("a workbook or an archive: save the sheet with the readings as CSV")
+    recognition.refuse_other_formats(raw, ("apple-health",), SUPPORTED)
+    if recognition.recognise(raw) is not None:
+        export = AppleHealthExport(io.BytesIO(as_utf8(raw)), zone, device)
+        export.check()
+        return DeviceFileContents(readings=tuple(one for batch in export.readings() for one in batch))
     if _ASSOCIATION.match(raw) and int.from_bytes(raw[2:4], "big") <= len(raw) - 4:
         raise BAD_DOCUMENT(
             "binary IEEE 11073-20601 messages are not supported: configure the gateway to write FHIR"
@@ -58,4 +82,17 @@ def read(raw: bytes, zone: tzinfo, *, device: Names = (), schema: str = "") -> D
         return read_fhir(raw, zone)
     if head[:1] in (b"{", b"["):
         return read_open_mhealth(raw, zone, schema)
-    return read_table(raw, zone, device)
+    separator, rows = sheet_of(raw)
+    sheet = Table((), (), rows, separator, day_first)
+    for read_export in (read_dexcom, read_libreview, partial(read_withings, file_name=file_name)):
+        if (readings := read_export(sheet, zone, device)) is not None:
+            return DeviceFileContents(readings=readings)
+    return DeviceFileContents(readings=readings_of(table_of(separator, rows, day_first), zone, device))
+
+
+def report_unstored(found: DeviceFileContents) -> None:
+    """Report what a file states but the gateway does not store."""
+    for about in dict.fromkeys(one.about for one in found.remarks):
+        strict.skipped(f"the non-numeric value {next(iter(about), '').rpartition('|')[2]}")
+    if found.uses:
+        strict.note("A DeviceUseStatement assigns no device: use `consilium devices bind`.")

@@ -22,7 +22,12 @@ MISSING: Final = frozenset(
     ("", "-", "--", "---", "?", "err", "error", "k.a.", "n.v.", "n/a", "na", "nan", "none", "null", "–", "—")
 )
 """Cell contents that mean the sensor had no value. So do spreadsheet errors, which start with #."""
-OFF_SCALE: Final = {"hi": ">", "high": ">", "hoch": ">", "lo": "<", "low": "<", "niedrig": "<", "tief": "<"}
+OFF_SCALE: Final = {
+    **dict.fromkeys(("hi", "high", "hoch", "haut", "élevé", "alto", "alta", "hoog", "hög", "högt"), ">"),
+    **dict.fromkeys(
+        ("lo", "low", "niedrig", "tief", "bas", "bajo", "baja", "basso", "laag", "låg", "lågt"), "<"
+    ),
+}
 """The words that meters display for values outside their range."""
 
 _PLAIN: Final = re.compile(r"[0-9]{1,12}(?:\.[0-9]{1,9})?")

@@ -19,13 +19,13 @@ from consilium.applications.devices.model.units import UNITS, ucum
 
 HEADING_WORDS: Final = {
     measurements.GLUCOSE: "glucose glukose glucosa glicemia glycémie blutzucker bz bg cgm sg sgv sugar",
-    measurements.SYSTOLIC: "systolic systolisch systolique sistolica sys syst sbp",
-    measurements.DIASTOLIC: "diastolic diastolisch diastolique diastolica dia diast dbp",
+    measurements.SYSTOLIC: "systolic systolisch systolique sistolica sys syst sbp sistólica systole 最高血圧",
+    measurements.DIASTOLIC: "diastolic diastolisch diastolique diastolica dia diast dbp diastólica diastole 最低血圧",
     measurements.MEAN_PRESSURE: "map mad",
-    measurements.PULSE: "pulse puls pouls pulso hr bpm heartrate herzfrequenz hf",
+    measurements.PULSE: "pulse puls pouls pulso hr bpm heartrate herzfrequenz hf hartslag 脈拍",
     measurements.OXYGEN: "spo2 sao2 o2 oxygen sauerstoff sauerstoffsättigung saturation",
-    measurements.TEMPERATURE: "temperature temperatur temp température temperatura fever fieber",
-    measurements.WEIGHT: "weight gewicht poids peso",
+    measurements.TEMPERATURE: "temperature temperatur temp température temperatura fever fieber 体温",
+    measurements.WEIGHT: "weight gewicht poids peso 体重",
     measurements.HEIGHT: "height größe grösse taille",
     measurements.STEPS: "steps schritte pas pasos stepcount",
     measurements.BREATHING: "respiration respiratory breathing atmung atemfrequenz",
@@ -38,10 +38,43 @@ HEADING_WORDS: Final = {
 }
 PAIRS: Final = {
     frozenset(("heart", "rate")): measurements.PULSE,
+    frozenset(("fréquence", "cardiaque")): measurements.PULSE,
+    frozenset(("frecuencia", "cardíaca")): measurements.PULSE,
+    frozenset(("frequenza", "cardiaca")): measurements.PULSE,
+    frozenset(("mean", "arterial")): measurements.MEAN_PRESSURE,
     frozenset(("peak", "flow")): measurements.PEAK_FLOW,
     frozenset(("mass", "index")): measurements.MASS_INDEX,
 }
 """Pairs of words that identify a measurement only in combination."""
+OTHER_MEANINGS: Final = (
+    "room ambient outdoor outside indoor environment weather air water skin raum umgebung außen ambiante ambiente",
+    "battery atmospheric barometric strength quality flow+o2 flow+oxygen vo2",
+    "target goal threshold limit alarm alert ziel grenzwert calibration control",
+    "fat muscle bone lean change delta trend gain loss variability velocity zone irregular pulse+pressure",
+    "average avg minimum maximum max deviation",
+)
+"""Words that make a heading name something other than a reading of the patient. `+` joins words that do so together."""
+ZONES: Final = frozenset(
+    (
+        "timezone",
+        "time zone",
+        "tz",
+        "zone",
+        "utc offset",
+        "zeitzone",
+        "fuseau horaire",
+        "zona horaria",
+        "タイムゾーン",
+    )
+)
+UNIT_HEADINGS: Final = frozenset(("unit", "units", "einheit", "unité", "unidad"))
+PEOPLE: Final = frozenset(
+    ("patient", "patient id", "patient name", "subject", "subject id", "user", "user id", "benutzer")
+)
+VALUE_HEADINGS: Final = frozenset(
+    ("", "value", "values", "result", "reading", "wert", "messwert", "valeur", "valor")
+)
+"""Headings that, with or without a unit, do not say what was measured."""
 BOTH_PRESSURES: Final = frozenset(("blutdruck", "bp", "pressure", "rr", "tension"))
 """Headings of columns that hold both pressures, such as 120/80."""
 DAYS: Final = frozenset(("date", "datum", "day", "fecha", "jour", "tag"))
@@ -73,7 +106,10 @@ PLAUSIBLE_RANGES: Final = {
 
 _WORD: Final = re.compile(r"[^\W_]+|%|°[cf]", re.IGNORECASE)
 _IN_BRACKETS: Final = re.compile(r"[(\[]([^()\[\]]+)[)\]]")
+_GLUCOSE_UNIT: Final = re.compile(r"(?:mg/dl|mmol/l)\)?$", re.IGNORECASE)
+_KETONE: Final = re.compile(r"(?:k|c|ch)[eé]to|кетон|ケトン", re.IGNORECASE)
 _KNOWN: Final = {word: kind for kind, words in HEADING_WORDS.items() for word in words.split()}
+_OTHER: Final = tuple(frozenset(one.split("+")) for line in OTHER_MEANINGS for one in line.split())
 _ORDER: Final = {word: place for place, word in enumerate(_KNOWN)}
 
 
@@ -106,11 +142,31 @@ def column_of(place: int, name: str, unit: str) -> Column:
         *("".join(words[start:]) for start in range(1, len(words))),
     ]
     found = next((code for code in map(ucum, units) if code in UNITS), "")
+    if words[:1] == ["min"] or any(one.issubset(words) for one in _OTHER):
+        return Column(place, name, None, found)
     both = BOTH_PRESSURES.intersection(words)
     kind = next((_KNOWN[word] for word in words if word in _KNOWN), None)
     if kind is None:
         kind = next((one for pair, one in PAIRS.items() if pair <= set(words)), None)
     return Column(place, name, kind, found, is_both=kind is None and bool(both))
+
+
+def place_of(names: Sequence[str], headings: frozenset[str]) -> int | None:
+    """Return the index of the first column whose whole heading is one of these, or None."""
+    return next((place for place, name in enumerate(names) if " ".join(_words(name)) in headings), None)
+
+
+def glucose_columns(names: Sequence[str]) -> list[int]:
+    """Return the columns of a glucose sensor's export that have a unit of glucose, whatever their language."""
+    return [
+        place for place, name in enumerate(names) if _GLUCOSE_UNIT.search(name) and not _KETONE.search(name)
+    ]
+
+
+def names_no_measurement(name: str) -> bool:
+    """Return whether a heading is only a unit or a word such as `value`."""
+    bare = " ".join(_words(_IN_BRACKETS.sub("", name)))
+    return bare in VALUE_HEADINGS or ("/" in name and ucum(name) in UNITS)
 
 
 def is_called(name: str, words: frozenset[str]) -> bool:

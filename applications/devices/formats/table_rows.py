@@ -13,7 +13,7 @@ from consilium.applications.devices.errors import BAD_DOCUMENT, BAD_TABLE, TOO_M
 from consilium.applications.devices.formats.table_cells import is_number, parts_of_time
 from consilium.applications.devices.model.readings import READINGS_MAX
 from consilium.applications.devices.model.units import UNITS, ucum
-from consilium.formats import SAMPLE_ROWS, TITLE_ROWS_MAX, Row, csv_reader, typed_dates
+from consilium.formats import SAMPLE_ROWS, TITLE_ROWS_MAX, Row, csv_reader, strict, typed_dates
 
 TABLE_BYTES_MAX: Final = 32 * 1024 * 1024
 NO_UNIT: Final = frozenset(("", "-", "--", "n/a", "none", "unit", "units", "einheit"))
@@ -38,36 +38,61 @@ TOTALS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A parsed table. `units` is the optional row of units below the headings."""
+    """A parsed table.
+
+    `units` is the optional row of units below the headings. `day_first` is the order of a date such as 2/3/2026, if
+    something other than the column itself shows it.
+    """
 
     names: Sequence[str]
     units: Sequence[str]
     rows: Sequence[Row]
     separator: str
+    day_first: bool | None = None
 
 
-def table_of(raw: bytes) -> Table:
-    """Parse a file into a table. Raises `devices.bad_document`, `devices.bad_table` or `devices.too_many`."""
+def cell_at(row: Sequence[str], place: int | None) -> str:
+    """Return a cell, or an empty string if there is no such column or the row ends before it."""
+    return row[place] if place is not None and place < len(row) else ""
+
+
+def sheet_of(raw: bytes) -> tuple[str, list[Row]]:
+    """Return a file's separator and rows. Raises `devices.bad_document`, `devices.bad_table` or `devices.too_many`."""
     if len(raw) > TABLE_BYTES_MAX:
         raise BAD_DOCUMENT(f"{len(raw)} bytes; the limit is {TABLE_BYTES_MAX}")
     try:
-        separator, rows = csv_reader.read_sheet(raw, rows_max=READINGS_MAX)
+        return csv_reader.read_sheet(raw, rows_max=READINGS_MAX)
     except csv_reader.TooManyRows as error:
         raise TOO_MANY(str(error)) from None
     except csv_reader.NotText as error:
         raise BAD_DOCUMENT(str(error)) from None
     except ValueError as error:
         raise BAD_TABLE(str(error)) from None
+
+
+def require_named(names: Sequence[str], rows: Sequence[Row]) -> None:
+    """Raise `devices.bad_table` if a row has more values than the header has names."""
+    for line, cells in rows:
+        if any(cells[len(names) :]):  # An unquoted decimal comma would otherwise turn 71,5 into 71.
+            raise BAD_TABLE(f"line {line} has {csv_reader.UNNAMED_VALUE}")
+
+
+def table_of(separator: str, rows: Sequence[Row], day_first: bool | None = None) -> Table:
+    """Find the table among a file's rows, and report the other rows. Raises `devices.bad_table`."""
     header = _header(rows)
     units: Sequence[str] = ()
     data = rows[header + 1 :]
     if not any(map(parts_of_time, data[0][1])):
         units, data = data[0][1], data[1:]
-    names, data = rows[header][1], list(_without_totals(data))
-    for line, cells in data:
-        if any(cells[len(names) :]):  # An unquoted decimal comma would otherwise turn 71,5 into 71.
-            raise BAD_TABLE(f"line {line} has {csv_reader.UNNAMED_VALUE}")
-    return Table(names, units, data, separator)
+    (line, names), kept = rows[header], _without_totals(data)
+    if any(is_number(name) and not any(map(str.isalpha, name)) for name in names):
+        raise BAD_TABLE(f"line {line} has a number but no time, so it is neither the header nor a reading")
+    require_named(names, kept)
+    if header:
+        strict.skipped(f"the lines above the header on line {line}")
+    if len(kept) < len(data):
+        strict.skipped(f"the totals from line {data[len(kept)][0]}")
+    return Table(names, units, kept, separator, day_first)
 
 
 def _header(rows: Sequence[Row]) -> int:
@@ -96,6 +121,12 @@ def _are_units(row: Sequence[str]) -> bool:
 def _without_totals(rows: Sequence[Row]) -> Sequence[Row]:
     """Drop summary rows, such as totals and averages, from the end of a table."""
     end = len(rows)
-    while end and any(cell.strip(" :").casefold() in TOTALS for cell in rows[end - 1][1]):
+    while end and _is_total(rows[end - 1][1]):
         end -= 1
     return rows[:end]
+
+
+def _is_total(row: Sequence[str]) -> bool:
+    """Return whether a row is a summary. A row with a date is a reading, even if its comment is `Average`."""
+    is_dated = any(typed_dates.split(cell) for cell in row)
+    return not is_dated and any(cell.strip(" :").casefold() in TOTALS for cell in row)

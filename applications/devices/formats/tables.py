@@ -6,7 +6,8 @@ repeat timestamps across thousands of rows.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from datetime import tzinfo
 from decimal import Decimal
@@ -14,7 +15,9 @@ from itertools import pairwise
 from statistics import median
 from typing import Final
 
-from consilium.applications.devices.errors import BAD_TABLE
+import msgspec
+
+from consilium.applications.devices.errors import BAD_TABLE, WRONG_UNIT
 from consilium.applications.devices.formats.table_cells import (
     decimal_sign,
     is_number,
@@ -25,13 +28,18 @@ from consilium.applications.devices.formats.table_cells import (
 )
 from consilium.applications.devices.formats.table_columns import (
     DAYS,
+    PEOPLE,
     TIMES,
+    UNIT_HEADINGS,
+    ZONES,
     Column,
     column_of,
     is_called,
+    names_no_measurement,
+    place_of,
     unit_by_numbers,
 )
-from consilium.applications.devices.formats.table_rows import Table, table_of
+from consilium.applications.devices.formats.table_rows import NO_UNIT, Table, cell_at, sheet_of, table_of
 from consilium.applications.devices.formats.table_times import is_clock, times_in
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import measured
@@ -42,7 +50,8 @@ from consilium.applications.devices.model.readings import (
     Reading,
     Value,
 )
-from consilium.applications.devices.model.units import ucum
+from consilium.applications.devices.model.units import percent, shown, ucum
+from consilium.formats import Row, strict
 
 BEATS_APART_MS: Final = 200
 """A pulse column that is sampled faster than a heart can beat is treated as a raw pulse wave."""
@@ -52,25 +61,21 @@ Cell = tuple[Value, ...]
 
 
 def read_table(raw: bytes, zone: tzinfo, device: Names = ()) -> DeviceFileContents:
-    """Read every row as a reading of `device`. `zone` is the patient's time zone, used for times without one.
+    """Read every row as a reading of `device`. `zone` is used for times without one.
 
     Raises:
         Refused: `devices.bad_document`, `devices.bad_table`, `devices.wrong_unit` or `devices.too_many`.
     """
-    table = table_of(raw)
+    return DeviceFileContents(readings=readings_of(table_of(*sheet_of(raw)), zone, device))
+
+
+def readings_of(table: Table, zone: tzinfo, device: Names = ()) -> tuple[Reading, ...]:
+    """Read the rows of a table, and report the columns that are not read. Raises the errors of `read_table`."""
+    _require_one_person(table)
     day_at, clock_at = _time_columns(table)
-    times = times_in(table.rows, day_at, clock_at, zone)
-    units = (*table.units, *[""] * len(table.names))
-    columns = [
-        column_of(place, name, units[place])
-        for place, name in enumerate(table.names)
-        if place not in (day_at, clock_at) and name
-    ]
-    columns = [one for one in columns if one.kind or one.is_both] or [
-        one for one in columns if _has_numbers(table, one)
-    ]
-    if not columns:
-        raise BAD_TABLE("no column has values: name one such as glucose_mg_dl")
+    zone_at, unit_at = place_of(table.names, ZONES), place_of(table.names, UNIT_HEADINGS)
+    times = times_in(table, day_at, clock_at, zone_at, zone)
+    columns = _value_columns(table, {day_at, clock_at, zone_at, unit_at})
     apart = [abs(after - before) for (before, _), (after, _) in pairwise(times) if after != before]
     if apart and median(apart) < BEATS_APART_MS:
         columns = [
@@ -78,21 +83,98 @@ def read_table(raw: bytes, zone: tzinfo, device: Names = ()) -> DeviceFileConten
             for one in columns
         ]
     columns.sort(key=lambda one: one.order)
-    cells = [_cells(table, one) for one in columns]
-    return DeviceFileContents(
-        readings=tuple(
-            Reading(
-                device=device,
-                number=number,
-                taken_ms=taken,
-                until_ms=until,
-                values=(found[0] if len(found) == 1 else sum(found, ())) or _blank(columns[0]),
-            )
-            for number, ((taken, until), found) in enumerate(
-                zip(times, zip(*cells, strict=True), strict=True), 1
-            )
+    cells = [_cells(table, one, _row_units(table, unit_at, one, columns)) for one in columns]
+    return tuple(
+        Reading(
+            device=device,
+            number=number,
+            taken_ms=taken,
+            until_ms=until,
+            values=(found[0] if len(found) == 1 else sum(found, ())) or _blank(columns[0]),
         )
+        for number, ((taken, until), found) in enumerate(zip(times, zip(*cells, strict=True), strict=True), 1)
     )
+
+
+def identified_by_time(readings: Sequence[Reading], series: str = "") -> list[Reading]:
+    """Identify a table's readings by their time and occurrence, because row numbers differ between exports.
+
+    `series` separates readings that one device may take at the same time, such as a scan and an automatic reading.
+    """
+    seen: Counter[int | None] = Counter()
+    found = []
+    for one in readings:
+        name = f"{series}|{one.taken_ms}/{seen[one.taken_ms]}"
+        seen[one.taken_ms] += 1
+        found.append(msgspec.structs.replace(one, number=None, names=(name,)))
+    return found
+
+
+def glucose_table(sheet: Table, heading: str, rows: Sequence[Row]) -> Table:
+    """Build a table from rows of a time and a glucose value. `heading` is in any language, and gives the unit."""
+    column = column_of(1, heading, "")
+    name = heading if column.kind is measurements.GLUCOSE else f"Glucose ({column.unit})"
+    return replace(sheet, names=("Time", name), rows=rows)
+
+
+def report_columns(names: Sequence[str], rows: Sequence[Row], used: Container[int | None]) -> None:
+    """Report each column that has a value and is not in `used`."""
+    for place, name in enumerate(names):
+        if place not in used and any(cell_at(row, place) not in ("", "-") for _, row in rows):
+            strict.skipped(f"column {name[:WORD_CHARS_MAX] or place + 1}")
+
+
+def _require_one_person(table: Table) -> None:
+    place = place_of(table.names, PEOPLE)
+    named = [(line, cell) for line, row in table.rows if (cell := cell_at(row, place))]
+    if other := next((line for line, cell in named if cell != named[0][1]), None):
+        raise BAD_TABLE(
+            f"line {other}, column {cell_at(table.names, place)!r}: the table has readings of several people: "
+            "export one file for each"
+        )
+
+
+def _value_columns(table: Table, used: set[int | None]) -> list[Column]:
+    """Return the columns of known measurements or, if there are none, all columns with numbers."""
+    named = [
+        column_of(place, name, cell_at(table.units, place))
+        for place, name in enumerate(table.names)
+        if place not in used and name
+    ]
+    columns = [one for one in named if one.kind or one.is_both]
+    if not columns:
+        columns = [one for one in named if _has_numbers(table, one)]
+        if unnamed := next((one.name for one in columns if names_no_measurement(one.name)), None):
+            raise BAD_TABLE(
+                f"column {unnamed!r} does not say what was measured: rename it, for example to glucose_mg_dl"
+            )
+        for one in columns:
+            strict.note(f"Column {one.name} is not a known measurement, so no alert rule evaluates it.")
+    if not columns:
+        raise BAD_TABLE("no column has values: name one such as glucose_mg_dl")
+    report_columns(table.names, table.rows, used | {one.place for one in columns})
+    return columns
+
+
+def _row_units(table: Table, unit_at: int | None, column: Column, columns: Sequence[Column]) -> list[str]:
+    """Return the unit that each row's unit cell gives for a column, or an empty string."""
+    if unit_at is None:
+        return [""] * len(table.rows)
+    found = []
+    for line, row in table.rows:
+        written = cell_at(row, unit_at)
+        unit = "" if written.casefold() in NO_UNIT else ucum(written)
+        if unit and not any(_suits(unit, one) for one in columns):
+            raise WRONG_UNIT(f"line {line}: {written[:40]!r} is not the unit of any column")
+        found.append(unit if _suits(unit, column) else "")
+    return found
+
+
+def _suits(unit: str, column: Column) -> bool:
+    if column.unit:
+        return unit == column.unit
+    kind = measurements.SYSTOLIC if column.is_both else column.kind
+    return kind is None or unit in kind.scale.units
 
 
 def _time_columns(table: Table) -> tuple[int, int | None]:
@@ -107,7 +189,11 @@ def _time_columns(table: Table) -> tuple[int, int | None]:
     day_at = (named or dated)[0]
     if (parts_of_time(row[day_at]) or ("", ""))[1]:
         return day_at, None
-    return day_at, next((place for place, cell in enumerate(row) if place != day_at and is_clock(cell)), None)
+    clocks = [place for place, cell in enumerate(row[:width]) if place != day_at and is_clock(cell)]
+    named = [
+        place for place in clocks if is_called(table.names[place], TIMES)
+    ]  # A duration looks like a time.
+    return day_at, next(iter(named or clocks), None)
 
 
 def _has_numbers(table: Table, column: Column) -> bool:
@@ -116,49 +202,67 @@ def _has_numbers(table: Table, column: Column) -> bool:
 
 
 def _texts(table: Table, column: Column) -> list[str]:
-    place = column.place
-    return [row[place] if place < len(row) else "" for _, row in table.rows]
+    return [cell_at(row, column.place) for _, row in table.rows]
 
 
-def _cells(table: Table, column: Column) -> list[Cell]:
+def _cells(table: Table, column: Column, row_units: Sequence[str]) -> list[Cell]:
     """Return a column's values row by row, with none for an empty cell. Each distinct text is parsed once."""
     texts = _texts(table, column)
     try:
         sign = decimal_sign(texts, table.separator)
     except ValueError as error:
         raise BAD_TABLE(f"column {column.name!r}: {error}") from None
-    known: dict[str, Cell] = {}
-    parsed: dict[str, tuple[Decimal | None, str, str]] = {}
-    for text in dict.fromkeys(texts):
+    written = list(zip(texts, row_units, strict=True))
+    lines = {one: line for (line, _), one in zip(reversed(table.rows), reversed(written), strict=True)}
+    known: dict[tuple[str, str], Cell] = {}
+    parsed: dict[tuple[str, str], tuple[Decimal | None, str, str]] = {}
+    for text, unit in dict.fromkeys(written):
+        where = f"line {lines[text, unit]}, column {column.name!r}"
         try:
-            if not text or text.isspace():
-                known[text] = ()
+            if not text:
+                known[text, unit] = ()
             elif column.is_both:
-                known[text] = _pressures(column, pressures_in(text))
+                known[text, unit] = _pressures(column, pressures_in(text), unit or column.unit, where)
             else:
-                parsed[text] = number_in(text, sign)
+                number, bound, own = number_in(text, sign)
+                parsed[text, unit] = number, bound, own or unit or column.unit
         except ValueError as error:
-            line = table.rows[texts.index(text)][0]
-            raise BAD_TABLE(f"line {line}, column {column.name!r}: {error}") from None
-    if parsed:
-        unit = column.unit or _unit(column, [parsed[text][0] for text in texts if text in parsed])
-        for text, (number, bound, own) in parsed.items():
-            known[text] = (_value(column, number, own or unit, bound),)
-    return [known[text] for text in texts]
+            raise BAD_TABLE(f"{where}: {error}") from None
+    without_unit = [parsed[one][0] for one in written if one in parsed and not parsed[one][2]]
+    inferred = _infer_unit(column, [one for one in without_unit if one is not None]) if without_unit else ""
+    is_fraction = _is_fraction(column, [number for number, *_ in parsed.values() if number is not None])
+    for key, (number, bound, unit) in parsed.items():
+        if is_fraction and number is not None:
+            number, unit = percent(number), "%"
+        where = f"line {lines[key]}, column {column.name!r}"
+        known[key] = (_value(column, number, unit or inferred, bound, where),)
+    return [known[one] for one in written]
 
 
-def _unit(column: Column, numbers: Sequence[Decimal | None]) -> str:
+def _is_fraction(column: Column, numbers: Sequence[Decimal]) -> bool:
+    """Return whether a column gives oxygen saturation as a fraction, as Apple Health does even with the unit %."""
+    if column.kind is not measurements.OXYGEN or not 0 < max(numbers, default=0) <= 1:
+        return False
+    strict.note(f"Column {column.name} has only values up to 1, so they were read as fractions of 100 %.")
+    return True
+
+
+def _infer_unit(column: Column, numbers: Sequence[Decimal]) -> str:
     if column.kind is None:
         return ""
-    unit = unit_by_numbers(column.kind, [one for one in numbers if one is not None])
+    unit = unit_by_numbers(column.kind, numbers)
     if not unit:
         spoken = column.kind.scale.spoken()
         raise BAD_TABLE(f"column {column.name!r} has no unit: add {spoken} to its name")
+    if numbers and len(column.kind.scale.units.keys() - {"1"}) > 1:
+        strict.note(
+            f"Column {column.name} has no unit. It was read in {shown(unit)}, the only plausible one."
+        )
     return unit
 
 
-def _value(column: Column, number: Decimal | None, unit: str, bound: str) -> Value:
-    return measured(_names(column, ucum(unit)), number, unit, where=f"column {column.name!r}", bound=bound)
+def _value(column: Column, number: Decimal | None, unit: str, bound: str, where: str) -> Value:
+    return measured(_names(column, ucum(unit)), number, unit, where=where, bound=bound)
 
 
 def _blank(column: Column) -> Cell:
@@ -172,9 +276,10 @@ def _names(column: Column, unit: str) -> Names:
     return (*column.kind.names(unit), own) if column.kind else (own,)
 
 
-def _pressures(column: Column, found: Sequence[Decimal]) -> Cell:
-    parts = (measurements.SYSTOLIC, measurements.DIASTOLIC, measurements.PULSE)
+def _pressures(column: Column, found: Sequence[Decimal], unit: str, where: str) -> Cell:
+    systolic, diastolic, pulse = measurements.SYSTOLIC, measurements.DIASTOLIC, measurements.PULSE
+    unit = unit or _infer_unit(replace(column, kind=systolic), found[:1])
     return tuple(
-        _value(replace(column, kind=kind), number, kind.scale.usual, "")
-        for kind, number in zip(parts, found, strict=False)
+        _value(replace(column, kind=kind), number, pulse.scale.usual if kind is pulse else unit, "", where)
+        for kind, number in zip((systolic, diastolic, pulse), found, strict=False)
     )

@@ -136,7 +136,7 @@ class Outcome(NamedTuple):
     """The result of processing a reading. `holder` is its assignment, if it was accepted.
 
     `moment_ms` is the measurement time by the gateway's clock. If that is unknown, it is the arrival time and
-    `is_timed` is False.
+    `is_timed` is False. `is_clock_reset` means that the device's clock went back, which ends its correction.
     """
 
     verdict: Verdict
@@ -148,6 +148,7 @@ class Outcome(NamedTuple):
     is_out_of_order: bool = False
     holder: Binding | None = None
     refusal: Refusal | None = None
+    is_clock_reset: bool = False
 
 
 def clock_of(note: ClockNote) -> Clock:
@@ -175,28 +176,60 @@ def take(
     run, before = shelf.run(place.run), shelf.before(place)
     if _counter_restarted(reading, arrived_ms, known, run, before):
         place, run, before = SequencePosition(place.run + 1, place.number), None, ()
-    outcome = _decide(reading, arrived_ms, heard_ms, place, shelf, run, before)
+    clock, is_reset = known.clock, False
+    if reading.corrected:
+        clock = Clock(is_noted=True)
+    elif run is not None and known.run is not None and place.run < known.run:
+        clock = run.clock  # Later clock comparisons apply to a later run.
+    elif _is_clock_reset(reading, place, shelf):
+        clock, is_reset = Clock(), True
+    moment_ms, is_timed = _moment(reading, arrived_ms, clock)
+    timed = Outcome(Verdict.REFUSED, place, moment_ms, clock, is_timed, is_clock_reset=is_reset)
+    outcome = _decide(reading, arrived_ms, heard_ms, timed, shelf, run, before)
     return outcome, _run_after(outcome, heard_ms, run)
+
+
+def state_after(known: DeviceState, outcome: Outcome) -> DeviceState:
+    """Return a device's state after a reading.
+
+    A clock reset counts even if the reading is rejected. Otherwise the old correction would apply again as soon as
+    the reset clock passes the last time that the device reported.
+    """
+    if outcome.is_clock_reset:
+        return known._replace(clock=Clock(), run=outcome.place.run)
+    is_stored = outcome.verdict in (Verdict.KEPT, Verdict.CONTRADICTING)
+    if is_stored and outcome.place.run > (UNCOUNTED if known.run is None else known.run):
+        return known._replace(run=outcome.place.run)
+    return known
+
+
+def _is_clock_reset(reading: Reading, place: SequencePosition, shelf: DeviceHistory) -> bool:
+    """Return whether the counter advanced while the clock went back, and no comparison has measured that jump."""
+    known = shelf.known
+    if not known.clock.is_noted or known.run is None or place.run < known.run:
+        return False
+    latest = shelf.run(known.run)
+    if latest is None or latest.clock.moved_ms is None or known.clock.moved_ms is None:
+        return False
+    moment_ms, is_timed = _moment(reading, 0, known.clock)
+    if not is_timed or abs(known.clock.moved_ms - latest.clock.moved_ms) > AHEAD_MS:
+        return False
+    if place.run > known.run:
+        return moment_ms <= latest.newest_ms
+    return place.number > latest.newest and moment_ms < latest.newest_ms - AHEAD_MS
 
 
 def _decide(
     reading: Reading,
     arrived_ms: int,
     heard_ms: int,
-    place: SequencePosition,
+    found: Outcome,
     shelf: DeviceHistory,
     run: Run | None,
     before: Sequence[Reading],
 ) -> Outcome:
-    """Decide the outcome of a reading at `place`. `before` holds the readings already stored there."""
-    known = shelf.known
-    clock = known.clock
-    if reading.corrected:
-        clock = Clock(is_noted=True)
-    elif run is not None and known.run is not None and place.run < known.run:
-        clock = run.clock  # later clock comparisons apply to a later run
-    moment_ms, is_timed = _moment(reading, arrived_ms, clock)
-    found = Outcome(Verdict.REFUSED, place, moment_ms, clock, is_timed)
+    """Add the verdict to a reading's position and time. `before` holds the readings already stored there."""
+    known, place, moment_ms, is_timed = shelf.known, found.place, found.moment_ms, found.is_timed
     holder = next((one for one in known.bindings if one.holds(moment_ms)), None)
     same = [one for one in before if same_values(one.values, reading.values)]
     if same and (not is_timed or any(one.taken_ms == reading.taken_ms for one in same)):

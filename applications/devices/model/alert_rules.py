@@ -20,7 +20,7 @@ from typing import Final
 from consilium.applications.devices.errors import BAD_RULE
 from consilium.applications.devices.model import measurements, units
 from consilium.applications.devices.model.measurements import KINDS, MeasurementType, kind_of
-from consilium.applications.devices.model.readings import Reading, Value
+from consilium.applications.devices.model.readings import VOID, Reading, Value
 
 RULE_CHARS_MAX: Final = 400
 ROW_MAX: Final = 50
@@ -90,19 +90,22 @@ class ThresholdRule:
 
     def is_met(self, reading: Reading) -> bool | None:
         """Return whether a reading crosses the threshold, or None if it has no comparable value."""
-        for value in reading.values if reading.counts or _off_scale(reading) else ():
-            if kind_of(value.kind) is self.kind:
-                return self._is_beyond(value)
-        return None
+        values = () if reading.status in VOID else reading.values
+        verdicts = (self._is_beyond(one) for one in values if kind_of(one.kind) is self.kind)
+        return next((one for one in verdicts if one is not None), None)
 
     def _is_beyond(self, value: Value) -> bool | None:
+        if value.bound == ("<" if self.is_below else ">"):
+            return True  # The device cannot say how far beyond its range the value is, so a person must review it.
         if value.number is None:
-            return (value.bound == "<") is self.is_below if value.bound else None
+            return False if value.bound else None
         if value.unit not in self.kind.scale.units:
             return None
         told = self.kind.scale.told(value.number, value.unit, self.unit)
         if told == self.number:
-            return self.is_included or value.bound == ("<" if self.is_below else ">")
+            return self.is_included and not value.bound
+        if value.bound and (told < self.number) is self.is_below:
+            return None  # "Below 40" does not say whether the value is above 30.
         return (told < self.number) is self.is_below
 
 
@@ -175,7 +178,3 @@ def _count(word: str, text: str, most: int = 9_999) -> int:
     if not 0 < count <= most:
         raise BAD_RULE(f"{text[:100]!r}: {word[:40]!r} is not a count from 1 to {most}")
     return count
-
-
-def _off_scale(reading: Reading) -> bool:
-    return any(one.number is None and one.bound for one in reading.values)

@@ -7,23 +7,19 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from decimal import Decimal
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Final
 
 from consilium.applications.devices.errors import BAD_MEMBER, WRONG_UNIT
 from consilium.applications.devices.model import units
 from consilium.applications.devices.model.readings import Names, Value
 from consilium.applications.devices.model.units import Scale
+from consilium.formats import terminology
 
 LOINC: Final = "http://loinc.org"
 IEEE: Final = "urn:iso:std:iso:11073:10101"
 OPEN_MHEALTH: Final = "omh"
-SYSTEMS: Final = {
-    LOINC: ("urn:oid:2.16.840.1.113883.6.1",),
-    IEEE: ("urn:oid:2.16.840.1.113883.6.24",),
-    OPEN_MHEALTH: (),
-}
-"""Alternative URIs for each code system, used mainly by documents converted from CDA and HL7 v2."""
+IEEE_OID: Final = "urn:oid:2.16.840.1.113883.6.24"
 DIGITS_MAX: Final = 20
 NAMES_KEPT_MAX: Final = 4_096
 """The size of the cache of code lookups."""
@@ -151,19 +147,31 @@ KINDS: Final = (
 )
 BY_NAME: Final = {one.name: one for one in KINDS}
 """The measurement types by the names that commands accept."""
-_BY_CODE: Final = {
-    f"{system}|{code}": one
-    for one in KINDS
-    for named, codes in ((LOINC, one.loinc), (IEEE, one.ieee), (OPEN_MHEALTH, (one.word,)))
-    for system in (named, *SYSTEMS[named])
-    for code in codes
-}
+
+
+@cache
+def _by_code() -> dict[terminology.Code, MeasurementType]:
+    return {
+        terminology.Code.of(system, code): one
+        for one in KINDS
+        for system, codes in (
+            (LOINC, one.loinc),
+            (IEEE, one.ieee),
+            (IEEE_OID, one.ieee),
+            (OPEN_MHEALTH, (one.word,)),
+        )
+        for code in codes
+        if code
+    }
 
 
 @lru_cache(maxsize=NAMES_KEPT_MAX)
 def kind_of(names: Names) -> MeasurementType | None:
-    """Return the measurement type for these codes, or None. A glucose control solution, for example, has no type."""
-    return next((_BY_CODE[one] for one in names if one in _BY_CODE), None)
+    """Return the measurement type for these codes, however their system is spelled, or None.
+
+    A glucose control solution, for example, has no type.
+    """
+    return next(filter(None, (_by_code().get(terminology.Code.parse(one)) for one in names)), None)
 
 
 def is_measurable(number: Decimal) -> bool:
@@ -193,4 +201,8 @@ def measured(names: Names, number: Decimal | None, unit: str, *, where: str, bou
                 f"{where}: {said} for {kind.title.lower()}, which is measured in {kind.scale.spoken()}"
             )
         code = kind.scale.usual
+    if kind is OXYGEN and code == "%" and number is not None and 0 < number <= 1:
+        raise WRONG_UNIT(
+            f"{where}: an oxygen saturation of {number} % seems to be a fraction: multiply it by 100"
+        )
     return Value(kind=names, number=number, unit=code, bound=bound)

@@ -5,7 +5,7 @@ A day, month or year is a span: a reading that has only a date was taken at some
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, tzinfo
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 from consilium.formats import YEARS, dates
@@ -16,6 +16,27 @@ HOUR_MS: Final = 4 * QUARTER_MS
 DAY_MS: Final = 24 * HOUR_MS
 
 day_of: Final = dates.day_of
+
+
+class AssumedZone(tzinfo):
+    """A zone for times without one that records whether a reader needed it, so that the output can say so."""
+
+    def __init__(self, zone: tzinfo) -> None:
+        self.zone = zone
+        self.was_used = False
+
+    def utcoffset(self, moment: datetime | None, /) -> timedelta | None:
+        """Return the zone's offset, and record the use."""
+        self.was_used = True
+        return self.zone.utcoffset(moment)
+
+    def dst(self, moment: datetime | None, /) -> timedelta | None:
+        """Return the zone's daylight saving adjustment."""
+        return self.zone.dst(moment)
+
+    def tzname(self, moment: datetime | None, /) -> str | None:
+        """Return the zone's abbreviation."""
+        return self.zone.tzname(moment)
 
 
 def at(moment: datetime, zone: tzinfo) -> int:
@@ -43,13 +64,11 @@ def device_clock_ms(moment: datetime, zone: tzinfo) -> int | None:
 
 
 def span(text: str, zone: tzinfo) -> tuple[int, int | None]:
-    """Parse a FHIR time into an instant and None, or into the start and end of a day, month or year in `zone`.
+    """Parse a FHIR time into an instant and None, or into the start and end of a day, month or year.
 
-    Raises ValueError if the text is invalid.
+    `zone` applies if the text has none. Raises ValueError if the text is invalid.
     """
     found = dates.parse(text)
-    if found.has_time and found.start.tzinfo is None:
-        raise ValueError("the time has no zone: write 2026-03-02T08:00:00Z")
     return at(found.start, zone), None if found.has_time else found.span_ms(zone)[1]
 
 

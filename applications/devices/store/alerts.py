@@ -254,8 +254,9 @@ def _silences(
     is_current = sa.and_(
         periods.since_ms <= now_ms, sa.or_(periods.until_ms.is_(None), periods.until_ms > now_ms)
     )
+    erased = sa.select(tables.PATIENTS.c.patient).where(tables.PATIENTS.c.is_erased)
     query = sa.select(c.patient, sa.func.min(c.since_ms).label("since_ms")).where(
-        c.patient.in_(people), is_holder(), is_current
+        c.patient.in_(people), c.patient.not_in(erased), is_holder(), is_current
     )
     assigned_ms = {row.patient: row.since_ms for row in transaction.execute(query.group_by(c.patient))}
     watches = tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(list(assigned_ms)))

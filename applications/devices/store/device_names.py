@@ -5,7 +5,7 @@ Names are encrypted, so each is indexed under the keyed hashes of the texts that
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Collection, Container, Iterable
 from typing import TYPE_CHECKING, Final
 
 from consilium.applications.devices.errors import UNKNOWN_DEVICE
@@ -77,19 +77,35 @@ def recognise(transaction: DatabaseTransaction, names: Names, sending: Container
     known = device_of(transaction, names)
     if known is not None:
         return known
-    found = None
-    for system, _, value in (name.rpartition("|") for name in names):
-        typed = device_of(transaction, (value,)) if system else None
-        if typed is not None and _is_typed(transaction, typed):
-            found = typed
-            break
-    else:
-        silent = (_without_data(transaction, printed(name)) for name in names)
-        found = next((one for one in silent if one is not None and one not in sending), None)
+    found = _assigned_by_serial(transaction, names, sending)
     if found is None:
         return new_device(transaction, names)
     add_names(transaction, found, names)
     return found
+
+
+def senders_of(transaction: DatabaseTransaction, senders: Collection[Names]) -> dict[Names, int]:
+    """Return the registered device of each sender that has one, as `recognise` would, but change nothing."""
+    named = devices_named(transaction, {name for names in senders for name in names})
+    found = {}
+    for names in senders:
+        known = min(named.keys() & names, default=None)
+        device = _assigned_by_serial(transaction, names, ()) if known is None else named[known]
+        if device is not None:
+            found[names] = device
+    return found
+
+
+def _assigned_by_serial(
+    transaction: DatabaseTransaction, names: Names, sending: Container[int]
+) -> int | None:
+    """Return the device that a user registered by typing the serial number in one of these names."""
+    for system, _, value in (name.rpartition("|") for name in names):
+        typed = device_of(transaction, (value,)) if system else None
+        if typed is not None and _is_typed(transaction, typed):
+            return typed
+    silent = (_without_data(transaction, printed(name)) for name in names)
+    return next((one for one in silent if one is not None and one not in sending), None)
 
 
 def find_device(transaction: DatabaseTransaction, text: str) -> int | None:

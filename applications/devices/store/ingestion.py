@@ -36,6 +36,7 @@ from consilium.applications.devices.store.alerts import ReadingPosition, check_t
 from consilium.applications.devices.store.assignments import ERASED, bindings_by_device, identity_of
 from consilium.applications.devices.store.days import Day, Days, ReadingFlag, mark_days
 from consilium.applications.devices.store.device_names import devices_named, recognise
+from consilium.applications.devices.store.erased_accounts import erased_among
 from consilium.applications.devices.store.log import Content, LogWriter, content_row
 from consilium.applications.devices.store.reading_rows import (
     ReadingDetails,
@@ -150,14 +151,11 @@ class _Device:
         return next((one.person for one in self.known.bindings if one.holds(time_ms)), None)
 
     def advance(self, outcome: Outcome, run: Run | None) -> None:
-        """Record the state of a run after a reading that was not rejected."""
+        """Record the state of the device and its run after a reading."""
         number = outcome.place.run
         if run is not None and run is not self.runs.get(number):
             self.runs[number] = self.changed_runs[number] = run
-        if outcome.verdict is not Verdict.REPEATED and number > (
-            -1 if self.known.run is None else self.known.run
-        ):
-            self.known = self.known._replace(run=number)
+        self.known = acceptance.state_after(self.known, outcome)
 
 
 class _Batch:
@@ -172,10 +170,17 @@ class _Batch:
         self._repeats: list[dict[str, int]] = []
         self._changed_days: dict[Day, int] = {}
         bindings = bindings_by_device(transaction, devices)
-        rows = transaction.execute(tables.DEVICES.select().where(tables.DEVICES.c.id.in_(devices)))
-        self.devices = {row.id: _Device(self, row, bindings[row.id]) for row in rows}
         people = {one.person for own in bindings.values() for one in own} - {ERASED}
         self._people = {who: transaction.database.patient_ref(who) for who in people}
+        erased = erased_among(transaction, people)
+        self.devices = {
+            row.id: _Device(
+                self,
+                row,
+                [one._replace(person=ERASED) if one.person in erased else one for one in bindings[row.id]],
+            )
+            for row in transaction.execute(tables.DEVICES.select().where(tables.DEVICES.c.id.in_(devices)))
+        }
         self._rules: dict[PatientRef, list[tuple[str, Rule]]] = rules_by_person(
             transaction, self._people.values()
         )
@@ -202,9 +207,10 @@ class _Batch:
         outcome, run = acceptance.take(came, arrived_ms, device, now_ms)
         if _is_erased(device, outcome, arrived_ms):
             return outcome._replace(verdict=Verdict.REFUSED, holder=None, refusal=BOUND_TO_NOBODY)
-        if outcome.verdict is not Verdict.REFUSED:
-            device.advance(outcome, run)
-        elif self._was_rejected(device, came, outcome) or device.rejected >= REFUSED_KEPT_MAX:
+        device.advance(outcome, run)
+        if outcome.verdict is Verdict.REFUSED and (
+            self._was_rejected(device, came, outcome) or device.rejected >= REFUSED_KEPT_MAX
+        ):
             return outcome
         if outcome.verdict is Verdict.REPEATED:
             self._repeats.append(self._key(device, outcome.place))
@@ -223,6 +229,7 @@ class _Batch:
         person = self._likely_patient(device, outcome.moment_ms, arrived_ms)
         is_erased = _is_erased(device, outcome, arrived_ms)
         if outcome.refusal is not None and not is_erased:
+            device.advance(outcome, run)
             packed = self.transaction.pack(person, details)
             values = {"code": outcome.refusal.code, "patient": person, "details": packed}
             self.transaction.execute(readings.update().where(is_row(row)), values)

@@ -34,7 +34,10 @@ def _partial_index(name: str, condition: str, *columns: str) -> sa.Index:
 
 
 OWNER: Final = SCHEMA.table("owner", _number("id", primary_key=True), _bytes("details"), journaled=True)
-PATIENTS: Final = SCHEMA.table("patients", patient_column(primary_key=True), _bytes("identity"))
+PATIENTS: Final = SCHEMA.table(
+    "patients", patient_column(primary_key=True), _bytes("identity"), sa.Column("is_erased", sa.Boolean)
+)
+"""`is_erased` marks an erased account whose rows remain, for example under a legal hold."""
 
 DEVICES: Final = SCHEMA.table(
     "devices",
@@ -45,6 +48,7 @@ DEVICES: Final = SCHEMA.table(
     _flag("is_noted"),
     _number("run", nullable=True),
     _number("heard_ms", nullable=True),
+    _bytes("zone", nullable=True),
 )
 NAMES: Final = SCHEMA.table(
     "names", _bytes("hash", primary_key=True), _number("device", index=True), _bytes("name")

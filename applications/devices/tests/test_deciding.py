@@ -67,7 +67,7 @@ class Shelf:
             self.first.setdefault(outcome.place, outcome)
         if run is not None:
             self.runs[outcome.place.run] = run
-            self.known = self.known._replace(run=max(self.known.run or 0, outcome.place.run))
+        self.known = acceptance.state_after(self.known, outcome)
         return outcome
 
     def all(self, *came: Reading | ClockNote) -> list[str]:
@@ -304,3 +304,40 @@ def test_a_revoked_device_sends_in_vain_even_what_it_took_before() -> None:
         "repeated",
         "devices.revoked_device",
     ]
+
+
+RESET_MS = 14_610 * 24 * HOUR_MS
+"""1 January 2010, at which a scale's clock starts after a battery change."""
+
+
+def weighed(run, number, minute, now_minute):
+    return reading(
+        number, RESET_MS + minute * MINUTE_MS, run=run, arrived_ms=NOON_MS + now_minute * MINUTE_MS
+    )
+
+
+def test_a_clock_correction_ends_if_the_clock_goes_back_in_a_new_run():
+    shelf = Shelf(Binding(PETRA, NOON_MS))
+    assert shelf.all(clock(RESET_MS, NOON_MS), weighed(4, 1, 0, 0), weighed(4, 3, 20, 20)) == ["kept"] * 2
+    after_reset = [weighed(5, 1, 0, 40), weighed(5, 2, 20, 60), weighed(5, 3, 30, 70)]
+    assert shelf.all(*after_reset) == ["devices.bound_to_nobody"] * 3
+    assert shelf.send(weighed(4, 2, 10, 75)).moment_ms == NOON_MS + 10 * MINUTE_MS
+
+    shelf.send(clock(RESET_MS + 40 * MINUTE_MS, NOON_MS + 80 * MINUTE_MS))
+    resent = [shelf.send(one) for one in after_reset]
+    assert [(one.verdict, (one.moment_ms - NOON_MS) // MINUTE_MS) for one in resent] == [
+        ("kept", 40),
+        ("kept", 60),
+        ("kept", 70),
+    ]
+
+
+def test_a_clock_correction_ends_if_the_clock_goes_back_while_the_counter_continues():
+    shelf = Shelf(Binding(PETRA, NOON_MS))
+    sent = [clock(RESET_MS, NOON_MS), weighed(4, 1, 20, 20), weighed(4, 2, 0, 40), weighed(4, 3, 30, 70)]
+    assert shelf.all(*sent) == ["kept", "devices.bound_to_nobody", "devices.bound_to_nobody"]
+
+
+def test_a_clock_correction_continues_in_a_new_run_if_the_clock_kept_running():
+    shelf = Shelf(Binding(PETRA, NOON_MS))
+    assert shelf.all(clock(RESET_MS, NOON_MS), weighed(4, 1, 20, 20), weighed(5, 1, 40, 40)) == ["kept"] * 2

@@ -229,12 +229,22 @@ def test_who_uses_a_device_and_when_it_was_calibrated() -> None:
             "devices.bad_member",
             "valueQuantity.value: 'high'",
         ),
-        ({"effectiveDateTime": "2026-03-02T12:00"}, "devices.bad_member", "the time has no zone"),
+        (
+            {"implicitRules": "urn:rules"},
+            "devices.bad_member",
+            "implicitRules: this element changes the meaning",
+        ),
+        (
+            {"valueQuantity": {"value": 9, "comparator": "ad"}},
+            "devices.bad_member",
+            "comparator: 'ad' is not",
+        ),
+        ({"valueQuantity": {"value": 0.97, "code": "%"}}, "devices.wrong_unit", "seems to be a fraction"),
         ({"status": "done"}, "devices.bad_member", "Observation.status: 'done' is not one of"),
         (
             {"modifierExtension": [{"url": "urn:x"}]},
             "devices.bad_member",
-            "may change the meaning of the reading",
+            "the modifier extension 'urn:x' changes the meaning",
         ),
         (
             {"valueSampledData": {"origin": {"code": "%"}, "data": "1"}},

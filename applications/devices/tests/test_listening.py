@@ -13,11 +13,11 @@ import pytest
 
 from consilium.applications.devices.store.days import ReadingFlag, readings
 from consilium.applications.devices.tests.home import Home, home
+from consilium.applications.devices.workflows.file_import import take_path
 from consilium.applications.devices.workflows.listener import (
     HOST,
     Tally,
     serving,
-    take_file,
     take_input,
     take_lines,
 )
@@ -28,6 +28,12 @@ TABLE = """time,glucose mg/dL
 2023-11-14T08:05:00Z,99
 2023-11-14T08:10:00Z,101
 """
+
+
+async def take_file(at, raw, zone, device, tally):
+    path = at.book.database.folder.parent / "readings"
+    path.write_bytes(raw)
+    return await take_path(at.gateway, path, zone, device, tally)
 
 
 def line(number: int, **more: Any) -> bytes:
@@ -72,9 +78,9 @@ async def test_what_names_no_device_is_refused_by_itself(tmp_path: Path) -> None
 async def test_a_table_that_is_exported_again_counts_once(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         first, second = Tally(), Tally()
-        await take_file(at.gateway, TABLE.encode(), UTC, ("serial|D1",), first)
+        await take_file(at, TABLE.encode(), UTC, ("serial|D1",), first)
         longer = TABLE.replace("glucose mg/dL\n", "glucose mg/dL\n2023-11-14T07:55:00Z,95\n")
-        await take_file(at.gateway, longer.encode(), UTC, ("serial|D1",), second)
+        await take_file(at, longer.encode(), UTC, ("serial|D1",), second)
         assert first.value["kept"] == 4
         assert (second.value["kept"], second.value["repeated"]) == (1, 4)
 
@@ -82,7 +88,7 @@ async def test_a_table_that_is_exported_again_counts_once(tmp_path: Path) -> Non
 async def test_lines_of_a_file_that_are_wrong_are_named(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         tally = Tally()
-        wrong = await take_file(at.gateway, b"\n".join([line(1), b"{}", line(2)]), UTC, (), tally)
+        wrong = await take_file(at, b"\n".join([line(1), b"{}", line(2)]), UTC, (), tally)
         assert [one["line"] for one in wrong] == [2]
         assert tally.value["kept"] == 2
 
@@ -108,7 +114,7 @@ async def test_a_clock_that_began_anew_keeps_no_reading_back(tmp_path: Path) -> 
 
 async def test_a_file_of_lines_may_begin_with_a_wrong_one(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
-        wrong = await take_file(at.gateway, b"\n".join([line(1, taken="soon"), line(2)]), UTC, (), Tally())
+        wrong = await take_file(at, b"\n".join([line(1, taken="soon"), line(2)]), UTC, (), Tally())
         assert [(one["line"], "`taken`" in one["error"]["detail"]) for one in wrong] == [(1, True)]
 
 

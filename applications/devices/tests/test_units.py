@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from itertools import permutations
 
 import pytest
-from hypothesis import given, strategies as st
 
 from consilium.applications.devices.model import measurements, units
 from consilium.applications.devices.model.measurements import KINDS, kind_of, measured
@@ -33,14 +33,48 @@ def test_a_number_in_another_unit_is_what_guidelines_say(
     assert str(scale.told(Decimal(number), unit, wanted)) == told
 
 
-@given(st.sampled_from(KINDS), st.decimals(0, 1000, places=3), st.data())
-def test_there_and_back_nothing_is_lost(
-    kind: measurements.MeasurementType, number: Decimal, data: st.DataObject
-) -> None:
-    one, other = (data.draw(st.sampled_from(list(kind.scale.units))) for _ in range(2))
-    there = kind.scale.exactly(number, one, other)
-    source, target = kind.scale.units[one], kind.scale.units[other]
-    assert (there * target.factor + target.offset - source.offset) / source.factor == number
+SIZES = {
+    "mg/dL": "1",
+    "mmol/L": "18.0156",
+    "g/L": "100",
+    "mm[Hg]": "133.322",
+    "kPa": "1000",
+    "kg": "1",
+    "g": "0.001",
+    "[lb_av]": "0.45359237",
+    "[oz_av]": "0.028349523125",
+    "[stone_av]": "6.35029318",
+    "cm": "1",
+    "m": "100",
+    "mm": "0.1",
+    "[in_i]": "2.54",
+    "[ft_i]": "30.48",
+    "%": "0.01",
+    "1": "1",
+    "{steps}": "1",
+    "{INR}": "1",
+    "L/min": "1",
+    "L/s": "60",
+    "cL/s": "0.6",
+    "L": "1",
+    "mL": "0.001",
+}
+
+
+def test_the_shared_conversions_agree_with_the_definitions_of_the_units():
+    for scale in [kind.scale for kind in KINDS if kind is not measurements.TEMPERATURE]:
+        for unit, wanted in permutations(scale.units, 2):
+            places = Decimal(1).scaleb(-scale.units[wanted])
+            for number in map(Decimal, ("0", "3.9", "54", "97.3", "180")):
+                exact = number * Decimal(SIZES[unit]) / Decimal(SIZES[wanted])
+                assert scale.told(number, unit, wanted) == exact.quantize(places), (number, unit, wanted)
+
+
+@pytest.mark.parametrize(
+    "system", ["http://loinc.org", "https://LOINC.org/", "urn:oid:2.16.840.1.113883.6.1", "LN"]
+)
+def test_a_measurement_is_recognised_under_any_name_of_its_code_system(system):
+    assert kind_of((f"{system}|2339-0",)) is measurements.GLUCOSE
 
 
 @pytest.mark.parametrize(

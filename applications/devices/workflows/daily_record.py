@@ -20,7 +20,7 @@ from consilium.applications.devices.formats.fhir_export import write_observation
 from consilium.applications.devices.model import measurements, series
 from consilium.applications.devices.model.acceptance import device_run_number
 from consilium.applications.devices.model.measurements import kind_of
-from consilium.applications.devices.model.readings import Names, Reading
+from consilium.applications.devices.model.readings import VOID, Names, Reading
 from consilium.applications.devices.model.timestamps import written
 from consilium.applications.devices.model.units import shown
 from consilium.applications.devices.store.alerts import StoredAlert
@@ -75,6 +75,15 @@ def told(content: Content, zone: Any) -> Iterator[str]:
             low, high = min(found.numbers), max(found.numbers)
             span = f"{low}" if low == high else f"{low} to {high}"
             yield f"{kind.title}: {_many(found.readings, 'reading')}, {span} {shown(found.unit)}".strip()
+        for bound, side in (("<", "below"), (">", "above")):
+            beyond = sum(
+                value.bound == bound and kind_of(value.kind) is kind
+                for one in counted
+                if one.status not in VOID
+                for value in one.values
+            )
+            if beyond:
+                yield f"{kind.title}: {_many(beyond, 'reading')} {side} the measuring range"
     others = sum(all(kind_of(value.kind) is None for value in one.values) for one in counted)
     if others:
         yield f"Of another kind: {_many(others, 'reading')}"

@@ -11,8 +11,10 @@ the ledger has it, so an outage or a crash neither loses nor duplicates anything
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from datetime import tzinfo
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -20,12 +22,14 @@ from consilium.applications.devices import client, contract
 from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.errors import CLOCK_BEHIND
 from consilium.applications.devices.model.acceptance import Outcome
-from consilium.applications.devices.model.readings import ClockNote, Reading
+from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.store import alerts, minutes
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
+from consilium.applications.devices.store.device_zones import zones_of
+from consilium.applications.devices.store.erased_accounts import identities_of, mark_erased, unmarked_patients
 from consilium.applications.devices.store.pruning import KEPT_MS, prune
 from consilium.applications.devices.workflows.recording import DailyRecordResult, all_of, record_due
-from consilium.client import Bookmark, Disclosure, RefusedByLedger, Session, log_disclosure
+from consilium.client import Bookmark, Disclosure, RefusedByLedger, Session, erased_patients, log_disclosure
 from consilium.contracts.api import identity
 from consilium.database import TRANSIENT
 from consilium.ledger.api import Refused
@@ -35,6 +39,7 @@ if TYPE_CHECKING:
 
 SILENCE_MINUTES: Final = 5
 """The interval between checks for silent devices."""
+ERASURE_CHECK_TIMEOUT_S: Final = 5.0
 CLOCK_MS_MAX: Final = 5 * MINUTE_MS
 """How far the gateway's clock may lag behind the network's."""
 
@@ -69,6 +74,7 @@ class Gateway:
         self._recorder = recorder
         self._kept_ms = kept_ms
         self._asked_at = 0
+        self._offline_until_ms = 0
 
     @property
     def now_ms(self) -> int:
@@ -106,7 +112,32 @@ class Gateway:
 
     async def take(self, came: Sequence[Reading | ClockNote]) -> list[Outcome | None]:
         """Durably store received readings and clock comparisons, and return their outcomes."""
-        return await self._book.take(came, self._session.clock_ms)
+        now_ms = self._session.clock_ms
+        senders = {one.device for one in came}
+        await self._check_erasures(await self._book.ask(partial(unmarked_patients, senders=senders)))
+        return await self._book.take(came, now_ms)
+
+    async def zones(self, senders: Collection[Names]) -> Mapping[Names, tzinfo]:
+        """Return the configured time zones of those senders that have one."""
+        return await self._book.ask(partial(zones_of, senders=senders)) if senders else {}
+
+    async def _check_erasures(self, patients: Sequence[bytes]) -> None:
+        """Mark those of the patients whom the ledger has erased, so that nothing new is stored about them.
+
+        Readings must be stored during a network outage, so the check then pauses and the existing marks apply.
+        """
+        if not patients or self.now_ms < self._offline_until_ms:
+            return
+        try:
+            async with asyncio.timeout(ERASURE_CHECK_TIMEOUT_S):
+                erased = await erased_patients(self._session, patients)
+        except (Refused, TimeoutError) as error:
+            if isinstance(error, Refused) and not is_network_outage(error):
+                raise
+            self._offline_until_ms = self.now_ms + MINUTE_MS
+            return
+        if erased:
+            await self._book.change(partial(mark_erased, patients=erased))
 
     async def tick(self, *, is_last: bool = False) -> TickResult:
         """Raise alerts, anchor completed minutes, write due daily records and prune old data.
@@ -138,6 +169,15 @@ class Gateway:
                 count += 1
         return count
 
+    async def anchor_during_import(self) -> None:
+        """Anchor the completed minutes, because a batch is hashed in memory. An outage postpones this."""
+        try:
+            async with self._book.alone():
+                await self.anchor(await self.time_ms() // MINUTE_MS)
+        except Refused as refusal:
+            if not is_network_outage(refusal):
+                raise
+
     async def has_news(self) -> bool:
         """Return whether an alert is waiting to be submitted, which should not wait for the next minute."""
         return await self._book.ask(alerts.has_due)
@@ -160,6 +200,7 @@ class Gateway:
         while after is not None:
             silent, after = await self._book.ask(partial(alerts.find_silent, now_ms=now_ms, after=after))
             if silent:
+                await self._check_erasures(await self._book.ask(partial(identities_of, people=silent)))
                 await self._book.change(partial(alerts.check_missing_data, people=silent, now_ms=now_ms))
 
     async def _flag(self, look: alerts.StoredAlert, plan: bytes) -> bool:

@@ -1,4 +1,4 @@
-"""Feed a gateway from files, standard input or a local TCP port.
+"""Feed a gateway from standard input or a local TCP port.
 
 Each line is one message and is acknowledged once it is stored. A sender can safely resend an unacknowledged line.
 """
@@ -13,18 +13,18 @@ from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import tzinfo
+from functools import partial
 from typing import Any, BinaryIO, Final
 
 import msgspec
 
 from consilium.appkit import error_value
 from consilium.applications.devices.errors import BAD_LINE
-from consilium.applications.devices.formats import readers
-from consilium.applications.devices.formats.hub_messages import LINE_BYTES_MAX, is_device_line, read_line
+from consilium.applications.devices.formats.hub_messages import LINE_BYTES_MAX, read_line
 from consilium.applications.devices.model.acceptance import Outcome, Verdict
-from consilium.applications.devices.model.entries import require_readable
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.workflows.hub import Gateway
+from consilium.applications.devices.workflows.zones import read_in_device_zones
 from consilium.database import TRANSIENT
 from consilium.ledger.api import Refused
 
@@ -33,7 +33,6 @@ CHUNK_BYTES: Final = 256 * 1024
 CONNECTIONS_MAX: Final = 256
 IDLE_S: Final = 3_600.0
 """Connections that are idle for this long are closed."""
-TAKEN_AT_ONCE: Final = 10_000
 
 Acknowledgement = dict[str, Any]
 
@@ -67,15 +66,14 @@ class Tally:
 
 
 async def take_lines(
-    gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally
+    gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally, device: Names = ()
 ) -> list[Acknowledgement]:
-    """Process lines and return an acknowledgement for each. An invalid line does not affect the others."""
-    read: list[list[Reading | ClockNote] | Refused] = []
-    for line in lines:
-        try:
-            read.append(read_line(line, zone, gateway.now_ms))
-        except Refused as refusal:
-            read.append(refusal)
+    """Process lines and return an acknowledgement for each. An invalid line does not affect the others.
+
+    `zone` is the institution's. `device` stands for the device of a document that names none.
+    """
+    readers = [partial(read_line, line, now_ms=gateway.now_ms, device=device) for line in lines]
+    read = await read_in_device_zones(gateway, readers, zone)
     came: list[Reading | ClockNote] = []
     for found in read:
         came += [] if isinstance(found, Refused) else found
@@ -88,35 +86,6 @@ async def take_lines(
         else:
             answers.append(tally.count([next(outcomes) for _ in found]))
     return answers
-
-
-async def take_file(
-    gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, tally: Tally
-) -> list[Acknowledgement]:
-    """Process a file in any supported format and return the errors for its invalid lines.
-
-    Raises the errors of `readers.read` if the file is an unreadable document.
-    """
-    lines = [one for one in raw.splitlines() if one.strip()]
-    if not lines:
-        return []
-    if not _is_line(lines[0], zone):
-        found = readers.read(raw, zone, device=device)
-        came: list[Reading | ClockNote] = [*found.clocks, *_identified_by_time(found.readings)]
-        if any(not one.device for one in came):
-            if not device:
-                raise Refused("cli.bad_value", "the file does not name its device: add --device")
-            came = [one if one.device else msgspec.structs.replace(one, device=device) for one in came]
-        for one in came:
-            require_readable(one)
-        for start in range(0, len(came), TAKEN_AT_ONCE):
-            tally.count(await gateway.take(came[start : start + TAKEN_AT_ONCE]))
-        return []
-    wrong: list[Acknowledgement] = []
-    for start in range(0, len(lines), TAKEN_AT_ONCE):
-        answers = await take_lines(gateway, lines[start : start + TAKEN_AT_ONCE], zone, tally)
-        wrong += [{"line": start + place, **one} for place, one in enumerate(answers, 1) if "error" in one]
-    return wrong
 
 
 async def take_input(gateway: Gateway, stream: BinaryIO, zone: tzinfo, tally: Tally) -> None:
@@ -183,30 +152,3 @@ async def _converse(
             await writer.drain()
         if not chunk or len(rest) > LINE_BYTES_MAX:
             return
-
-
-def _is_line(line: bytes, zone: tzinfo) -> bool:
-    """Return whether a file that starts with this line has one message per line."""
-    if not line.lstrip().startswith(b"{"):
-        return False
-    try:
-        read_line(line, zone, 0)
-    except Refused as refusal:
-        return refusal.code != BAD_LINE.code or is_device_line(line)
-    return True
-
-
-def _identified_by_time(readings: Sequence[Reading]) -> Sequence[Reading]:
-    """Identify a table's readings by their time and occurrence instead of by row number.
-
-    Row numbers differ between exports, so they cannot be used to detect duplicates.
-    """
-    if not all(one.number == place and not one.names for place, one in enumerate(readings, 1)):
-        return readings
-    seen: Counter[int | None] = Counter()
-    found = []
-    for one in readings:
-        name = f"|{one.taken_ms}/{seen[one.taken_ms]}"
-        seen[one.taken_ms] += 1
-        found.append(msgspec.structs.replace(one, number=None, names=(name,)))
-    return found

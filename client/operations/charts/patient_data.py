@@ -115,6 +115,19 @@ async def is_erased(session: Session, patient: bytes) -> bool:
     return await session.state(ERASED_PATIENTS, patient) is not None
 
 
+async def erased_patients(session: Session, patients: Sequence[bytes]) -> list[bytes]:
+    """Check many patients like `is_erased`, in batched requests.
+
+    Args:
+        patients: The patients' ids.
+
+    Returns:
+        The ids of those whom the ledger has erased.
+    """
+    found = await session.states(ERASED_PATIENTS, patients)
+    return [patient for patient, erasure in zip(patients, found, strict=True) if erasure is not None]
+
+
 async def require_not_erased(session: Session, patient: bytes) -> None:
     """Check that the ledger has not erased a patient, before an application stores new data about them.
 

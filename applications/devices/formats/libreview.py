@@ -1,0 +1,109 @@
+"""Read the tables that LibreView exports for FreeStyle Libre sensors.
+
+A row's record type says which column has its value: 0 is an automatic reading, 1 a scan and 2 a test strip. The other
+types are ketones and what the patient logged. LibreView translates the headings but keeps their order, and writes
+dates and times as the account prefers.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import date, tzinfo
+from itertools import pairwise
+from typing import Final
+
+from consilium.applications.devices.errors import BAD_TABLE
+from consilium.applications.devices.formats.table_columns import glucose_columns, place_of
+from consilium.applications.devices.formats.table_rows import Table, cell_at, require_named
+from consilium.applications.devices.formats.tables import (
+    glucose_table,
+    identified_by_time,
+    readings_of,
+    report_columns,
+)
+from consilium.applications.devices.model.readings import Names, Reading
+from consilium.formats import TITLE_ROWS_MAX, Row, strict, typed_dates
+
+RECORD_TYPE: Final = frozenset(
+    (
+        *("record type", "aufzeichnungstyp", "art des eintrags", "type d enregistrement", "tipo de registro"),
+        *("tipo de registo", "tipo di registrazione", "gegevenstype"),
+    )
+)
+TYPE_AT: Final = 3
+"""The record type's column, after the device, its serial number and the time. It serves for other languages."""
+GLUCOSE_TYPES: Final = ("0", "1", "2")
+OTHER_TYPES: Final = {"3": "ketones", "4": "insulin", "5": "food", "6": "notes"}
+
+
+def read_libreview(sheet: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...] | None:
+    """Read the glucose values, or return None if the sheet is not a LibreView export. Raises `devices.bad_table`."""
+    if (found := _header(sheet.rows)) is None:
+        return None
+    header, type_at = found
+    names, rows = sheet.rows[header][1], sheet.rows[header + 1 :]
+    require_named(names, rows)
+    columns = dict(zip(GLUCOSE_TYPES, glucose_columns(names), strict=False))
+    series = _series(rows, type_at, columns)
+    if not series:
+        raise BAD_TABLE("this LibreView export has no glucose readings")
+    report_columns(names, rows, {*range(type_at + 1), *columns.values()})
+    if len({serial for serial, _ in series}) > 1:
+        strict.note("The export has several serial numbers. All their readings count as those of one device.")
+    if sheet.day_first is None:
+        titles = [cell for _, row in sheet.rows[:header] for cell in row]
+        sheet = replace(
+            sheet, day_first=_is_day_first(titles, [cell_at(row, type_at - 1) for _, row in rows])
+        )
+    readings: list[Reading] = []
+    for (serial, kind), own in series.items():
+        table = glucose_table(sheet, names[columns[kind]], own)
+        readings += identified_by_time(readings_of(table, zone, device), f"libreview/{serial[:60]}/{kind}")
+    return tuple(sorted(readings, key=lambda one: one.taken_ms or 0))
+
+
+def _header(rows: Sequence[Row]) -> tuple[int, int] | None:
+    """Return the index of the header and of its record type column."""
+    for header, ((_, names), (_, below)) in enumerate(pairwise(rows[: TITLE_ROWS_MAX + 1])):
+        type_at = place_of(names, RECORD_TYPE)
+        if type_at is None and cell_at(below, 0).casefold().startswith("freestyle"):
+            type_at = TYPE_AT
+        if type_at and cell_at(below, type_at).isdecimal() and glucose_columns(names)[:1] == [type_at + 1]:
+            return header, type_at
+    return None
+
+
+def _series(rows: Sequence[Row], type_at: int, columns: dict[str, int]) -> dict[tuple[str, str], list[Row]]:
+    """Group the times and values by serial number and record type, because only such a group is in order of time."""
+    series: dict[tuple[str, str], list[Row]] = defaultdict(list)
+    for line, row in rows:
+        kind = cell_at(row, type_at)
+        if any(cell_at(row, place) for other, place in columns.items() if other != kind):
+            raise BAD_TABLE(f"line {line}: a glucose value is not in the column of record type {kind[:40]!r}")
+        if kind in columns:
+            serial = row[1] if type_at == TYPE_AT else ""
+            series[serial, kind].append((line, [row[type_at - 1], cell_at(row, columns[kind])]))
+        else:
+            strict.skipped(f"rows of record type {kind[:40]} ({OTHER_TYPES.get(kind, 'unknown')})")
+    return series
+
+
+def _is_day_first(titles: Sequence[str], times: Sequence[str]) -> bool | None:
+    """Decide the order of day and month from all dates in the file, including that of the export, or return None.
+
+    If no number exceeds 12, the order is the one in which a date is followed by the next day, as a sensor's are.
+    """
+    if (known := typed_dates.is_day_first([*titles, *times])) is not None:
+        return known
+    written = list(dict.fromkeys(parts[0] for one in times if (parts := typed_dates.split(one))))
+    orders = [order for order in (True, False) if _has_consecutive_days(written, order)]
+    return orders[0] if len(orders) == 1 else None
+
+
+def _has_consecutive_days(written: Sequence[str], day_first: bool) -> bool:
+    days: set[date] = set()
+    for one in written:
+        days.update(typed_dates.possible_days(one, day_first=day_first, window=typed_dates.THIS_CENTURY))
+    return any((later - earlier).days == 1 for earlier, later in pairwise(sorted(days)))

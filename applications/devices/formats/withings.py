@@ -1,0 +1,77 @@
+"""Read the files of a Withings export that the general table reader would misread.
+
+The files of a watch do not name their measurement: only the file's name does. Each of their rows has a start, a list
+of durations in seconds and a list of values. `weight.csv` and `height.csv` are ordinary tables.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import timedelta, tzinfo
+from typing import Final
+
+from consilium.applications.devices.errors import BAD_TABLE, TOO_MANY
+from consilium.applications.devices.formats.table_rows import Table, cell_at, require_named, table_of
+from consilium.applications.devices.formats.tables import identified_by_time, readings_of
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.measurements import kind_of
+from consilium.applications.devices.model.readings import READINGS_MAX, Names, Reading
+from consilium.formats import Row, dates
+
+HEADINGS: Final = {
+    "raw_hr_hr.csv": "Heart rate (bpm)",
+    "raw_tracker_hr.csv": "Heart rate (bpm)",
+    "raw_spo2_auto_spo2.csv": "SpO2 (%)",
+    "aggregates_steps.csv": "Steps",
+}
+"""The measurement of each file whose header does not name one."""
+FILES: Final = frozenset(("bp.csv", "height.csv", "weight.csv", *HEADINGS))
+"""The files that are read from an archive."""
+DURATION_DIGITS_MAX: Final = 6
+
+
+def read_withings(sheet: Table, zone: tzinfo, device: Names, file_name: str) -> tuple[Reading, ...] | None:
+    """Read a watch's file or `bp.csv`, or return None for any other sheet. Raises `devices.bad_table`."""
+    (_, names), *rows = sheet.rows
+    header = [name.casefold() for name in names]
+    if header == ["date", "heart rate", "systolic", "diastolic", "comments"]:
+        return _pressures(table_of(sheet.separator, sheet.rows, sheet.day_first), zone, device)
+    heading = HEADINGS.get(file_name.casefold())
+    if heading is None or header not in (["start", "duration", "value"], ["date", "value"]):
+        return None
+    require_named(names, rows)
+    samples: list[Row] = []
+    for row in rows:
+        samples += _samples(*row) if "duration" in header else [row]
+        if len(samples) > READINGS_MAX:
+            raise TOO_MANY(f"more than {READINGS_MAX} readings")
+    if not samples:
+        return ()
+    found = readings_of(replace(sheet, names=("Time", heading), rows=samples), zone, device)
+    return tuple(identified_by_time(found, f"withings/{heading}"))
+
+
+def _pressures(table: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...]:
+    """Read `bp.csv`. It also has the pulse that a scale takes, whose time is that of a row in `weight.csv`."""
+    cuff: list[Reading] = []
+    scale: list[Reading] = []
+    for one in readings_of(replace(table, units=("", "bpm", "mmHg", "mmHg")), zone, device):
+        is_pulse = all(kind_of(value.kind) is measurements.PULSE for value in one.values)
+        (scale if is_pulse else cuff).append(one)
+    return (*identified_by_time(cuff), *identified_by_time(scale, "withings/pulse"))
+
+
+def _samples(line: int, row: Sequence[str]) -> Iterator[Row]:
+    durations, values = (cell_at(row, place).strip("[]").split(",") for place in (1, 2))
+    if len(durations) != len(values):
+        raise BAD_TABLE(f"line {line} has {len(durations)} durations for {len(values)} values")
+    try:
+        moment = dates.parse_datetime(row[0])
+        for duration, value in zip(durations, values, strict=True):
+            yield line, [moment.isoformat(), value.strip()]
+            if not duration.strip().isdecimal() or len(duration) > DURATION_DIGITS_MAX:
+                raise ValueError(f"{duration[:40]!r} is not a duration in seconds")
+            moment += timedelta(seconds=int(duration))
+    except (ValueError, OverflowError) as error:
+        raise BAD_TABLE(f"line {line}: {error}") from None

@@ -1,0 +1,192 @@
+"""Exports reach the store whole, in the right zone, raise alerts, and are refused for an erased account."""
+
+import json
+from datetime import UTC, datetime
+from importlib import import_module
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from consilium.applications.devices.cli.commands import app
+from consilium.applications.devices.cli.output import measured
+from consilium.applications.devices.model.alert_rules import read_rules
+from consilium.applications.devices.model.measurements import GLUCOSE
+from consilium.applications.devices.model.readings import Reading, Value
+from consilium.applications.devices.store import alerts, assignments, device_zones
+from consilium.applications.devices.store.database import DeviceDatabase
+from consilium.applications.devices.store.days import readings
+from consilium.applications.devices.tests.exports import apple, archive, dexcom, libreview, record
+from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, home, reading
+from consilium.applications.devices.tests.test_commands import PETRA, here as here
+from consilium.applications.devices.workflows import hub
+from consilium.applications.devices.workflows.file_import import take_path
+from consilium.applications.devices.workflows.listener import Tally, take_lines
+from consilium.client.operations.records import erasure
+from consilium.formats import strict
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.commands import MemoryNode
+
+DEVICE = ("serial|D1",)
+BERLIN = ZoneInfo("Europe/Berlin")
+
+
+async def imported(at, content):
+    path, tally = at.book.database.folder.parent / "export", Tally()
+    path.write_bytes(content if isinstance(content, bytes) else content.encode())
+    await take_path(at.gateway, path, BERLIN, DEVICE, tally)
+    return dict(tally.verdicts)
+
+
+def stored(book, who):
+    return book.ask(lambda one: readings(one, assignments.person_of(one, who), 0, 2**62))
+
+
+async def watch(at, rule):
+    plan = alerts.Plan("plan", b"the plan's id...", b"salt", rule, [at.owner.who], 15)
+    await at.book.change(lambda one: alerts.keep_plan(one, plan))
+    await at.book.change(lambda one: alerts.watch(one, at.care.petra.identity, plan.name, 0))
+
+
+def test_the_commands_read_an_export_in_the_device_s_zone(tmp_path):
+    def run(*typed, status=0):
+        return MemoryNode().run(import_module(app.lazy_modules[typed[0]]).app, *typed, status=status)
+
+    (tmp_path / "sensor.csv").write_text(dexcom(90, "Low"))
+    run("bind", "S1", "--patient", PETRA, "--since", "30d", "--zone", "Asia/Tokyo")
+    done = run("gateway", "sensor.csv", "--device", "S1")
+    assert done["kept"] == 2
+    assert "Times without a zone were read in Asia/Tokyo, the device's zone." in done["reading_notes"]
+    first, low = run("readings", "S1", "--since", "30d")["readings"]
+    assert first["taken_ms"] == datetime(2023, 11, 12, 21, tzinfo=UTC).timestamp() * 1000
+    assert (low["values"][0]["number"], low["values"][0]["bound"]) == (None, "<")
+    assert run("zone", "S1", "institution")["zone"] is None
+    assert run("zone", "S1", "Mars/Base", status=2)["error"]["code"] == "cli.bad_value"
+
+
+async def test_each_line_uses_the_zone_of_its_own_device(tmp_path):
+    async with home(tmp_path) as at:
+        await bind(at.book, at.care.petra.identity, device="D2")
+        await at.book.change(lambda one: device_zones.set_zone(one, 1, ZoneInfo("Asia/Tokyo")))
+        line = {"number": 1, "taken": "2023-11-13 09:00", "value": 97, "unit": "mg/dL"}
+        lines = [json.dumps({"device": name, **line}).encode() for name in ("serial|D1", "D2")]
+        with strict.collect() as notes:
+            await take_lines(at.gateway, lines, BERLIN, Tally())
+        found = await stored(at.book, at.care.petra.identity)
+    assert [one.moment_ms % DAY_MS // HOUR_MS for one in found] == [0, 8]
+    assert notes.lines == [
+        "Times without a zone were read in Asia/Tokyo, the device's zone.",
+        "Times without a zone were read in Europe/Berlin, the institution's zone.",
+    ]
+
+
+async def test_a_reading_below_the_measuring_range_raises_an_alert(tmp_path):
+    async with home(tmp_path) as at:
+        await watch(at, "blood glucose below 54 mg/dL")
+        await imported(at, dexcom(90, "High", 60))
+        assert await at.book.ask(alerts.waiting) == []
+        assert await imported(at, dexcom(90, "High", 60, "Low")) == {"repeated": 3, "kept": 1}
+        assert len(await at.book.ask(alerts.waiting)) == 1
+        last = (await stored(at.book, at.care.petra.identity))[-1]
+    assert measured(last.reading) == "blood glucose below the measuring range"
+
+
+@pytest.mark.parametrize(
+    ("rule", "number", "bound", "status", "expected"),
+    [
+        ("above 250", None, ">", "final", True),
+        ("above 500", 400, ">", "final", True),
+        ("below 54", 400, ">", "final", False),
+        ("above 30", 40, "<", "final", None),
+        ("at least 40", 40, "<", "final", False),
+        ("below 54", None, "<", "entered-in-error", None),
+    ],
+)
+def test_a_rule_respects_the_side_of_the_measuring_range(rule, number, bound, status, expected):
+    value = Value(kind=GLUCOSE.names("mg/dL"), number=number, unit="mg/dL", bound=bound)
+    (parsed,) = read_rules([f"blood glucose {rule} mg/dL"])
+    assert parsed.is_met(Reading(device=DEVICE, taken_ms=0, values=(value,), status=status)) is expected
+
+
+async def test_readings_of_the_same_minute_are_kept_apart_and_count_once(tmp_path):
+    scan, automatic = "13-11-2023 08:00,1,,101", "13-11-2023 08:00,0,99"
+    scale = {
+        "weight.csv": 'Date,"Weight (kg)"\n"2023-11-13 07:00:00",71.4',
+        "bp.csv": 'Date,"Heart rate",Systolic,Diastolic,Comments\n"2023-11-13 07:00:00",61,,,',
+    }
+    phone = archive(
+        {"export.xml": apple(record("HeartRate", 70, "count/min"), record("StepCount", 9, "count"))}
+    )
+    async with home(tmp_path) as at:
+        assert await imported(at, libreview(scan)) == {"kept": 1}
+        assert await imported(at, libreview(automatic, scan)) == {"kept": 1, "repeated": 1}
+        for content in (archive(scale), phone):
+            assert [await imported(at, content) for _ in range(2)] == [{"kept": 2}, {"repeated": 2}]
+
+
+async def test_a_long_import_anchors_its_minutes_as_it_goes(tmp_path, monkeypatch):
+    async def take_slowly(batch):
+        outcomes = await take(batch)
+        await at.pass_time(2 * MINUTE_MS)
+        return outcomes
+
+    async with home(tmp_path) as at:
+        take = at.gateway.take
+        monkeypatch.setattr(at.gateway, "take", take_slowly)
+        assert await imported(at, apple(record("HeartRate", 70, "count/min"))) == {"kept": 1}
+        assert await at.gateway.anchor(at.gateway.minute) == 0
+
+
+async def test_nothing_of_a_refused_file_is_stored(tmp_path):
+    pulses = [record("HeartRate", 70, "count/min")] * 2_000
+    scale = {
+        "weight.csv": "Date,Weight (kg)\n2023-11-13 07:00,71",
+        "bp.csv": "Date,Systolic\n2023-11-13,9\nx,9",
+    }
+    async with home(tmp_path) as at:
+        with pytest.raises(Refused, match="export: line 2003: value"):
+            await imported(at, apple(*pulses, record("HeartRate", "", "count/min")))
+        with pytest.raises(Refused, match=r"export: bp\.csv: line 3"):
+            await imported(at, archive(scale))
+        assert await stored(at.book, at.care.petra.identity) == []
+
+
+@pytest.mark.parametrize("is_bound_first", [True, False])
+async def test_the_store_remembers_that_a_clock_was_reset(tmp_path, is_bound_first):
+    who, now_ms, reset_ms = b"ada".ljust(16), 20_000 * DAY_MS, 14_610 * DAY_MS
+    async with DeviceDatabase(tmp_path / "book") as book:
+        if is_bound_first:
+            await bind(book, who, now_ms)
+        await book.take([clock(reset_ms, now_ms)], now_ms)
+        for run, minute, later in ((4, 0, 0), (4, 10, 10), (5, 0, 40), (5, 20, 60)):
+            sent = reading(minute + 1, reset_ms + minute * MINUTE_MS, run=run, arrived_ms=None)
+            await book.take([sent], now_ms + later * MINUTE_MS)
+        if not is_bound_first:
+            await bind(book, who, now_ms, now_ms=now_ms + 2 * HOUR_MS)
+            await book.take_up(1)
+        assert [one.run for one in await stored(book, who)] == [4, 4]
+
+
+async def test_nothing_new_is_stored_for_an_erased_account_under_a_legal_hold(tmp_path, monkeypatch):
+    async def unreachable(*_):
+        raise Refused("rpc.unreachable", "the node is down")
+
+    async with home(tmp_path) as at:
+        petra = at.care.petra
+        await watch(at, "no reading for 1 hour")
+        await at.measure(1)
+        await erasure.hold(
+            at.care.north, petra.identity, "legal-obligation", not_after_ms=at.now_ms + 9 * DAY_MS
+        )
+        await erasure.request(at.care.patient, "consent-withdrawn")
+        await at.pass_time(2 * HOUR_MS)
+
+        assert (await at.measure(2)).refusal.code == "devices.bound_to_nobody"
+        assert await at.gateway.flag() == 0
+        assert await at.book.ask(alerts.waiting) == []
+        monkeypatch.setattr(hub, "erased_patients", unreachable)
+        assert (await at.measure(3)).verdict == "refused"
+        assert [one.number for one in await stored(at.book, petra.identity)] == [1]
+        assert await at.book.ask(lambda one: assignments.refused(one, [1], 0)) == []
+
+        await bind(at.book, at.care.north.identity, device="D2")
+        assert (await at.measure(1, device="D2")).verdict == "kept"
