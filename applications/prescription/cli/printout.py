@@ -59,7 +59,7 @@ def answer(issued: Sequence[IssuedSlip], skipped: Sequence[Order] = ()) -> Answe
     parts: list[RenderableType] = []
     for one in issued:
         parts += [
-            f"{one.seen.medicine}: {ordered(one.seen)} until {one.seen.last_day}, at any pharmacy.",
+            Text(f"{one.seen.medicine}: {ordered(one.seen)} until {one.seen.last_day}, at any pharmacy."),
             *map(Text, details(one.seen)),
             qr.shown(one.slip.link()),
             f"Slip: {one.slip.code}",

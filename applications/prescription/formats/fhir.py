@@ -97,6 +97,20 @@ _HARMLESS_IN_DISPENSES: Final = (
     *("performer", "location", "context", "category", "type", "receiver", "destination", "whenPrepared"),
     *("substitution.reason", "substitution.responsibleParty"),
 )
+_KNOWN_RESOURCES: Final = frozenset(
+    {
+        *(
+            "MedicationRequest",
+            "Medication",
+            "Patient",
+            "Provenance",
+            "Bundle",
+            "Composition",
+            "MessageHeader",
+        ),
+        *("Practitioner", "PractitionerRole", "Organization", "Location", "HealthcareService", "Coverage"),
+    }
+)
 _KNOWN_EXTENSIONS: Final = (
     *("KBV_EX_ERP_Multiple_Prescription", "Extension-DM-ControlledDrug"),
     # These concern only payment and routing.
@@ -221,6 +235,8 @@ def read_orders(
     document = document_of(raw)
     found = document.require("MedicationRequest")
     chosen = rules or rules_for_document(document)
+    for kind in sorted({one.kind for one in document.found} - _KNOWN_RESOURCES):
+        strict.skipped(kind)
     return [_order(document, one, chosen, extra_marks) for one in found]
 
 

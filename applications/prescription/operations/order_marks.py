@@ -1,7 +1,7 @@
 """Issue each order once, even if two commands run at the same time (docs/adr/0119).
 
 The transaction that issues a prescription also takes a state key for each of the order's identifiers. The key is an
-HMAC under the institution's secret, and its entry, the *mark*, is a slip that nobody can sign for. The ledger refuses a
+HMAC under the institution's secret, and its entry, the *mark*, is a slip without a private key. The ledger refuses a
 second entry under one key.
 
 The key depends only on the identifier's value, because one system has many spellings. Unrelated orders can share a

@@ -171,6 +171,19 @@ def test_an_element_that_changes_the_meaning_is_refused(read, content, message):
         read(content)
 
 
+def test_unread_resources_and_elements_are_reported(read):
+    order = request(
+        extension=[{"url": "urn:x", "valueString": "a"}], performer={"reference": "Practitioner/n"}
+    )
+    with strict.collect() as notes:
+        read(bundle(order, {"resourceType": "CommunicationRequest", "id": "c"}))
+    assert notes.lines == [
+        "Not read: CommunicationRequest",
+        "Not read: MedicationRequest.extension (urn:x)",
+        "Not read: MedicationRequest.performer",
+    ]
+
+
 def test_other_files_are_named_or_left_to_other_applications(read):
     assert read({"resourceType": "Claim"}) is None
     assert read(b"%PDF-1.7") is None
@@ -212,6 +225,6 @@ def test_no_meaningful_field_is_ignored(read):
         ),
     }
     given = dispense(substitution={"wasSubstituted": True, "type": {"coding": [{"code": "TE"}]}})
-    assert ignored_fields(order, read) == {"contained.resourceType"}
+    assert ignored_fields(order, read) == set()
     assert ignored_fields(given, read) == set()
     assert ignored_fields(NEW_RX, lambda message: read(script(message))) == {"Header.MessageID"}

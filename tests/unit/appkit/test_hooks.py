@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from consilium.appkit import plugins
@@ -15,7 +16,7 @@ from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.formats import typed_orders
 from consilium.applications.prescription.model import slip
 from consilium.applications.prescription.tests import test_commands as rx
-from consilium.applications.prescription.tests.test_client import Town, given, town
+from consilium.applications.prescription.tests.test_client import WRITTEN, Town, given, town
 from consilium.applications.supply.cli import selling
 from consilium.applications.supply.model import pack_receipts
 from consilium.applications.supply.tests.traders import GTIN, Trade, code, trade
@@ -111,6 +112,20 @@ def test_a_clerk_names_the_pack(tmp_path: Path) -> None:
         app, "fill", "--slip", rx.SLIP.code, "--amount", "20", "--pack", code(1001), *rx.LINDEN
     )
     assert (done["given"], done["left"]) == ("20", "40")
+
+
+def test_a_pack_of_another_product_than_the_ordered_one_is_refused(tmp_path: Path) -> None:
+    async def ordered_and_delivered(here: Town) -> None:
+        ordered = msgspec.structs.replace(WRITTEN, products=("https://www.gs1.org/gtin|09521001999991",))
+        await client.issue(here.clinic, here.doctor, ordered, here.limits(may_substitute=False))
+        async with trade(tmp_path, here.care):
+            pass
+        (tmp_path / "1.sqlite.database").rename("supply.sqlite.database")
+
+    arguments = ("fill", "--slip", rx.SLIP.code, "--pack", code(1001), *rx.LINDEN)
+    error = rx.node(ordered_and_delivered).run(app, *arguments, status=1)["error"]
+    assert error["code"] == "prescription.substitution_forbidden"
+    assert f"{GTIN} instead of Amoxicillin 500 mg (09521001999991)" in error["detail"]
 
 
 def test_what_nobody_offers_is_refused() -> None:
