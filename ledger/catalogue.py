@@ -2427,6 +2427,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "No hold has this id.",
             "Check the id.",
         ),
+        "export.not_imported": _entry(
+            "An import takes only the current FHIR records of a patient's export.",
+            "Keep the export. Ask the patient to set their consents, denials, preferences and representatives again.",
+        ),
         "export.incomplete": _entry(
             "The patient's export lacks something that was withheld or that a member did not send.",
             "Read the omissions in `data/export.json`, and export again once their causes are resolved.",

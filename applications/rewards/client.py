@@ -125,6 +125,7 @@ async def mark(
     members: Sequence[patients.Member],
     *,
     partial: bool = False,
+    patient: bytes | None = None,
 ) -> bytes:
     """Return a person's 16-byte enrolment tag, which is the same at every clinic but differs per programme.
 
@@ -135,6 +136,7 @@ async def mark(
         number: The national identifier.
         members: The institutions that evaluate the OPRF, as from `patients.all_members`.
         partial: Whether to skip a clinic that does not respond. Its members are then not detected.
+        patient: The person's account, whose erasure then destroys the link to the tag.
 
     Returns:
         The tag, for `admit`.
@@ -153,7 +155,14 @@ async def mark(
 
     scope = await _scope(session, programme)
     made = await enrolment_tags.obtain(
-        session, scope, number, members, via=programme, is_enrolled=is_enrolled, partial=partial
+        session,
+        scope,
+        number,
+        members,
+        via=programme,
+        is_enrolled=is_enrolled,
+        partial=partial,
+        patient=patient,
     )
     return made[:ID_BYTES]
 

@@ -313,7 +313,7 @@ def _erasure(source: Source) -> dict[str, Any]:
 def _conditions(source: Source) -> dict[str, Any]:
     head, body = _after_name(source, NAMELESS_BYTES_MAX)
     version = _known("sealed conditions", head, 1)
-    return _result("sealed conditions", version, decoder.named("_Sealed", body), bytes=source.count)
+    return _result("sealed conditions", version, decoder.named("SealedConditions", body), bytes=source.count)
 
 
 def _after_name(source: Source, bytes_max: int) -> tuple[int, bytes]:

@@ -9,12 +9,13 @@ import msgspec
 
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id
 from consilium.appkit.cli.output import Answer, ExitStatus, Report, error_value, example
-from consilium.appkit.cli.parameters import argument, variant
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import person, signed
 from consilium.appkit.cli.timestamps import when
-from consilium.client.documents.export_format import ERASED, INDEX_FILE, PAGE_FILE, Index
+from consilium.client.documents.export_format import ERASED, INDEX_FILE, PAGE_FILE, SCOPE_NOTES, Index
 from consilium.client.operations.charts import export, export_verification
 from consilium.client.session import Session
 from consilium.node.membership.genesis import ceremony
@@ -32,14 +33,26 @@ async def create(
     session: Session,
     report: Report,
     out: Annotated[Path, variant(options.OutFolder, "The folder to create.")],
+    patient: Annotated[
+        bytes | None,
+        option(
+            "--patient ID",
+            "For a guardian: the patient whose general category to export.",
+            parser=identity_id,
+        ),
+    ] = None,
+    only: Annotated[
+        list[str] | None, option("--only RECORD", "Export only this record and its corrections. Repeatable.")
+    ] = None,
 ) -> Answer:
-    """Export a patient's records, consents, application data and accounting, with proofs.
+    """Export a patient's records, preferences, consents, application data and accounting, with proofs.
 
     The folder is a BagIt package that only your user account can open. It is not encrypted. Exit status 1 means that
     something was withheld or that a member did not answer; the folder is still written, and lists what it lacks.
     """
+    records = [identifier("a record's id")(one) for one in only] if only else None
     with report.progress("exporting") as bar:
-        index = await export.create(session, out, naming.current().called, bar)
+        index = await export.create(session, out, naming.current().called, bar, patient=patient, only=records)
     return _answer(index, out, f"Open {out / PAGE_FILE} to read it. The folder is not encrypted.")
 
 
@@ -68,6 +81,8 @@ def summary(index: Index, folder: Path) -> list[str]:
     lines = [
         f"{folder} has {len(index.records)} records of patient {index.patient}, as of {when(index.as_of_ms)}."
     ]
+    if index.scope in SCOPE_NOTES:
+        lines.append(SCOPE_NOTES[index.scope])
     if index.omissions:
         lines += [
             "The export is incomplete. It lacks:",
@@ -85,6 +100,7 @@ def _answer(index: Index, folder: Path, last_line: str) -> Answer:
         "patient": index.patient,
         "as_of_ms": index.as_of_ms,
         "records": len(index.records),
+        "scope": index.scope,
         "complete": index.is_complete,
         "omissions": msgspec.to_builtins(index.omissions),
     }

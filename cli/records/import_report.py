@@ -58,16 +58,13 @@ def read_export(report: Report, folder: Path, genesis: Path) -> Iterator[InputFi
     """Verify a patient's export and read its records, which are available until the block ends."""
     index = export_verification.verify(folder, ceremony.read_genesis(genesis))
     report.note(export.summary(index, folder)[0])
-    if skipped := sum(one.status in ("hidden", "superseded") for one in index.records):
-        report.note(
-            f"{skipped} hidden or superseded records are not part of the chart, and are not imported."
-        )
     if not any(one.status in ("current", "unconfirmed") for one in index.records):
         raise Refused("bundle.empty", f"{folder} has no record to import")
     with closing(Spool()) as spool, open_package(folder) as files:
         found = patient_export.read_export(folder, files, index, spool)
         found.outcomes[0].remarks.add(
-            *(Problem("export.incomplete", "", f"the export lacks {one}") for one in index.omissions)
+            *(Problem("export.incomplete", "", f"the export lacks {one}") for one in index.omissions),
+            *patient_export.not_imported(files, index),
         )
         yield found
 

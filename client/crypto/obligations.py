@@ -40,7 +40,9 @@ _BINDING: Final = Tag("consilium/obligations/1")
 Slot = Annotated[bytes, msgspec.Meta(min_length=SLOT_BYTES, max_length=SLOT_BYTES)]
 
 
-class _Sealed(codec.Wire, frozen=True):
+class SealedConditions(codec.Wire, frozen=True):
+    """The encrypted document, with one slot for each reader of its key."""
+
     slots: Annotated[tuple[Slot, ...], msgspec.Meta(min_length=1, max_length=CUSTODIANS_MAX)]
     key_commitment: codec.Bytes32
     body: Annotated[bytes, msgspec.Meta(max_length=SEALED_BYTES_MAX)]
@@ -72,7 +74,7 @@ def seal_conditions(
     plain = len(document).to_bytes(4, "big") + document
     plain += bytes(-len(plain) % GRAIN_BYTES)
     key = random(boxes.CIPHER_KEY_BYTES)
-    sealed = _Sealed(
+    sealed = SealedConditions(
         tuple(boxes.seal_to(public, key) for public in dict.fromkeys(custodians)),
         _COMMITMENT.digest(key),
         boxes.encrypt(key, boxes.SINGLE_USE, plain, _BINDING.digest(chain_id)),
@@ -82,11 +84,11 @@ def seal_conditions(
     return raw, envelope_digest(raw)
 
 
-def parse_sealed(raw: bytes) -> _Sealed:
+def parse_sealed(raw: bytes) -> SealedConditions:
     """Parse encrypted conditions without decrypting them. Raises Refused `sealing.damaged` or `codec.*`."""
     if not is_sealed_conditions(raw):
         raise Refused("sealing.damaged", "the data is not an encrypted consent conditions document")
-    return codec.decode(raw[len(MAGIC) :], _Sealed, SEALED_BYTES_MAX)
+    return codec.decode(raw[len(MAGIC) :], SealedConditions, SEALED_BYTES_MAX)
 
 
 def open_conditions(
@@ -145,7 +147,7 @@ def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
     )
 
 
-def _key(sealed: _Sealed, custodian: boxes.BoxKey, handed: bytes | None) -> bytes:
+def _key(sealed: SealedConditions, custodian: boxes.BoxKey, handed: bytes | None) -> bytes:
     for slot in (handed,) if handed else sealed.slots:
         try:
             key = boxes.open_sealed(custodian, slot)

@@ -13,6 +13,7 @@ import msgspec
 from consilium.client.crypto.envelope import SignedHeader
 from consilium.client.documents import bag, part2_notice
 from consilium.client.documents.package_files import PackageFiles
+from consilium.contracts.people import preferences, representation
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections, writing
 from consilium.formats.fhir.strict_json import BYTE_ORDER_MARK, read_json
@@ -25,6 +26,7 @@ INDEX_FILE: Final = "data/export.json"
 PAGE_FILE: Final = "data/index.html"
 GENESIS_FILE: Final = "data/genesis.json"
 CONSENTS_FILE: Final = "data/consents.json"
+ACCOUNT_FILE: Final = "data/account.json"
 APPLICATIONS_FILE: Final = "data/applications.json"
 KEYS_FILE: Final = "data/evidence/keys.json"
 RECEIPTS_FILE: Final = "data/evidence/receipts.json"
@@ -63,6 +65,13 @@ _SUFFIXES: Final = {
 
 HexId = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
 Part = Literal["record", "consent", "accounting", "applications", "disclosures", "local reads", "account"]
+Scope = Literal["whole", "general", "selection"]
+"""What an export was meant to contain: everything, what a guardian may read, or chosen records."""
+SCOPE_NOTES: Final[Mapping[Scope, str]] = {
+    "general": "A guardian created this export. It leaves out any sensitive records, data in applications, and the "
+    "members' own logs.",
+    "selection": "This export has only selected records and their corrections.",
+}
 Status = Literal["current", "unconfirmed", "hidden", "superseded"]
 
 
@@ -107,15 +116,16 @@ class Index(msgspec.Struct, frozen=True):
     as_of_ms: int
     records: list[Entry]
     omissions: list[Omission]
+    scope: Scope = "whole"
 
     @property
     def is_complete(self) -> bool:
-        """Whether nothing was withheld, erased or left unanswered."""
-        return not self.omissions
+        """Whether this is a whole export, from which nothing was withheld, erased or left unanswered."""
+        return self.scope == "whole" and not self.omissions
 
 
 class Signature(msgspec.Struct, frozen=True):
-    """The patient's signature over `manifest_digest`, which covers the files that the ledger cannot prove."""
+    """The exporter's signature over `manifest_digest`, which covers the files that the ledger cannot prove."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
     signature: Annotated[bytes, msgspec.Meta(min_length=64, max_length=64)]
@@ -155,6 +165,27 @@ def facts_of(state: StateReader, identifier: bytes) -> Facts | None:
         writing.confirmation_rank(writing.WRITTEN.get(state, record.author, record.bundle)),
         None if version is None else version.later,
     )
+
+
+def account_of(state: StateReader, patient: bytes) -> dict[str, object]:
+    """Return the content of ACCOUNT_FILE: the patient's preferences, managing organisation and representatives."""
+    account = representation.account_of(state, patient)
+    return {
+        "preferences": msgspec.structs.asdict(preferences.preferences_of(state, patient)),
+        "manager": None if account.manager is None else account.manager.hex(),
+        "representatives": [
+            {"identity": one.identity.hex(), "capacity": one.capacity, "not_after_ms": one.not_after}
+            for one in account.representatives
+        ],
+    }
+
+
+def is_guardian(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> bool:
+    """Return whether an identity is the patient's guardian at a block time."""
+    guardians = representation.current(
+        representation.account_of(state, patient), representation.GUARDIAN, time_ms
+    )
+    return any(one.identity == who for one in guardians)
 
 
 def file_of(identifier: bytes, header: SignedHeader) -> str:

@@ -11,7 +11,7 @@ from itertools import groupby
 from typing import Final
 
 from consilium.client.crypto.envelope import TIME_MS_MAX
-from consilium.client.documents.export_format import Entry, Index, resource_in
+from consilium.client.documents.export_format import SCOPE_NOTES, Entry, Index, resource_in
 from consilium.client.documents.package_files import PackageFiles
 from consilium.formats.fhir import display
 
@@ -50,6 +50,8 @@ def _page(files: PackageFiles, index: Index, sections: Mapping[str, object], nam
     yield _HEAD
     as_of = display.date_at(index.as_of_ms)
     yield f"<p>Account {index.patient} has {len(index.records)} records here, as of {as_of}.</p>"
+    if index.scope in SCOPE_NOTES:
+        yield f"<p>{escape(SCOPE_NOTES[index.scope])}</p>"
     if index.omissions:
         yield f"<h2>This export is incomplete</h2><p>It lacks:</p>{_html([*map(str, index.omissions)], names)}"
     in_order = sorted(index.records, key=lambda one: (one.resource_type, one.recorded_ms))

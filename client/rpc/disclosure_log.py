@@ -22,7 +22,7 @@ PATIENTS_PER_CALL_MAX: Final = 256
 """The number of ids that fit into a relayed call."""
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z][a-z0-9_]{0,31}\Z")]
-Part = Literal["data", "disclosures"]
+Part = Literal["data", "disclosures", "conditions"]
 
 _ENTRY: Final = Tag("consilium/disclosure/1")
 _LEAF: Final = Tag("consilium/disclosure-leaf/1")
@@ -133,6 +133,7 @@ class PageValue(msgspec.Struct, frozen=True):
     """The result of `patients.data`: an encrypted MessagePack list of byte strings, and whether more follow.
 
     Each string is a `DataItem` in JSON or an encoded `ProvedDisclosure`, so that browsers can decode it too.
+    The part `conditions` has one consent's encrypted conditions, or nothing if the node does not store them.
     """
 
     sealed: bytes

@@ -72,9 +72,14 @@ async def store(
     tag: bytes,
     directory_locator: bytes | None,
     time_ms: int,
+    patient: bytes | None = None,
 ) -> None:
-    """Store a tag under a locator. `directory_locator` finds the person in that institution's patient directory."""
-    question = asker.question(institution, STORE, scope.payload(locator, tag, directory_locator), time_ms)
+    """Store a tag under a locator. `directory_locator` finds the person in that institution's patient directory,
+    and `patient` names their account directly.
+    """
+    question = asker.question(
+        institution, STORE, scope.payload(locator, tag, directory_locator, patient), time_ms
+    )
     params: dict[str, Any] = {
         "question": question,
         "scope": _json(scope),
@@ -82,6 +87,7 @@ async def store(
         "tag": tag.hex(),
     }
     params["directory_locator"] = None if directory_locator is None else directory_locator.hex()
+    params["patient"] = None if patient is None else patient.hex()
     await rpc.ask(STORE, params, dict[str, Any])
 
 

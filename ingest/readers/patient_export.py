@@ -14,9 +14,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
+from consilium.client.documents import export_format as layout
 from consilium.client.documents.export_format import Entry, Index, bundles_of, resource_bytes
 from consilium.client.documents.package_files import PackageFiles
 from consilium.client.operations.charts.accounting_export import instant
+from consilium.client.operations.charts.export_verification import FILE_BYTES_MAX
 from consilium.client.operations.charts.moving import RECORD_SYSTEM
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.kernel.classes import GENERAL, NAMES
@@ -34,6 +38,12 @@ NETWORK_SYSTEM: Final = "urn:consilium:network"
 TARGETS_MAX: Final = 500
 """The number of records that one Provenance covers."""
 
+_LISTS: Final = {
+    layout.CONSENTS_FILE: "consents and denials, which have no effect on this network",
+    layout.APPLICATIONS_FILE: "items of application data",
+    layout.DISCLOSURES_FILE: "disclosures by applications",
+    layout.LOCAL_READS_FILE: "reads of an institution's own records",
+}
 _CODES: Final = {name: code for code, name in NAMES.items()}
 
 
@@ -71,6 +81,34 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
             found.outcomes.append(Outcome(folder / entry.file, FORM))
             found.outcomes[-1].left_out.add(Problem("bundle.malformed", "", reason))
     return found
+
+
+def not_imported(files: PackageFiles, index: Index) -> Iterator[Problem]:
+    """Yield a warning for each part of a verified export that has no place in the new chart. This blocks."""
+    if index.scope in layout.SCOPE_NOTES:
+        yield Problem("export.not_imported", "", layout.SCOPE_NOTES[index.scope])
+    names = set(files.names())
+    counts = {
+        "hidden or superseded records": sum(one.status in ("hidden", "superseded") for one in index.records)
+    }
+    counts |= {what: _length(files, name) for name, what in _LISTS.items() if name in names}
+    parts = [f"{what} ({count})" for what, count in counts.items() if count != 0]
+    if layout.ACCOUNT_FILE in names:
+        account = json.loads(files.read(layout.ACCOUNT_FILE, FILE_BYTES_MAX))
+        parts += [f"the preference {name}" for name, is_set in account["preferences"].items() if is_set]
+        if account["representatives"]:
+            parts.append(f"representatives ({len(account['representatives'])})")
+    if layout.ACCOUNTING_PROOF_FILE in names:
+        parts.append("the accounting of requests")
+    yield from (Problem("export.not_imported", "", f"not imported: {one}") for one in parts)
+
+
+def _length(files: PackageFiles, name: str) -> int | str:
+    """Count the items of a list that only the signature covers, so that it may contain anything."""
+    try:
+        return len(msgspec.json.decode(files.read(name, FILE_BYTES_MAX), type=list[msgspec.Raw]))
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return "unreadable"
 
 
 def _obstacle(entry: Entry) -> str | None:

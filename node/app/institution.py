@@ -168,6 +168,7 @@ class Institution:
             self.patient_data = PatientDataService(
                 reads=self.own_records,
                 database=self.database,
+                envelope=self.custody.vault.get,
                 chain_id=store.chain_id,
                 state=lambda: store.state,
                 clock=parts.clock,

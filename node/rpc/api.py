@@ -107,7 +107,13 @@ class NodeApi(Protocol):
         ...
 
     async def patient_data(
-        self, patient: bytes, part: Part, after: int, ephemeral: bytes, signed: Signed
+        self,
+        patient: bytes,
+        part: Part,
+        after: int,
+        ephemeral: bytes,
+        signed: Signed,
+        consent: bytes | None = None,
     ) -> PageValue:
         """Answer a patient's request. Raises Refused `readings.not_yours`, and as `PatientDataService.page`."""
         ...

@@ -33,6 +33,7 @@ class StoreTagParams(ScopeParams, frozen=True):
     locator: Hex32
     tag: Hex32
     directory_locator: Hex32 | None = None
+    patient: Hex16 | None = None
 
 
 async def find(context: Context, params: FindTagParams) -> Any:
@@ -44,8 +45,14 @@ async def find(context: Context, params: FindTagParams) -> Any:
 
 async def store(context: Context, params: StoreTagParams) -> Any:
     in_directory = None if params.directory_locator is None else bytes(params.directory_locator)
+    patient = None if params.patient is None else bytes(params.patient)
     await context.api.patients.tags.store(
-        signed_lookup(params.question), params.scope, bytes(params.locator), bytes(params.tag), in_directory
+        signed_lookup(params.question),
+        params.scope,
+        bytes(params.locator),
+        bytes(params.tag),
+        in_directory,
+        patient,
     )
     return {}
 

@@ -37,6 +37,7 @@ class DataParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     ephemeral: Hex32
     signature: Hex64
     after: Annotated[int, msgspec.Meta(ge=0, le=ITEMS_MAX)] = 0
+    consent: Hex16 | None = None
 
 
 def _signed(params: LogParams | DataParams) -> Signed:
@@ -50,8 +51,9 @@ async def log(context: Context, params: LogParams) -> Any:
 
 
 async def data(context: Context, params: DataParams) -> Any:
+    consent = None if params.consent is None else bytes(params.consent)
     return await context.api.patient_data(
-        bytes(params.patient), params.part, params.after, bytes(params.ephemeral), _signed(params)
+        bytes(params.patient), params.part, params.after, bytes(params.ephemeral), _signed(params), consent
     )
 
 
@@ -59,7 +61,7 @@ ROWS: Final = (
     Method("disclosures.log", "Log that an application disclosed patients' data.", LogParams, log),
     Method(
         "patients.data",
-        "List what the institution's applications store or have disclosed about a patient, for that patient.",
+        "Return a patient's own stored data, disclosures, or the encrypted conditions of one of their consents.",
         DataParams,
         data,
     ),

@@ -151,11 +151,17 @@ class Service:
         )
 
     async def patient_data(
-        self, patient: bytes, part: Part, after: int, ephemeral: bytes, signed: Signed
+        self,
+        patient: bytes,
+        part: Part,
+        after: int,
+        ephemeral: bytes,
+        signed: Signed,
+        consent: bytes | None = None,
     ) -> PageValue:
         """See `NodeApi.patient_data`."""
         page = self._require_patient_data().page
-        return await self._patient_data_calls.run(page, patient, part, after, ephemeral, signed)
+        return await self._patient_data_calls.run(page, patient, part, after, ephemeral, signed, consent)
 
     def _require_patient_data(self) -> PatientDataService:
         if self._patient_data is None:

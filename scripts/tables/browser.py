@@ -20,12 +20,12 @@ import msgspec
 from consilium.appkit import plugins
 from consilium.cli.error_catalogue import load_all
 from consilium.cli.inspect.shape_builder import ShapeBuilder
-from consilium.client.crypto import envelope, release, sharing
+from consilium.client.crypto import envelope, obligations, release, sharing
 from consilium.client.documents import share_link
 from consilium.client.rpc import disclosure_log, local_access_log
 from consilium.client.wallet import classes, file
 from consilium.contracts.access import accounting
-from consilium.contracts.kernel import keys
+from consilium.contracts.kernel import conditions, keys
 from consilium.contracts.kernel.operation import Contract
 from consilium.contracts.registry import CONTRACTS
 from consilium.ledger.transaction import Transaction
@@ -35,6 +35,7 @@ FURTHER: Final[dict[str, type[msgspec.Struct]]] = {
     "Transaction": Transaction,
     "Line": accounting.Line,
     "ClassMap": classes.ClassMap,
+    "Conditions": conditions.Conditions,
     "Context": envelope.Context,
     "EnvelopeHead": envelope.EnvelopeHead,
     "GuestLetter": share_link.GuestLetter,
@@ -43,6 +44,7 @@ FURTHER: Final[dict[str, type[msgspec.Struct]]] = {
     "ProvedDisclosure": disclosure_log.ProvedDisclosure,
     "ProvedReading": local_access_log.ProvedReading,
     "Release": release.Release,
+    "SealedConditions": obligations.SealedConditions,
     "ShareParcel": sharing.ShareParcel,
     "SignedHeader": envelope.SignedHeader,
     "WalletFile": file._File,

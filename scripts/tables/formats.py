@@ -85,7 +85,7 @@ PARTS: Final[Sequence[type[msgspec.Struct]]] = (
     file._File,
     share_link.GuestLetter,
     height.Tip,
-    obligations._Sealed,
+    obligations.SealedConditions,
     snapshot.StateRow,
 )
 """Types that follow a name or a length prefix in their files."""

@@ -115,7 +115,8 @@ async def test_an_export_outlives_its_network_and_another_network_imports_it(tmp
         await desk.refused("export.invalid", "records", "import", str(partial), *into, "--partial")
         # The scan is no FHIR resource, so the import leaves it out only with --partial.
         await desk.refused("bundle.malformed", "records", "import", str(whole), *into, status=2)
-        await desk.run("records", "import", str(whole), *into, "--partial")
+        imported = json.dumps(await desk.run("records", "import", str(whole), *into, "--partial"))
+        assert "not imported: items of application data (1)" in imported
         # A second import, here from an archive, records nothing twice.
         archive = await asyncio.to_thread(shutil.make_archive, whole, "zip", tmp_path, whole.name)
         await desk.run("records", "import", archive, *into, "--partial")

@@ -123,15 +123,22 @@ async def test_the_portals_export_verifies_and_says_what_it_lacks(cluster, visit
     await sdk.linking.link(clinic, ada.wallet, other)
     rule = Provision(0, "permit", [clinic.identity], ["TREAT"], None, 0, sdk.consent.FOREVER, True)
     await sdk.consent.grant_provisions(ada, [rule], conditions=[Condition(0, resource_types=["Condition"])])
+    await sdk.preferences.set_preferences(ada, opt_out=True)
     await cluster.wait_level()
     await cluster.kill(INSURER)
     expected = await sdk.export.create(ada, tmp_path / "second")
     assert [one.subject for one in expected.omissions if one.part == "account"] == [other.identity.hex()]
     folder = await download(visitor, tmp_path / "partial.zip")
-    for line in ("but it is incomplete", "1 linked account", "conditions of 1 consent", "data or logs from"):
+    for line in ("but it is incomplete", "1 linked account", "data or logs from"):
         await page.get_by_text(line).wait_for()
     await visitor.look("export")
+    ours, theirs = (
+        read(one, layout.CONSENTS_FILE)[-1]["conditions"] for one in (folder, tmp_path / "second")
+    )
+    assert ours == theirs
+    assert ours[0]["resource_types"] == ["Condition"]
+    assert read(folder, layout.ACCOUNT_FILE)["preferences"]["opt_out"]
     index = await asyncio.to_thread(sdk.export_verification.verify, tmp_path / "partial.zip", ada.genesis)
     lacking = {one.part for one in index.omissions if one.code != layout.ERASED}
     assert set(index.records) == set(expected.records)
-    assert lacking == {"account", "consent", "applications", "local reads", "disclosures"}
+    assert lacking == {"account", "applications", "local reads", "disclosures"}

@@ -19,6 +19,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.staff_names import staff_address_book
 from consilium.contracts.access.disclosures import ConsultAccounting
 from consilium.contracts.registry import operation
+from consilium.formats.national_identifiers import official_number
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.emergencies import RECORDS, employ, until
 from tests.portal.visitor import PASSPHRASE, Visitor
@@ -57,6 +58,15 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     claim = Disclosure("claims", b"claim", consilium_cluster.institution(3).identity, "HPAYMT")
     await log_disclosure(consilium_cluster.session(2), claim, [ada.identity])
 
+    number = official_number("gb-nhs", "943 476 5919")
+    members = await sdk.patients.all_members(ward)
+    sessions = [consilium_cluster.session(index) for index in range(len(members))]
+    deals = [await sdk.patients.deal(one, [member.institution for member in members], 2) for one in sessions]
+    for one in sessions:
+        await sdk.patients.install(one, deals)
+    await sdk.patients.register(ward, ada.identity, number, members)
+    await sdk.patients.find(clinic, number, await sdk.patients.all_members(clinic))
+
     async def told() -> int:
         await visitor.turn_to("wallet")
         await visitor.turn_to("access")
@@ -70,6 +80,8 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     await page.get_by_text(", as node-0 calls them").wait_for()
     await page.get_by_text("Shared with insurers, pharmacies, researchers and others (1)").click()
     await page.get_by_text("node-2 shared data about you with node-3 for bills and insurance.").wait_for()
+    await page.get_by_text("Searches for your national identifier (1)").click()
+    await page.get_by_text("node-1 found you by your national identifier.").wait_for()
     await visitor.look("access")
 
     await visitor.turn_to("sharing")

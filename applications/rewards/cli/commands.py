@@ -40,7 +40,7 @@ from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
 from consilium.client import SECRET_MODE, Committed, Session, free_path, write_new
 from consilium.formats import OfficialNumber
-from consilium.ledger.api import SigningKey
+from consilium.ledger.api import Refused, SigningKey
 
 FOLDER = "rewards"
 SCHEMA_MODULE = "consilium.applications.rewards.database.schema"
@@ -244,6 +244,14 @@ async def admit(
     partial: Annotated[
         bool, option("--partial", "Continue if another clinic does not respond. Its members are not checked.")
     ] = False,
+    patient: Annotated[
+        bytes | None,
+        option(
+            "--patient ID",
+            "With a national identifier: the person's account, whose erasure then destroys the link to it.",
+            parser=identity_id,
+        ),
+    ] = None,
     print_to: Print = None,
 ) -> Answer:
     """Admit a person to a programme so that they can earn rewards.
@@ -251,12 +259,14 @@ async def admit(
     A person who shows a card has created their own code with `join`. Otherwise a code is created here: hand it over
     and keep no copy. No other institution learns the national identifier, and it cannot be admitted twice.
     """
+    if patient is not None and number is None:
+        raise Refused("cli.bad_value", "--patient needs a national identifier")
     found = await parsers.programme(session, programme, of)
     made = None if card is not None else codes.new_member()
     mark = None
     if number is not None:
         async with parsers.institutions(session, cast(Sequence[Node], institution or ())) as members:
-            mark = await client.mark(session, found.id, number, members, partial=partial)
+            mark = await client.mark(session, found.id, number, members, partial=partial, patient=patient)
 
     async def perform(keep: Keep) -> Committed:
         member = card if made is None else made.id

@@ -78,7 +78,12 @@ def number_in(path: Path) -> OfficialNumber:
 
 @asynccontextmanager
 async def tagging(
-    session: Session, number: OfficialNumber | None, nodes: Sequence[Node], *, partial: bool = False
+    session: Session,
+    number: OfficialNumber | None,
+    nodes: Sequence[Node],
+    *,
+    partial: bool = False,
+    patient: bytes | None = None,
 ) -> AsyncIterator[Tagger | None]:
     """Yield a function that obtains a national identifier's tags, or None without an identifier.
 
@@ -90,4 +95,4 @@ async def tagging(
     async with AsyncExitStack() as stack:
         clients = [(await stack.enter_async_context(one.connect()))[0] for one in nodes]
         members = [await patients.member_of(one) for one in clients] or await patients.all_members(session)
-        yield national_identifiers.tagger(session, number, members, partial=partial)
+        yield national_identifiers.tagger(session, number, members, partial=partial, patient=patient)

@@ -155,6 +155,14 @@ async def enrol(
         bool,
         option("--partial", "Continue if another site does not respond. Its participants are not checked."),
     ] = False,
+    patient: Annotated[
+        bytes | None,
+        option(
+            "--patient ID",
+            "With a national identifier: the person's account, whose erasure then destroys the link to it.",
+            parser=identity_id,
+        ),
+    ] = None,
     book_file: BookOption = None,
 ) -> Answer:
     """Enrol a participant who has consented.
@@ -162,11 +170,13 @@ async def enrol(
     The sites are asked for the tag of the national identifier, which detects a duplicate enrolment in this or an
     excluding trial. No match means only *not known to be enrolled*.
     """
+    if patient is not None and number is None:
+        raise Refused("cli.bad_value", "--patient needs a national identifier")
     async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
     async with parsers.tagging(
-        session, number, [find(one) for one in custodian or ()], partial=partial
+        session, number, [find(one) for one in custodian or ()], partial=partial, patient=patient
     ) as tag:
         done = await client.enrol(session, participant, tag)
     value = {"participant": participant.hex(), **committed(done)}

@@ -23,11 +23,17 @@ Tagger = Callable[[bytes], Awaitable[bytes]]
 
 
 def tagger(
-    session: Session, number: OfficialNumber, members: Sequence[Member], *, partial: bool = False
+    session: Session,
+    number: OfficialNumber,
+    members: Sequence[Member],
+    *,
+    partial: bool = False,
+    patient: bytes | None = None,
 ) -> Tagger:
     """Return a function that obtains a person's tags. It raises the errors of `enrolment_tags.obtain`.
 
-    `members` evaluate the OPRF. With `partial`, a site that does not respond is skipped.
+    `members` evaluate the OPRF. With `partial`, a site that does not respond is skipped. `patient` is the
+    person's account, whose erasure then destroys the link.
     """
 
     async def tag(trial: bytes) -> bytes:
@@ -37,7 +43,14 @@ def tagger(
         known = await queries.look(session, trial)
         via = await _enrolling_in(session, known)
         return await enrolment_tags.obtain(
-            session, _scope(known), number, members, via=via, is_enrolled=is_enrolled, partial=partial
+            session,
+            _scope(known),
+            number,
+            members,
+            via=via,
+            is_enrolled=is_enrolled,
+            partial=partial,
+            patient=patient,
         )
 
     return tag

@@ -13,6 +13,7 @@ from consilium.client.operations.identity import enrolment_tags, patients
 from consilium.client.rpc import enrolment_tags as rpc
 from consilium.formats.national_identifiers import official_number
 from consilium.ledger.errors import Refused
+from consilium.node.services.patient_index import directory, tag_table
 from consilium.node.services.patient_index.tag_service import NONCE_KEPT_MS, UNUSED_KEPT_MS
 from consilium.testkit.memory.network import DAY_MS, code_of, later, network
 from tests.unit.node.services.patient_index.founders import founders
@@ -157,6 +158,36 @@ async def test_a_registered_patient_sees_the_lookup_and_their_erasure_destroys_t
     three.desks[NORTH].erase(petra.identity)
     study.forget_nonces()
     assert await study.look_up(SOUTH, trial) is None
+
+
+@pytest.mark.parametrize("is_named", [True, False], ids=["named at enrolment", "registered later"])
+async def test_an_erasure_reaches_a_link_that_the_directory_did_not_know_at_enrolment(study, is_named):
+    three, petra = study.three, study.care.petra
+    trial = await study.trial(NORTH, SOUTH)
+    await study.enrol(NORTH, trial, study.tagger(NORTH, patient=petra.identity if is_named else None))
+    await study.enrol(NORTH, trial, study.tagger(NORTH, BEN))
+    assert await study.look_up(SOUTH, trial) is not None
+    if not is_named:
+        await patients.register(three.sessions[NORTH], petra.identity, ADA, three.members)
+
+    seen = await patients.seen(three.by(petra), three.members[NORTH])
+    assert [one.institution for one in seen.lines] == [study.care.south.identity]
+    with three.desks[NORTH]._database().read() as transaction:
+        ((section, link),) = tag_table.export(transaction, petra.identity)
+        exported = [name for name, _ in directory.export(transaction, petra.identity)]
+    assert (section, link["application"], link["scope"]) == ("enrolment_links", "trials", trial)
+    assert exported == (["lookups"] if is_named else ["identifiers", "lookups"])
+
+    three.desks[NORTH].erase(petra.identity)
+    study.forget_nonces()
+    assert await study.look_up(SOUTH, trial) is None
+    assert await study.look_up(SOUTH, trial, BEN) is not None
+
+
+async def test_a_link_can_name_only_a_patients_account(study):
+    trial = await study.trial(NORTH)
+    tagger = study.tagger(NORTH, patient=study.care.south.identity)
+    assert await code_of(tagger(trial)) == "records.not_a_patient"
 
 
 async def test_only_unused_links_expire(study):

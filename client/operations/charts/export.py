@@ -18,8 +18,8 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.continuations import counterpart
 from consilium.client.crypto.envelope import SignedHeader
-from consilium.client.crypto.obligations import open_conditions
 from consilium.client.crypto.record_streams import Evidence
 from consilium.client.custody import institutions
 from consilium.client.documents import bag, export_format as layout
@@ -37,7 +37,7 @@ from consilium.client.operations.charts import (
 )
 from consilium.client.operations.charts.export_verification import statuses_of
 from consilium.client.operations.network.history import ConsentLine, consents_of, in_parts, records_of
-from consilium.client.operations.records.records import class_map_from
+from consilium.client.operations.records.records import class_map_from, general_compartment
 from consilium.client.rpc.disclosure_log import DataItem, json_value
 from consilium.client.session import Session
 from consilium.client.user_files import private_folder, require_free
@@ -62,31 +62,38 @@ async def create(
     out: Path,
     names: Names = lambda identity: None,
     progress: Callable[[int, int], None] = lambda done, total: None,
+    *,
+    patient: bytes | None = None,
+    only: Sequence[bytes] | None = None,
 ) -> Index:
-    """Write the export of the session's patient to a new folder, which only its owner can open.
+    """Write a patient's export to a new folder, which only its owner can open.
 
     The folder is not encrypted. It appears under its name only when it is finished.
 
     Args:
-        session: The patient's own session.
+        session: The session of the patient or of their guardian.
         out: The folder to create.
         names: Returns the display names for the page.
         progress: Called with the number of fetched records and their total.
+        patient: The patient's id, if a guardian exports. A guardian gets only the general category.
+        only: The ids of the only records to export, with their corrections and proofs.
 
     Returns:
         The table of contents. Check its `omissions` before you treat the export as complete.
 
     Raises:
-        Refused: `cli.unwritable`, `records.unknown_compartment` if the wallet is no patient's, and the errors of the
+        Refused: `cli.unwritable`, `records.unknown_compartment` if the wallet is no patient's,
+            `consent.not_the_patient`, `cli.bad_value` for a record outside the chart, and the errors of the
             session's own node.
     """
     await asyncio.to_thread(require_free, out)
-    class_map = await class_map_from(session, session.wallet)
+    patient = patient or session.identity
+    class_map = await class_map_from(session, session.wallet) if patient == session.identity else None
     try:
         with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.parent) as staging:
             folder = Path(staging) / "export"
             await asyncio.to_thread(private_folder, folder)
-            index = await _Exporter(session, folder, class_map).run(names, progress)
+            index = await _Exporter(session, patient, folder, class_map).run(only, names, progress)
             await asyncio.to_thread(_publish, folder, out)
     except OSError as error:
         raise Refused("cli.unwritable", f"{out}: {error.strerror}") from None
@@ -131,10 +138,12 @@ class _Receipts:
 
 
 class _Exporter:
-    """Collects one export in a staging folder."""
+    """Collects one export in a staging folder. A guardian has no category map."""
 
-    def __init__(self, session: Session, folder: Path, class_map: ClassMap) -> None:
+    def __init__(self, session: Session, patient: bytes, folder: Path, class_map: ClassMap | None) -> None:
         self._session = session
+        self._patient = patient
+        self._is_own = patient == session.identity
         self._folder = folder
         self._files = Folder(folder)
         self._class_map = class_map
@@ -142,29 +151,34 @@ class _Exporter:
         self._headers: dict[bytes, SignedHeader] = {}
         self._evidence: dict[str, Evidence | None] = {}
 
-    async def run(self, names: Names, progress: Callable[[int, int], None]) -> Index:
+    async def run(
+        self, only: Sequence[bytes] | None, names: Names, progress: Callable[[int, int], None]
+    ) -> Index:
         session, receipts = self._session, _Receipts(self._session)
         # Nodes prove only recent heights, so all receipts are fetched before the first record.
         await session.rpc.certified_height()
         proved = await receipts.prove(KEYS.key(session.wallet.signing.public))
-        facts = await self._facts(CertifiedState(receipts))
+        state, patient = CertifiedState(receipts), self._patient
+        is_guardian = partial(
+            layout.is_guardian, who=session.identity, patient=patient, time_ms=proved.time_ms
+        )
+        if not self._is_own and not await state.judge(is_guardian):
+            raise Refused("consent.not_the_patient", "only the patient and a guardian can create an export")
+        account = await state.judge(partial(layout.account_of, patient=patient)) if only is None else None
+        facts = await self._facts(state, only)
         await self._fetch([one for one, known in facts.items() if known.is_readable], progress)
         entries = await asyncio.to_thread(self._entries, facts)
-        # The accounting follows the records, so that it shows this export's own requests.
-        sections = {
-            "Consents": await self._save(layout.CONSENTS_FILE, await self._consents()),
-            "Data in applications": await self._save(layout.APPLICATIONS_FILE, await self._applications()),
-            "Requests for your records": await self._accounting(),
-            "Reads of an institution's own records": await self._save(
-                layout.LOCAL_READS_FILE, await self._local_reads()
-            ),
-            "Disclosures by applications": await self._save(
-                layout.DISCLOSURES_FILE, await self._disclosures()
-            ),
-        }
-        network, patient = session.chain_id.hex(), session.identity.hex()
+        sections = {} if account is None else await self._sections(account)
+        scope: layout.Scope = "selection" if only is not None else "whole" if self._is_own else "general"
         index = Index(
-            layout.FORMAT, network, patient, proved.height, proved.time_ms, entries, self._omissions
+            layout.FORMAT,
+            session.chain_id.hex(),
+            patient.hex(),
+            proved.height,
+            proved.time_ms,
+            entries,
+            self._omissions,
+            scope,
         )
         await self._save(layout.INDEX_FILE, index)
         await self._save(layout.KEYS_FILE, self._evidence)
@@ -172,6 +186,22 @@ class _Exporter:
         await self._write(layout.GENESIS_FILE, genesis_to_json(session.genesis))
         await asyncio.to_thread(self._finish, index, sections, names)
         return index
+
+    async def _sections(self, account: object) -> dict[str, object]:
+        """Save everything but the records. The accounting follows them, so that it shows this export's requests."""
+        sections = {
+            "Preferences and representatives": await self._save(layout.ACCOUNT_FILE, account),
+            "Consents": await self._save(layout.CONSENTS_FILE, await self._consents()),
+            "Requests for your records": await self._accounting(),
+        }
+        if self._is_own:  # Members answer these requests only for the patient.
+            for heading, name, collect in (
+                ("Data in applications", layout.APPLICATIONS_FILE, self._applications),
+                ("Reads of an institution's own records", layout.LOCAL_READS_FILE, self._local_reads),
+                ("Disclosures by applications", layout.DISCLOSURES_FILE, self._disclosures),
+            ):
+                sections[heading] = await self._save(name, await collect())
+        return sections
 
     def _finish(self, index: Index, sections: Mapping[str, object], names: Names) -> None:
         folder, signing = self._folder, self._session.wallet.signing
@@ -200,8 +230,30 @@ class _Exporter:
 
     # --- records ------------------------------------------------------------------------------------------------------
 
-    async def _facts(self, state: CertifiedState) -> dict[bytes, Facts]:
-        listed = [line.record for line in await records_of(self._session.rpc, self._session.identity)]
+    async def _listed(self, only: Sequence[bytes] | None) -> list[bytes]:
+        """Return the records in the export's scope. Each comes with its corrections, which prove its status."""
+        lines = {line.record: line for line in await records_of(self._session.rpc, self._patient)}
+        wanted = set(lines)
+        if not self._is_own:
+            general, *_ = await general_compartment(self._session, self._patient)
+            wanted = {one for one, line in lines.items() if line.compartment == general}
+        if only is not None:
+            if unknown := [one for one in only if one not in wanted]:
+                raise Refused(
+                    "cli.bad_value", f"record {unknown[0].hex()} is not among those that you can export"
+                )
+            wanted = set(only)
+        waiting = list(wanted)
+        while waiting:
+            line = lines[waiting.pop()]
+            following = {line.later, counterpart(line.record)}
+            added = [one for one in following if one is not None and one in lines and one not in wanted]
+            wanted.update(added)
+            waiting += added
+        return [one for one in lines if one in wanted]
+
+    async def _facts(self, state: CertifiedState, only: Sequence[bytes] | None) -> dict[bytes, Facts]:
+        listed = await self._listed(only)
         found = await in_parts(listed, lambda one: state.judge(partial(layout.facts_of, identifier=one)))
         for record, facts in zip(listed, found, strict=True):
             if facts is not None and facts.is_erased:
@@ -223,7 +275,7 @@ class _Exporter:
                 for one in part.opened:
                     await self._write(layout.file_of(one.record, one.header), one.payload)
                     self._headers[one.record], self._evidence[one.record.hex()] = one.header, one.evidence
-                for link in await linking.found(session, part.opened):
+                for link in await linking.found(session, part.opened) if self._is_own else ():
                     if link.stands:
                         self._omit("account", link.other, _LINKED)
                 for record in part.files:
@@ -249,7 +301,8 @@ class _Exporter:
         statuses, entries = statuses_of(facts), []
         for record, known in facts.items():
             if (header := self._headers.get(record)) is not None:
-                codes = map(self._class_map.class_of, (known.record.compartment, *known.record.also))
+                places = (known.record.compartment, *known.record.also)
+                codes = () if self._class_map is None else map(self._class_map.class_of, places)
                 sensitive = {RESTRICTED if code is None else code for code in codes} - {GENERAL}
                 categories = tuple(NAMES[code] for code in sorted(sensitive) or [GENERAL])
                 entries.append(
@@ -261,8 +314,8 @@ class _Exporter:
 
     async def _consents(self) -> list[object]:
         session, time_ms = self._session, await self._session.tip_ms()
-        lines = await consents_of(session.rpc, session.identity)
-        return [await self._consent(one, time_ms) for one in lines if one.patient == session.identity]
+        lines = await consents_of(session.rpc, self._patient)
+        return [await self._consent(one, time_ms) for one in lines if one.patient == self._patient]
 
     async def _consent(self, line: ConsentLine, time_ms: int) -> object:
         session = self._session
@@ -273,21 +326,21 @@ class _Exporter:
                 raise Refused("consent.unknown", "the ledger does not hold its provisions")
             value["provisions"] = held.provisions
             if held.obligations is not None:
-                raw = await session.rpc.get_envelope(held.obligations)
-                ids = [one for one in (line.consent, held.parent) if one is not None]
-                opened = open_conditions(
-                    raw, held.obligations, session.chain_id, ids, session.wallet.encryption
-                )
-                value["conditions"] = opened.conditions
+                value["conditions"] = await self._conditions(line.consent)
         except Refused as refusal:
             self._omit("consent", line.consent, refusal)
         return json_value(value)
 
+    async def _conditions(self, consent: bytes) -> object:
+        if not self._is_own:
+            raise Refused("export.incomplete", "only the patient can decrypt its conditions")
+        return await patient_data.conditions_of(self._session, consent)
+
     async def _accounting(self) -> object:
         try:
-            found = await disclosures.consult(self._session, self._session.identity, None, self._class_map)
+            found = await disclosures.consult(self._session, self._patient, None, self._class_map)
         except Refused as refusal:
-            self._omit("accounting", self._session.identity, refusal)
+            self._omit("accounting", self._patient, refusal)
             return []
         await self._write(layout.ACCOUNTING_PROOF_FILE, found.to_json())
         await self._write(layout.ACCOUNTING_TABLE_FILE, accounting_export.to_csv(found))

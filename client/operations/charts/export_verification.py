@@ -159,7 +159,9 @@ class _Verifier:
                 yield from _fault(
                     _printable(entry.file), self._check_record, entry, facts[identifier], statuses
                 )
-        yield from _missing_records(facts)
+        yield from _missing_corrections(facts)
+        if index.scope == "whole":
+            yield from _missing_records(facts)
         expected = {one.file for one in index.records}
         for name, entries in layout.bundles_of(index.records).items():
             expected.add(name)
@@ -169,7 +171,10 @@ class _Verifier:
                 yield f"{name!r} is not one of this patient's exported records"
             elif not name.startswith(bag.PAYLOAD) and name not in layout.TAG_FILES:
                 yield f"{name!r} is outside the signed payload"
-        if not any(one.part == "accounting" for one in index.omissions):
+        if index.scope != "selection" or layout.ACCOUNT_FILE in self._digests:
+            yield from _fault(layout.ACCOUNT_FILE, self._check_account)
+        is_promised = index.scope != "selection" and all(one.part != "accounting" for one in index.omissions)
+        if is_promised or layout.ACCOUNTING_PROOF_FILE in self._digests:
             yield from _fault("the accounting", self._check_accounting)
         yield from _fault(layout.SIGNATURE_FILE, self._check_signature)
 
@@ -214,6 +219,10 @@ class _Verifier:
         if bag.sha256_of(layout.bundle_pieces(self._files, entries)) != self._digests[name]:
             raise Refused("export.invalid", "it differs from the records")
 
+    def _check_account(self) -> None:
+        if self._json(layout.ACCOUNT_FILE, dict[str, object]) != layout.account_of(self, self._patient):
+            raise Refused("export.invalid", "it differs from the ledger")
+
     def _check_accounting(self) -> None:
         found = disclosures.verify(self._read(layout.ACCOUNTING_PROOF_FILE), self._genesis)
         if found.patient != self._patient:
@@ -229,13 +238,20 @@ class _Verifier:
     def _check_signature(self) -> None:
         signed = self._json(layout.SIGNATURE_FILE, layout.Signature)
         key = KEYS.get(self, signed.key)
-        if key is None or key.identity != self._patient or key.revoked_ms is not None:
+        if key is None or key.revoked_ms is not None or not self._may_sign(key.identity):
             raise Refused("export.invalid", "the key is not the patient's")
         digest = layout.manifest_digest(self._genesis.chain_id, self._digests)
         if not crypto.verify(signed.key, digest, signed.signature):
             raise Refused(
                 "export.invalid", "files were changed, added or removed after the patient signed them"
             )
+
+    def _may_sign(self, who: bytes) -> bool:
+        """Return whether this is the patient, or their guardian if the export does not claim to be whole."""
+        index = self.index
+        return who == self._patient or (
+            index.scope != "whole" and layout.is_guardian(self, who, self._patient, index.as_of_ms)
+        )
 
     def _existing(self, name: str) -> str:
         """Return a name if its file was found in the package, so that no name can lead outside it."""
@@ -270,7 +286,7 @@ def _fault(subject: str, check: Callable[..., None], *arguments: object) -> Iter
 
 
 def _missing_records(facts: dict[bytes, Facts]) -> Iterator[str]:
-    """Yield the gaps that the ledger reveals: it counts each bundle's records, and names each record's correction."""
+    """Yield the gaps that the ledger reveals: it counts each bundle's records."""
     listed = Counter((one.record.author, one.record.bundle) for one in facts.values())
     counts = {
         (one.record.author, one.record.bundle): one.bundle_size for one in facts.values() if one.is_readable
@@ -278,6 +294,9 @@ def _missing_records(facts: dict[bytes, Facts]) -> Iterator[str]:
     for place, count in counts.items():
         if listed[place] != count:
             yield f"records are missing: bundle {place[1].hex()} has {count}, and the export lists {listed[place]}"
+
+
+def _missing_corrections(facts: dict[bytes, Facts]) -> Iterator[str]:
     for record, one in facts.items():
         if one.later is not None and one.later not in facts:
             yield f"record {one.later.hex()} is missing, which corrects record {record.hex()}"

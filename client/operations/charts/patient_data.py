@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar, cast
 
 import msgspec
 
 from consilium.client.crypto import boxes
+from consilium.client.crypto.envelope import envelope_digest
+from consilium.client.crypto.obligations import open_conditions
 from consilium.client.custody import institutions
 from consilium.client.operations.charts.own_records import committed_at
 from consilium.client.operations.network.history import in_parts
@@ -28,6 +30,8 @@ from consilium.client.rpc.disclosure_log import (
     log_request_digest,
 )
 from consilium.client.session import Session
+from consilium.contracts.access.consent import CONSENTS
+from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.people import identity
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.ledger import codec
@@ -168,13 +172,45 @@ async def data_of(session: Session) -> Collected[DataItem]:
     return await _collect(session, "data", DataItem)
 
 
-async def _collect(session: Session, part: Part, kind: type[_T]) -> Collected[_T]:
+async def conditions_of(session: Session, consent: bytes) -> Sequence[Condition]:
+    """Fetch and decrypt the conditions of a consent of the session's patient, through any node.
+
+    Args:
+        consent: The consent's id.
+
+    Returns:
+        The conditions, which are empty if the consent has none.
+
+    Raises:
+        Refused: `consent.unknown`, `vault.unknown` if no member returns them, or `sealing.wrong_key` if they are
+            not encrypted for this wallet.
+    """
+    held = await session.state(CONSENTS, consent)
+    if held is None:
+        raise Refused("consent.unknown", consent.hex())
+    if held.obligations is None:
+        return ()
+    ids = [one for one in (consent, held.parent) if one is not None]
+    try:
+        raw = await session.rpc.get_envelope(held.obligations)
+    except Refused:  # The node is not a custodian, or the caller lacks its token.
+        answers = (await _collect(session, "conditions", bytes, consent)).items.values()
+        matching = [one for items in answers for one in items if envelope_digest(one) == held.obligations]
+        if not matching:
+            raise Refused("vault.unknown", "no member returned the consent's conditions") from None
+        raw = matching[0]
+    return open_conditions(raw, held.obligations, session.chain_id, ids, session.wallet.encryption).conditions
+
+
+async def _collect(
+    session: Session, part: Part, kind: type[_T], consent: bytes | None = None
+) -> Collected[_T]:
     nodes = await institutions.discover(session.rpc)
     collected = Collected[_T]({}, {})
 
     async def ask(institution: bytes) -> list[_T] | Refused:
         try:
-            return await _fetch(session, nodes[institution], institution, part, kind)
+            return await _fetch(session, nodes[institution], institution, part, kind, consent)
         except Refused as refusal:
             return [] if refusal.code == NO_LOG else refusal
 
@@ -187,7 +223,7 @@ async def _collect(session: Session, part: Part, kind: type[_T]) -> Collected[_T
 
 
 async def _fetch(
-    session: Session, node: RpcClient, institution: bytes, part: Part, kind: type[_T]
+    session: Session, node: RpcClient, institution: bytes, part: Part, kind: type[_T], consent: bytes | None
 ) -> list[_T]:
     ephemeral, signing = boxes.new_box_key(), session.wallet.signing
     decode = msgspec.json.decode if part == "data" else msgspec.msgpack.decode
@@ -211,10 +247,12 @@ async def _fetch(
             "ephemeral": ephemeral.public.hex(),
             "signature": signing.sign(digest).hex(),
         }
+        if consent is not None:
+            params["consent"] = consent.hex()
         page = await node.ask("patients.data", params, PageValue)
         try:
             items = msgspec.msgpack.decode(boxes.open_sealed(ephemeral, page.sealed), type=list[bytes])
-            found += [decode(one, type=kind) for one in items]
+            found += cast("list[_T]", items) if kind is bytes else [decode(one, type=kind) for one in items]
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Refused(
                 "codec.malformed", f"the answer of institution {institution.hex()}: {error}"

@@ -68,6 +68,7 @@ async def obtain(
     via: bytes,
     is_enrolled: Callable[[bytes], Awaitable[bool]],
     partial: bool = False,
+    patient: bytes | None = None,
 ) -> bytes:
     """Return the 32-byte tag with which a person is enrolled in a scope, or else a new one.
 
@@ -80,6 +81,8 @@ async def obtain(
         via: The id of the scope in which the caller enrols the person, which entitles it to ask.
         is_enrolled: Returns whether the ledger has an enrolment with a tag.
         partial: Whether to continue if another institution fails. Its enrolments are then not detected.
+        patient: The person's account. Its owner then sees the lookups, and its erasure destroys the link. The caller
+            must run a validator, because a host must not learn the account.
 
     Raises:
         Refused: `patients.tag_not_needed`, `patients.no_tag_store`, the error of an institution that does not
@@ -111,6 +114,10 @@ async def obtain(
         if (store := stores.get(own)) is None:
             raise Refused("patients.no_tag_store", own.hex())
         at = store.institution
+        if patient is not None and at != own:
+            raise Refused(
+                "patients.no_tag_store", "only an institution with a validator can name the account"
+            )
         await rpc.store(
             store.rpc,
             asker,
@@ -120,6 +127,7 @@ async def obtain(
             tag=tag,
             directory_locator=patients.locator(at, output_for(patients.FINDING)) if at == own else None,
             time_ms=session.clock_ms,
+            patient=patient,
         )
     return tag
 

@@ -11,6 +11,7 @@ import msgspec
 
 from consilium.appkit import plugins
 from consilium.client.crypto import boxes
+from consilium.client.crypto.obligations import is_sealed_conditions
 from consilium.client.rpc.disclosure_log import (
     DataItem,
     Disclosure,
@@ -24,6 +25,7 @@ from consilium.client.rpc.disclosure_log import (
     log_request_digest,
 )
 from consilium.contracts.access import readings
+from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
@@ -59,12 +61,14 @@ class PatientDataService:
         *,
         reads: LocalReadService,
         database: LazyDatabase,
+        envelope: Callable[[bytes], bytes | None],
         chain_id: bytes,
         state: Callable[[], StateReader],
         clock: NodeClock,
     ) -> None:
         self._reads = reads
         self._database = database
+        self._envelope = envelope
         self._chain_id = chain_id
         self._state = state
         self._clock = clock
@@ -89,8 +93,18 @@ class PatientDataService:
                 raise Refused("erasure.erased", erased[0].hex())
             return tables.append(transaction, disclosure, patients, self._write_leaves)
 
-    def page(self, patient: bytes, part: Part, after: int, ephemeral: bytes, signed: Signed) -> PageValue:
+    def page(
+        self,
+        patient: bytes,
+        part: Part,
+        after: int,
+        ephemeral: bytes,
+        signed: Signed,
+        consent: bytes | None = None,
+    ) -> PageValue:
         """Return the items that follow the first `after`, for the patient who signed the request.
+
+        `consent` selects the consent for the part `conditions`.
 
         Raises Refused `readings.*`, `identity.*`, `database.*`, `sealing.*`.
         """
@@ -103,8 +117,13 @@ class PatientDataService:
             ephemeral=ephemeral,
         )
         self._reads.require_signed(patient, signed.key, signed.asked_ms, digest, signed.signature)
+        if part == "conditions":
+            items = self._conditions(patient, consent)
+            return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), False)
+        from consilium.node.services.patient_index import directory, tag_table
+
         database = self._database()
-        for schema in plugins.schemas():
+        for schema in (directory.SCHEMA, tag_table.SCHEMA, *plugins.schemas()):
             database.prepare(schema)
         with database.read() as transaction:
             if part == "data":
@@ -114,6 +133,14 @@ class PatientDataService:
                 proved = self._disclosures(transaction, patient, after)
                 items, more = _page_of(map(codec.encode, proved), DISCLOSURES_PER_PAGE_MAX)
         return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), more)
+
+    def _conditions(self, patient: bytes, consent: bytes | None) -> list[bytes]:
+        held = None if consent is None else CONSENTS.get(self._state(), consent)
+        if held is None or held.patient != patient or held.obligations is None:
+            return []
+        # A patient chooses the digest freely, so it may be that of somebody's record.
+        raw = self._envelope(held.obligations)
+        return [raw] if raw is not None and is_sealed_conditions(raw) else []
 
     def _write_leaves(self, entries: Sequence[DisclosureEntry]) -> Sequence[int]:
         committed = readings.log_of(self._state(), self._reads.institution)
@@ -151,6 +178,10 @@ class PatientDataService:
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
+    from consilium.node.services.patient_index import directory, tag_table
+
+    for section, value in (*directory.export(transaction, patient), *tag_table.export(transaction, patient)):
+        yield DataItem("patient_index", section, json_value(value))
     for application, hooks in plugins.privacy_hooks().items():
         for section, value in hooks.export(transaction, patient):
             yield DataItem(application, section, json_value(value))

@@ -47,8 +47,9 @@ class EnrolmentTags(Protocol):
         locator: bytes,
         tag: bytes,
         directory_locator: bytes | None,
+        patient: bytes | None = None,
     ) -> None:
-        """Store a new tag under a locator. A tag that the ledger uses is never replaced."""
+        """Store a new tag under a locator. A tag that the ledger uses is never replaced. `patient` is its account."""
         ...
 
     async def lookups(self, question: SignedLookup, scope: ScopeValue) -> tuple[int, list[LookupLogEntry]]:

@@ -10,6 +10,7 @@ accounting of disclosures (45 CFR 164.528: six years).
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import sqlalchemy as sa
@@ -173,6 +174,15 @@ def find(transaction: DatabaseTransaction, locator: bytes) -> IndexEntry | None:
         ENTRIES.select().where(ENTRIES.c.locator == _key_of(transaction, locator))
     ).first()
     return None if row is None else transaction.unpack(row.entry, IndexEntry)
+
+
+def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
+    """Yield the patient's registrations and the lookups that matched them, for their export."""
+    for row in transaction.rows_of(ENTRIES, patient):
+        entry = transaction.unpack(row.entry, IndexEntry)
+        yield "identifiers", {"agreed": entry.agreed, "since_ms": entry.since_ms}
+    for row in transaction.rows_of(MATCHES, patient):
+        yield "lookups", transaction.unpack(row.match, LookupLogEntry)
 
 
 def _key_of(transaction: DatabaseTransaction, locator: bytes) -> bytes:

@@ -242,6 +242,7 @@ class PatientIndexService:
                 "codec.malformed", f"an encrypted patient id must have {SEALED_PATIENT_BYTES} bytes"
             )
         self._use(lambda index: index.register(patient, locator, sealed, agreed, self._clock()))
+        self.tags.assign(locator, patient)
 
     def _seen(self, patient: bytes) -> tuple[int, list[LookupLogEntry]]:
         return self._use(lambda index: (index.numbers(patient), index.lines(patient)))

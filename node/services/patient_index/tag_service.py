@@ -13,6 +13,8 @@ from consilium.appkit import plugins
 from consilium.appkit.tag_policy import TagPolicy
 from consilium.client.rpc.enrolment_tags import FIND, LOOKUPS, STORE, UNLINK, ScopeValue
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.people.representation import require_patient
+from consilium.contracts.records.tombstones import patient_erased
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index.api import LookupLogEntry, SignedLookup
 from consilium.node.services.patient_index.requests import Requests
@@ -53,9 +55,10 @@ class EnrolmentTagService:
         locator: bytes,
         tag: bytes,
         directory_locator: bytes | None,
+        patient: bytes | None = None,
     ) -> None:
         """See `EnrolmentTags`."""
-        await asyncio.to_thread(self._store, question, scope, locator, tag, directory_locator)
+        await asyncio.to_thread(self._store, question, scope, locator, tag, directory_locator, patient)
 
     async def lookups(self, question: SignedLookup, scope: ScopeValue) -> tuple[int, list[LookupLogEntry]]:
         """See `EnrolmentTags`."""
@@ -65,6 +68,10 @@ class EnrolmentTagService:
     async def unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
         """See `EnrolmentTags`."""
         return await asyncio.to_thread(self._unlink, question, scope)
+
+    def assign(self, directory_locator: bytes, patient: bytes) -> None:
+        """Attach the links of a newly registered identifier to its account. This blocks."""
+        self._use(lambda table: table.assign(directory_locator, patient))
 
     def erase(self, patient: bytes) -> None:
         """Delete an erased patient's links. This blocks."""
@@ -110,16 +117,25 @@ class EnrolmentTagService:
         locator: bytes,
         tag: bytes,
         directory_locator: bytes | None,
+        patient: bytes | None,
     ) -> None:
         from consilium.node.services.patient_index.tag_table import Link
 
         requests, scope_id = self._requests, bytes(scope.id)
-        _, institution = requests.from_member(question, STORE, scope.payload(locator, tag, directory_locator))
+        payload = scope.payload(locator, tag, directory_locator, patient)
+        _, institution = requests.from_member(question, STORE, payload)
         self._require_need(scope, scope_id, institution)
         own = requests.own().identity
         if institution != own and own not in _policy(scope.application).hosts(requests.state(), scope_id):
             raise Refused("patients.no_tag_store", f"{own.hex()} does not store tags for {institution.hex()}")
-        key, link = self._key(scope, locator), Link(scope.application, scope_id, tag, None, requests.clock())
+        if patient is not None:
+            if patient_erased(requests.state(), patient):
+                raise Refused("erasure.erased", patient.hex())
+            require_patient(requests.state(), patient)
+        key, link = (
+            self._key(scope, locator),
+            Link(scope.application, scope_id, tag, patient, requests.clock()),
+        )
         patient_at = directory_locator if institution == own else None
         self._use(
             lambda table: table.store(key, link, patient_at, lambda old: self._person_of(old) is not None)

@@ -1,13 +1,13 @@
 """The links from national identifiers to enrolment tags, and the log of their lookups.
 
 A link is the only connection between an identifier and the random tag on the ledger, so deleting it makes the tag
-anonymous. If the person is in this institution's patient directory, the rows carry their patient column, and their
-erasure deletes them.
+anonymous. If the enrolling institution names the person's account, or its patient directory has their identifier now
+or later, the rows carry their patient column, and their erasure deletes them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 import sqlalchemy as sa
@@ -21,6 +21,8 @@ LINKS: Final = SCHEMA.table(
     "links",
     sa.Column("locator", sa.LargeBinary, primary_key=True),
     sa.Column("scope", sa.LargeBinary, nullable=False, index=True),
+    # This value finds the link if its identifier is registered later. It is a keyed hash of the directory's locator.
+    sa.Column("identifier", sa.LargeBinary, nullable=True, index=True),
     patient_column(nullable=True),
     sa.Column("link", sa.LargeBinary, nullable=False),
     journaled=True,  # A restore must neither lose a link nor bring back a destroyed one.
@@ -36,7 +38,7 @@ LOOKUPS: Final = SCHEMA.table(
 
 
 class Link(NamedTuple):
-    """A stored tag. `patient` is the person's account here, if the patient directory has their identifier."""
+    """A stored tag. `patient` is the person's account, if this institution knows it."""
 
     application: str
     scope: bytes
@@ -59,15 +61,31 @@ class TagTable:
     def store(
         self, key: bytes, link: Link, directory_locator: bytes | None, is_used: Callable[[Link], bool]
     ) -> None:
-        """Store a link, unless the key already has one whose tag is in use."""
+        """Store a link. A link whose tag is in use is never replaced."""
         with self._database.write() as transaction:
+            entry = None if directory_locator is None else directory.find(transaction, directory_locator)
+            if link.patient is None and entry is not None:
+                link = link._replace(patient=entry.patient)
             if (known := _get(transaction, key)) is not None and is_used(known):
                 return
-            entry = None if directory_locator is None else directory.find(transaction, directory_locator)
-            ref = None if entry is None else self._database.patient_ref(entry.patient)
-            value = transaction.pack(ref, link._replace(patient=None if entry is None else entry.patient))
-            scope = self._scope_key(link.application, link.scope)
-            transaction.upsert(LINKS, {"locator": key, "scope": scope, "patient": ref, "link": value})
+            if link.patient is None and known is not None:
+                link = link._replace(patient=known.patient)
+            ref = None if link.patient is None else self._database.patient_ref(link.patient)
+            row = {
+                "locator": key,
+                "scope": self._scope_key(link.application, link.scope),
+                "identifier": None if directory_locator is None else self._identifier_key(directory_locator),
+            }
+            transaction.upsert(LINKS, {**row, "patient": ref, "link": transaction.pack(ref, link)})
+
+    def assign(self, directory_locator: bytes, patient: bytes) -> None:
+        """Attach the links of a newly registered identifier to its account."""
+        unassigned = (LINKS.c.identifier == self._identifier_key(directory_locator)) & LINKS.c.patient.is_(
+            None
+        )
+        with self._database.write() as transaction:
+            for row in transaction.execute(LINKS.select().where(unassigned)).all():
+                _assign(transaction, row.locator, transaction.unpack(row.link, Link), patient)
 
     def find(self, key: bytes, request: bytes, lookup: LookupLogEntry) -> bytes | None:
         """Return the tag under a key, after durably logging the lookup for the person."""
@@ -109,6 +127,32 @@ class TagTable:
 
     def _scope_key(self, application: str, scope: bytes) -> bytes:
         return self._database.lookup("enrolment_tags.scope", application, scope)
+
+    def _identifier_key(self, directory_locator: bytes) -> bytes:
+        return self._database.lookup("enrolment_tags.identifier", directory_locator)
+
+
+def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
+    """Yield the trials and programmes that the patient's identifier is linked to, for their export."""
+    for row in transaction.rows_of(LINKS, patient):
+        link = transaction.unpack(row.link, Link)
+        yield (
+            "enrolment_links",
+            {"application": link.application, "scope": link.scope, "since_ms": link.since_ms},
+        )
+
+
+def _assign(transaction: DatabaseTransaction, key: bytes, link: Link, patient: bytes) -> None:
+    """Move a link and its lookups under a patient's key, and show those lookups to the patient."""
+    ref = transaction.database.patient_ref(patient)
+    value = transaction.pack(ref, link._replace(patient=patient))
+    transaction.execute(LINKS.update().where(LINKS.c.locator == key).values(patient=ref, link=value))
+    for row in transaction.execute(LOOKUPS.select().where(LOOKUPS.c.locator == key)).all():
+        lookup = transaction.unpack(row.lookup, LookupLogEntry)
+        transaction.upsert(
+            LOOKUPS, {**row._asdict(), "patient": ref, "lookup": transaction.pack(ref, lookup)}
+        )
+        directory.add_match(transaction, patient, row.request, lookup)
 
 
 def _get(transaction: DatabaseTransaction, key: bytes) -> Link | None:

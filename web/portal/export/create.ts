@@ -12,7 +12,8 @@ import { fromHex, toHex } from "../../msgpack.js";
 import { readGenesis } from "../../receipt.js";
 import { genesisText } from "../parts/node.js";
 import type { ChartSource } from "../records/source.ts";
-import { Draft, INCOMPLETE, type Omission } from "./draft.ts";
+import { conditionsOf } from "./conditions.ts";
+import { Draft, type Omission } from "./draft.ts";
 import { Receipts } from "./facts.ts";
 import { NO_LOG, applicationData, disclosures } from "./members.ts";
 import { indexPage } from "./page.ts";
@@ -32,9 +33,12 @@ export async function createExport(source: ChartSource, folder: string, progress
   const { height, timeMs } = await session.stateAt("key", wallet.signingKey);
   const receipts = new Receipts(session, genesis, height);
   await receipts.state("key", wallet.signingKey);
+  const account = await accountOf(receipts, session.identity);
+  await draft.addJson("data/account.json", account);
   const records = await addRecords(draft, receipts, progress);
   // The accounting follows the records, so that it shows this export's own requests.
   const sections = {
+    account: [account],
     consents: await addConsents(draft),
     applications: await addApplications(draft),
     accounting: await addAccounting(draft, genesis),
@@ -51,15 +55,33 @@ export async function createExport(source: ChartSource, folder: string, progress
   return { archive: await bag.finish(folder), omissions };
 }
 
+interface Account {
+  manager: string | null;
+  representatives: { identity: string; capacity: string; not_after: number }[];
+}
+
+/** Returns the same value as `account_of` in client/documents/export_format.py, and keeps its receipts. */
+async function accountOf(receipts: Receipts, patient: string): Promise<object> {
+  const preferences = await receipts.state<object>("preferences", patient);
+  const { manager, representatives } = (await receipts.state<Account>("account", patient))
+    ?? { manager: (await receipts.state<{ sponsor: string | null }>("identity", patient))?.sponsor ?? null, representatives: [] };
+  return {
+    preferences: { emergency_deny: false, opt_out: false, summary_opt_out: false, ...preferences },
+    manager,
+    representatives: representatives.map(({ identity, capacity, not_after }) => ({ identity, capacity, not_after_ms: Number(not_after) })),
+  };
+}
+
 async function addConsents(draft: Draft): Promise<object[]> {
   const { session } = draft;
   const found = [];
   for (const one of await consents(session)) {
     const { consent, grantee, purposes, effect, compartments, parent, provisions } = one!;
-    const isConditional = (await session.state("consent", consent)).obligations !== null;
-    if (isConditional) draft.omit("consent", consent, new Refused(INCOMPLETE, "the portal cannot fetch its encrypted conditions"));
+    const { obligations } = await session.state("consent", consent);
+    const isConditional = obligations !== null;
+    const conditions = isConditional ? await conditionsOf(session, consent, obligations, parent).catch((error) => draft.omit("consent", consent, error)) : undefined;
     found.push({ status: one!.standing, consent, patient: session.identity, grantee, purposes, effect, compartments, not_before_ms: one!.from,
-      not_after_ms: one!.until, granted_ms: one!.grantedMs, revoked_ms: one!.revokedMs, provisions, is_conditional: isConditional, parent });
+      not_after_ms: one!.until, granted_ms: one!.grantedMs, revoked_ms: one!.revokedMs, provisions, is_conditional: isConditional, parent, conditions });
   }
   // JSON.stringify cannot write a BigInt as a number.
   const text = JSON.stringify(found, (_, value) => (typeof value === "bigint" ? String(value) : value), 2);

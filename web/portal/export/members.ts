@@ -11,10 +11,11 @@ import { Refused } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
 import { sodium } from "../../client/sodium.js";
 import { Malformed, type Reader, fromHex, packed, toHex, whole } from "../../msgpack.js";
-import type { Draft } from "./draft.ts";
+import type { Draft, Part } from "./draft.ts";
 
 /** The error of a node that has no institution's wallet, and therefore no log and no database. */
 export const NO_LOG = "readings.not_yours";
+const NO_DIRECTORY = "patients.disabled";
 const PAGES_MAX = 256;
 const PAGE_BYTES_MAX = 16 * 1024 * 1024;
 const PAGE_ITEMS_MAX = 65_535;
@@ -31,9 +32,15 @@ export interface Disclosed {
   proof: string;
 }
 
+/** A search by national identifier. `institution` is the one that searched. */
+export interface Lookup {
+  time_ms: number;
+  institution: string;
+}
+
 interface Member {
   institution: string;
-  node: { call(method: string, params: object): Promise<{ sealed: string; more: boolean }> };
+  node: { call<T = { sealed: string; more: boolean }>(method: string, params: object): Promise<T> };
   /** The difference between the network's clock and this device's. */
   aheadMs: number;
 }
@@ -46,18 +53,41 @@ export const applicationData = (draft: Draft): Promise<string[]> =>
 export const disclosures = (draft: Asker): Promise<Disclosed[]> =>
   collect(draft, "disclosures", async (member) => verifyLog(draft.session, member.institution, await fetchItems(draft.session, member, "disclosures")));
 
-async function collect<T>(draft: Asker, part: "applications" | "disclosures", ask: (member: Member) => Promise<T[]>): Promise<T[]> {
+/** Returns every member's copy of a consent's encrypted conditions. The caller must check their digest. */
+export const sealedConditions = (session: Session, consent: string): Promise<Uint8Array[]> =>
+  collect({ session, omit: ignoreRefusal }, "consent", (member) => fetchItems(session, member, "conditions", { consent }));
+
+function ignoreRefusal(_part: Part, _subject: string, error: unknown): void {
+  if (!(error instanceof Refused)) throw error;
+}
+
+/** Returns the searches by national identifier that found the patient, according to each member. */
+export const lookups = (asker: Asker): Promise<Lookup[]> =>
+  collect(asker, "applications", async ({ institution, node, aheadMs }) => {
+    const { chainId, identity, wallet } = asker.session;
+    const timeMs = Date.now() + aheadMs;
+    const signed = [fromHex(chainId), fromHex(institution), "patients.seen", fromHex(identity), fromHex(wallet.signingKey), BigInt(timeMs), new Uint8Array()];
+    const signature = toHex(wallet.sign(tagged("consilium/patient-question/1", packed(signed))));
+    const { lines } = await node.call<{ lines: Lookup[] }>("patients.seen", { question: { asker: identity, key: wallet.signingKey, time_ms: timeMs, signature } });
+    if (!Array.isArray(lines) || !lines.every(isLookup)) throw new Refused("codec.malformed", "the list of lookups is malformed");
+    return lines;
+  });
+
+const isLookup = (one: Partial<Lookup> | null): boolean =>
+  /^[0-9a-f]{32}$/.test(String(one?.institution)) && typeof one?.time_ms === "number" && !Number.isNaN(new Date(one.time_ms).getTime());
+
+async function collect<T>(draft: Asker, part: Part, ask: (member: Member) => Promise<T[]>): Promise<T[]> {
   const { clock, validators } = await draft.session.rpc.call("node.status");
   const aheadMs = (clock?.time_ms ?? Date.now()) - Date.now();
   const nodes = await nodesOf(draft.session, new Set<string>(validators.map((one: { institution: string }) => one.institution)));
   const answers = await Promise.all([...nodes].map(([institution, node]) => ask({ institution, node, aheadMs }).catch((error): T[] => {
-    if (error.code !== NO_LOG) draft.omit(part, institution, error instanceof Malformed ? new Refused("codec.malformed", error.message) : error);
+    if (error.code !== NO_LOG && error.code !== NO_DIRECTORY) draft.omit(part, institution, error instanceof Malformed ? new Refused("codec.malformed", error.message) : error);
     return [];
   })));
   return answers.flat() as T[];
 }
 
-async function fetchItems({ chainId, identity, wallet }: Session, { institution, node, aheadMs }: Member, part: string): Promise<Uint8Array[]> {
+async function fetchItems({ chainId, identity, wallet }: Session, { institution, node, aheadMs }: Member, part: string, more = {}): Promise<Uint8Array[]> {
   const pair = sodium.crypto_box_keypair();
   const items: Uint8Array[] = [];
   for (let pages = 0; pages < PAGES_MAX; pages++) {
@@ -65,7 +95,7 @@ async function fetchItems({ chainId, identity, wallet }: Session, { institution,
     const request = packed([...[chainId, institution, identity].map(fromHex), part, BigInt(askedMs), pair.publicKey]);
     const signature = toHex(wallet.sign(tagged("consilium/patient-data-request/1", request)));
     const page = await node.call("patients.data",
-      { patient: identity, part, after: items.length, key: wallet.signingKey, asked_ms: askedMs, ephemeral: toHex(pair.publicKey), signature });
+      { patient: identity, part, after: items.length, key: wallet.signingKey, asked_ms: askedMs, ephemeral: toHex(pair.publicKey), signature, ...more });
     const readPage = (reader: Reader) => reader.array(() => items.push(reader.bin(PAGE_BYTES_MAX)), PAGE_ITEMS_MAX);
     whole(openSealed(pair, fromBase64(page.sealed)), PAGE_BYTES_MAX, readPage);
     if (!page.more) return items;

@@ -11,7 +11,7 @@ import type { Entry } from "./records.ts";
 
 const DEPTH_MAX = 20;
 const HIDDEN_FIELDS = new Set(["proof", "digest"]);
-const PERSON_FIELDS = new Set(["actors", "author", "grantee", "institution", "opener", "payer", "reader", "recipient"]);
+const PERSON_FIELDS = new Set(["actors", "author", "grantee", "identity", "institution", "manager", "opener", "payer", "reader", "recipient"]);
 const TIME_FIELD = /(_ms|Ms)$/;
 /** A smaller number of milliseconds is a duration, and a larger one is not a valid date. */
 const [TIME_MS_MIN, TIME_MS_MAX] = [1e12, 8.64e15];

@@ -71,7 +71,7 @@ def test_one_key_commitment_for_all_custodians(sealed: tuple[bytes, bytes]) -> N
     """A patient who gives two custodians two keys is found out by the one whose key is not committed to."""
     other, _ = seal_conditions(CHAIN, CONSENT, CONDITIONS[:1], [TWO.public])
     first = obligations.parse_sealed(sealed[0])
-    mixed = obligations._Sealed(
+    mixed = obligations.SealedConditions(
         (first.slots[0], obligations.parse_sealed(other).slots[0]), first.key_commitment, first.body
     )
     raw = obligations.MAGIC + codec.encode(mixed)

@@ -1,10 +1,12 @@
 """An export verifies offline, and every change is reported, even if its forger repairs the manifests."""
 
+import base64
 import json
 import shutil
 import tracemalloc
 import zipfile
 from dataclasses import dataclass
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -17,15 +19,19 @@ from consilium.client.documents import bag, export_format as layout
 from consilium.client.documents.package_files import ANY_RATIO_BYTES_MAX, Folder
 from consilium.client.operations.charts import export
 from consilium.client.operations.charts.export_verification import is_export, verify
+from consilium.client.operations.consent import consent, preferences, representation
 from consilium.client.operations.records import corrections, erasure, records, writing
 from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
+from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.writing.corrections import VERSIONS_MAX
+from consilium.ingest.readers.patient_export import not_imported
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.testkit.memory import rpc
 from consilium.testkit.memory.chain import ChainHarness
-from consilium.testkit.memory.network import network
+from consilium.testkit.memory.network import code_of, network, staff
 
 HEADER = HeaderFields("Observation", "", "application/fhir+json", "urn:uuid:1")
 
@@ -340,3 +346,83 @@ def test_a_large_record_is_checked_in_bounded_memory(package, chart):
         assert tracemalloc.get_traced_memory()[1] < size // 8
     finally:
         tracemalloc.stop()
+
+
+async def appointed(care, capacity):
+    """Return the session of a new representative of Petra."""
+    wallet = await staff(care.north, "paul", "patient")
+    now_ms = await care.patient.tip_ms()
+    end_ms = next(one for one in count(now_ms - now_ms % DAY_MS + 2 * DAY_MS, DAY_MS) if is_quarter_day(one))
+    body = await representation.appointment(care.patient, wallet.identity, capacity, end_ms)
+    await representation.appoint(care.patient, body)
+    return care.session(wallet)
+
+
+async def test_preferences_and_representatives_are_exported_proved_and_reported_by_an_import(care, tmp_path):
+    delegate = await appointed(care, "delegate")
+    await preferences.set_preferences(care.patient, emergency_deny=True)
+    await consent.grant(
+        care.patient, care.south.identity, ["TREAT"], not_after_ms=consent.FOREVER, effect="deny"
+    )
+    package = await exported(care, tmp_path / "petra")
+    account = package.load(layout.ACCOUNT_FILE)
+    assert account["preferences"] == {"emergency_deny": True, "opt_out": False, "summary_opt_out": False}
+    assert [one["identity"] for one in account["representatives"]] == [delegate.identity.hex()]
+
+    index = verify(package.folder, package.genesis)
+    assert [
+        one.reason.removeprefix("not imported: ") for one in not_imported(Folder(package.folder), index)
+    ] == [
+        "consents and denials, which have no effect on this network (1)",
+        "the preference emergency_deny",
+        "representatives (1)",
+        "the accounting of requests",
+    ]
+    package.edit(layout.ACCOUNT_FILE, lambda value: value.update(representatives=[]))
+    package.repair(care.petra)
+    assert package.faults() == "data/account.json: it differs from the ledger"
+
+    refused = export.create(delegate, tmp_path / "delegate", patient=care.petra.identity)
+    assert await code_of(refused) == "consent.not_the_patient"
+
+
+async def test_a_guardian_exports_the_general_category_and_names_no_sensitive_record(care, tmp_path):
+    guardian, petra = await appointed(care, "guardian"), care.petra.identity
+    payloads = [Payload(observation(b"1"), HEADER), Payload(observation(b"2"), HEADER, (HIV,))]
+    class_map = await records.class_map_from(care.patient, care.petra)
+    general, sensitive = (
+        await records.import_records(care.north, petra, payloads, class_map=class_map)
+    ).records
+    await care.tick()
+    await export.create(guardian, tmp_path / "petra", patient=petra)
+    package = Package(tmp_path / "petra", care.harness.genesis, guardian.wallet)
+
+    index = verify(package.folder, package.genesis)
+    assert (index.scope, index.is_complete, index.omissions) == ("general", False, [])
+    assert [one.record for one in index.records] == [general.hex()]
+    assert not any(sensitive in base64.b64decode(one) for one in package.load(layout.RECEIPTS_FILE))
+    refused = export.create(guardian, tmp_path / "other", patient=petra, only=[sensitive])
+    assert await code_of(refused) == "cli.bad_value"
+
+    package.edit(layout.INDEX_FILE, lambda value: value.update(scope="whole"))
+    package.repair(guardian.wallet)
+    assert "the key is not the patient's" in package.faults()
+
+
+async def test_a_selection_has_only_its_records_and_their_corrections(care, chart, tmp_path):
+    (corrected,) = await write(care, care.petra.identity, observation(b"1.55"))
+    await corrections.correct(care.north, {corrected: chart[0]})
+    await care.tick()
+    await export.create(care.patient, tmp_path / "some", only=[chart[0]])
+    package = Package(tmp_path / "some", care.harness.genesis, care.petra)
+
+    index = verify(package.folder, package.genesis)
+    statuses = {one.record: one.status for one in index.records}
+    assert (index.scope, statuses) == (
+        "selection",
+        {chart[0].hex(): "superseded", corrected.hex(): "current"},
+    )
+    assert not any((package.folder / one).exists() for one in (layout.ACCOUNT_FILE, layout.CONSENTS_FILE))
+    package.drop(corrected)
+    package.repair(care.petra)
+    assert "is missing, which corrects" in package.faults()

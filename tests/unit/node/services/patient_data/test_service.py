@@ -11,6 +11,7 @@ from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.trials.database.tables import LogTables
 from consilium.applications.trials.database.values import Asked
 from consilium.client.crypto import boxes
+from consilium.client.crypto.obligations import MAGIC
 from consilium.client.rpc.disclosure_log import (
     DataItem,
     Disclosure,
@@ -18,6 +19,8 @@ from consilium.client.rpc.disclosure_log import (
     data_request_digest,
     log_request_digest,
 )
+from consilium.contracts.access.consent import CONSENTS, Consent, Provision
+from consilium.ledger.codec import encode
 from consilium.ledger.errors import Refused
 from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.services.patient_data import service
@@ -35,7 +38,7 @@ def sale(number):
 
 class Node(Hospital):
     def __init__(self, database):
-        self.database = database
+        self.database, self.vault = database, {}
         super().__init__(with_rules(ContractHarness().populate()))
         for schema in plugins.schemas():
             database.prepare(schema)
@@ -50,7 +53,9 @@ class Node(Hospital):
         shared = {"chain_id": CHAIN, "state": lambda: self.world.state, "clock": clock}
         wallet = SimpleNamespace(identity=SOUTH.id, signing=SOUTH.key)
         reads = LocalReadService(log=self.log, wallet=wallet, vault=None, **shared)
-        self.service = PatientDataService(reads=reads, database=lambda: self.database, **shared)
+        self.service = PatientDataService(
+            reads=reads, database=lambda: self.database, envelope=self.vault.get, **shared
+        )
 
     def disclose(self, disclosure, patients, signer=SOUTH):
         signature = signer.key.sign(log_request_digest(CHAIN, disclosure, patients, self.clock_ms))
@@ -129,3 +134,28 @@ def test_the_hooks_report_only_the_patients_data_and_no_code(node, monkeypatch):
         NORTH.id,
         None,
     )
+
+
+def test_a_patient_gets_only_the_encrypted_conditions_of_their_own_consent(node):
+    consent_id, digest = bytes(16), bytes(32)
+    rule = Provision(0, "deny", None, None, None, 0, 1, True)
+    held = Consent(PETRA.id, [rule], digest, None, False, PETRA.id, 0, None, 0, None)
+    node.service._state = lambda: {CONSENTS.key(consent_id): encode(held)}
+
+    def fetched(patient):
+        key = boxes.new_box_key()
+        named = {
+            "patient": patient.id,
+            "part": "conditions",
+            "asked_ms": node.clock_ms,
+            "ephemeral": key.public,
+        }
+        signature = patient.key.sign(data_request_digest(chain_id=CHAIN, institution=SOUTH.id, **named))
+        signed = Signed(patient.key.public, node.clock_ms, signature)
+        page = node.service.page(patient.id, "conditions", 0, key.public, signed, consent_id)
+        return msgspec.msgpack.decode(boxes.open_sealed(key, page.sealed))
+
+    node.vault[digest] = MAGIC + b"conditions"
+    assert (fetched(PETRA), fetched(PAUL)) == ([node.vault[digest]], [])
+    node.vault[digest] = b"the envelope of a record"
+    assert fetched(PETRA) == []
