@@ -28,6 +28,11 @@ NO_PROGRAMME: Final = Refusal(
     "The institution has no programme with this name.",
     "List its programmes with `consilium accounts balance`, or create one with `consilium accounts start`.",
 )
+NO_STOCK: Final = Refusal(
+    "accounts.no_stock",
+    "The institution's stock lacks vouchers of the right value, currency or lifetime for this exchange.",
+    "Add some with `consilium accounts stock`. The old voucher is unchanged.",
+)
 SEVERAL_CURRENCIES: Final = Refusal(
     "accounts.several_currencies",
     "The currency is ambiguous: the institution has accounts in several matching currencies.",
@@ -35,4 +40,4 @@ SEVERAL_CURRENCIES: Final = Refusal(
     "If two issuers use the same code, add `--issuer NAME`.",
 )
 
-REFUSALS: Final = declared(BAD_CODE, INCOMPLETE, NO_MONEY, NO_PROGRAMME, SEVERAL_CURRENCIES)
+REFUSALS: Final = declared(BAD_CODE, INCOMPLETE, NO_MONEY, NO_PROGRAMME, NO_STOCK, SEVERAL_CURRENCIES)

@@ -12,7 +12,7 @@ APPLICATION = Application(
     stores=(
         Store(
             "accounts",
-            "Pending payments and the notes that say what each payment was for.",
+            "Pending payments, the notes that say what each was for, and the stock of vouchers for exchanges.",
             schema="database.schema",
             personal=False,
         ),

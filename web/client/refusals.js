@@ -27,6 +27,7 @@ export default {
   "accounts.no_account": ["Only member institutions and programmes that have not ended can receive money.", "Choose one of these. To pay an individual, issue a voucher with `consilium accounts give`."],
   "accounts.no_money": ["The institution has no account in this currency.", "The first payment opens an account. Ask the issuer or another holder to run `consilium accounts transfer`."],
   "accounts.no_programme": ["The institution has no programme with this name.", "List its programmes with `consilium accounts balance`, or create one with `consilium accounts start`."],
+  "accounts.no_stock": ["The institution's stock lacks vouchers of the right value, currency or lifetime for this exchange.", "Add some with `consilium accounts stock`. The old voucher is unchanged."],
   "accounts.not_a_place": ["The programme that issued this voucher does not allow it to be redeemed at this institution.", "Present it at an institution that `consilium accounts show` lists."],
   "accounts.not_enough": ["The account has insufficient funds.", "Pay no more than the balance that the message shows, or add funds first."],
   "accounts.not_pledged": ["There is no active pledge to you for this subject.", "List your pledges with `consilium accounts holds`."],

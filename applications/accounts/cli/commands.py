@@ -52,7 +52,10 @@ from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import money
 from consilium.ledger.api import UINT_MAX, Refused
 
-MODULES: Final = {"holds": ("show", "pledge", "collect", "waive", "bind", "grant")}
+MODULES: Final = {
+    "holds": ("show", "pledge", "collect", "waive", "bind", "grant"),
+    "exchange": ("stock", "exchange"),
+}
 """The commands that other modules define, by module name."""
 
 app = lazy_group("consilium.applications.accounts.cli", MODULES)

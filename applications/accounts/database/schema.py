@@ -1,4 +1,4 @@
-"""The tables of an institution's pending payments and of its notes. The institution's key encrypts both."""
+"""The tables of an institution's pending payments, notes and stock of vouchers. The institution's key encrypts them."""
 
 from __future__ import annotations
 
@@ -15,4 +15,14 @@ NOTES: Final = SCHEMA.table(
     "notes",
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the payment's transaction id
     sa.Column("note", sa.LargeBinary, nullable=False),
+)
+STOCK: Final = SCHEMA.table(
+    "stock",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the voucher's secret
+    sa.Column(
+        "exchange", sa.LargeBinary, nullable=True, index=True
+    ),  # a keyed hash of the hold that it replaces
+    sa.Column("until_ms", sa.BigInteger, nullable=False),
+    sa.Column("item", sa.LargeBinary, nullable=False),
+    journaled=True,  # A restore must not hand out a voucher twice.
 )

@@ -34,7 +34,8 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     said = []
     async with LocalCluster(4, tmp_path / "town") as cluster:
         desk = Desk(cluster, tmp_path)
-        for line in (*commands("Walkthrough"), *commands("Pledges"), *commands("Programmes")):
+        headings = ("Walkthrough", "Pledges", "Programmes", "Exchanging a voucher")
+        for line in (one for heading in headings for one in commands(heading)):
             program, *typed = shlex.split(line)
             assert program == "consilium"
             yes = [] if "--yes" in typed or not {"--to", "--at"} & {*typed} else ["--yes"]
@@ -51,5 +52,7 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     assert told["transfer"]["amount"] == "500.00"
     assert (told["show"]["amount"], told["show"]["waits"][0]["amount"]) == ("15.00", "25.00")
     assert len(told["bind"]["places"]) == 2
+    assert [one["amount"] for one in told["exchange"]["vouchers"]] == ["5.00", "5.00"]
+    assert told["exchange"]["remainder"]["amount"] == "2.00"
     story = shown.file.getvalue()  # type: ignore[attr-defined]
     assert (story.count("No."), story.count("redeems it")) == (2, 1)

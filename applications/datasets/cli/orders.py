@@ -207,7 +207,7 @@ async def earn(
     value = {"order": order.hex(), "own": own, "each": each, "vouchers": len(done.vouchers)}
     told = f"; {len(done.vouchers)} vouchers of {each} are in {vouchers}" if done.vouchers else ""
     if done.vouchers and not set(pooled_with or ()) - {order}:
-        told += ". Tell the patients that a voucher reveals this order and its disease wherever it is spent"
+        told += ". Each reveals this order and its disease, unless you replace it with `consilium accounts exchange`"
     return Answer(value, f"{own} for this institution{told}")
 
 
