@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -22,6 +24,7 @@ from consilium.contracts.registry import operation
 from consilium.formats.national_identifiers import official_number
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.emergencies import RECORDS, employ, until
+from tests.portal.test_records import saved
 from tests.portal.visitor import PASSPHRASE, Visitor
 
 LINES = 250
@@ -206,6 +209,15 @@ async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: V
     await page.get_by_role("heading", name="Records", exact=True).wait_for()
     await visitor.loaded()
     assert await page.locator("cs-entry").count() == 1
+    await visitor.turn_to("download")
+    archive = Path(await saved(visitor, "Save the export"))
+    index = await asyncio.to_thread(sdk.export_verification.verify, archive, child.genesis)
+    assert (index.patient, index.scope, len(index.records), index.omissions) == (
+        child.identity.hex(),
+        "general",
+        2,
+        [],
+    )
     await visitor.turn_to("erase")
     await page.get_by_role("button", name="Erase everything …").click()
     await dialog.get_by_text("the records of: Ada").wait_for()

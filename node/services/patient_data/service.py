@@ -138,7 +138,7 @@ class PatientDataService:
         held = None if consent is None else CONSENTS.get(self._state(), consent)
         if held is None or held.patient != patient or held.obligations is None:
             return []
-        # A patient chooses the digest freely, so it may be that of somebody's record.
+        # A patient chooses the digest freely, so it may be that of another patient's record.
         raw = self._envelope(held.obligations)
         return [raw] if raw is not None and is_sealed_conditions(raw) else []
 

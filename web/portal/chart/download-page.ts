@@ -1,5 +1,5 @@
 // The *Download* page saves a chart as a readable page, or as a FHIR Bundle with each resource as its author wrote it.
-// Patients can also save their complete export.
+// Patients and guardians can also save a verifiable export.
 
 import { html, nothing, type TemplateResult } from "lit";
 import { toBase64 } from "../../client/base64.js";
@@ -56,10 +56,13 @@ class DownloadPage extends Part {
     const source = walletSource(this);
     const { records, loading, failure, large } = source;
     const isOwn = source.reader === "patient";
+    // A guardian is the only representative who can read records.
+    const isGuardian = source.reader === "representative" && records.length > 0;
     const isEmpty = !loading && !failure && !records.length && !large.length;
     // One template holds the export in both cases, so that a change to the chart does not interrupt it.
     return html`${isEmpty ? html`<p>${about(isOwn, "records.none")}</p>` : this.#chartFiles(source, isOwn)}
-      ${isOwn ? html`<h2>${t("export.title")}</h2><p>${t("export.why")}</p><cs-export .source=${source}></cs-export>` : nothing}
+      ${isOwn || isGuardian ? html`<h2>${t(isOwn ? "export.title" : "export.guardian.title")}</h2>
+        <p>${t(isOwn ? "export.why" : "export.guardian.why")}</p><cs-export .source=${source}></cs-export>` : nothing}
       <p class="care">${t("download.care")}</p>`;
   }
 

@@ -24,7 +24,7 @@ class ExportButton extends SourceElement {
   override render(): TemplateResult {
     const { fraction, omissions } = this;
     return html`<div class="buttons">
-        <button class="second" ?disabled=${this.source.loading || fraction !== undefined} @click=${() => this.#export()}>${t("export.save")}</button></div>
+        <button class="second" ?disabled=${this.source.loading || fraction !== undefined} @click=${() => this.#export()}>${t(this.source.reader === "patient" ? "export.save" : "export.guardian.save")}</button></div>
       ${fraction === undefined ? nothing : html`<progress max="1" .value=${fraction} aria-label=${t("shell.loading")}></progress>`}
       <div role="status">${omissions ? this.#outcome(omissions) : nothing}</div>
       <cs-refusal .error=${this.problem}></cs-refusal>`;

@@ -13,7 +13,7 @@ import { readGenesis } from "../../receipt.js";
 import { genesisText } from "../parts/node.js";
 import type { ChartSource } from "../records/source.ts";
 import { conditionsOf } from "./conditions.ts";
-import { Draft, type Omission } from "./draft.ts";
+import { Draft, INCOMPLETE, type Omission } from "./draft.ts";
 import { Receipts } from "./facts.ts";
 import { NO_LOG, applicationData, disclosures } from "./members.ts";
 import { indexPage } from "./page.ts";
@@ -21,33 +21,33 @@ import { type Progress, addRecords } from "./records.ts";
 
 const FORMAT = "consilium-export/1";
 
-/** Returns the export of the patient's own chart as a ZIP archive with one folder, and what it lacks. */
+/** Returns the export as a ZIP archive with one folder, and what it lacks. A guardian gets only the general category. */
 export async function createExport(source: ChartSource, folder: string, progress: Progress): Promise<{ archive: Blob; omissions: Omission[] }> {
-  const { session } = source;
+  const { session, patient } = source;
   const { wallet, chainId } = session;
-  const draft = new Draft(session);
-  const { bag, omissions } = draft;
+  const draft = new Draft(session, patient);
+  const { bag, omissions, isOwn } = draft;
   const genesisFile = await genesisText();
   const genesis = await readGenesis(genesisFile);
   if (toHex(genesis.chainId) !== chainId) throw new Refused("genesis.wrong_network", "the node serves another network's genesis file");
   const { height, timeMs } = await session.stateAt("key", wallet.signingKey);
   const receipts = new Receipts(session, genesis, height);
   await receipts.state("key", wallet.signingKey);
-  const account = await accountOf(receipts, session.identity);
+  const account = await accountOf(receipts, patient);
+  const isGuardian = account.representatives.some((one) => one.identity === session.identity && one.capacity === "guardian" && timeMs < one.not_after_ms);
+  if (!isOwn && !isGuardian) throw new Refused("consent.not_the_patient", "only the patient and a guardian can create an export");
   await draft.addJson("data/account.json", account);
   const records = await addRecords(draft, receipts, progress);
   // The accounting follows the records, so that it shows this export's own requests.
   const sections = {
     account: [account],
     consents: await addConsents(draft),
-    applications: await addApplications(draft),
     accounting: await addAccounting(draft, genesis),
-    reads: await addLocalReads(draft),
-    disclosures: await disclosures(draft),
+    // Members answer these requests only for the patient.
+    ...(isOwn ? { applications: await addApplications(draft), reads: await addLocalReads(draft), disclosures: await addDisclosures(draft) } : {}),
   };
-  await draft.addJson("data/accounting/disclosures.json", sections.disclosures);
   await draft.addJson("data/evidence/receipts.json", receipts.kept);
-  await draft.addJson("data/export.json", { format: FORMAT, network: chainId, patient: session.identity, height, as_of_ms: timeMs, records, omissions });
+  await draft.addJson("data/export.json", { format: FORMAT, network: chainId, patient, height, as_of_ms: timeMs, records, omissions, scope: isOwn ? "whole" : "general" });
   await bag.add("data/genesis.json", genesisFile);
   await bag.add("data/index.html", await indexPage(source, records, omissions, sections));
   const digest = tagged("consilium/export-manifest/1", fromHex(chainId), new TextEncoder().encode(bag.manifest()));
@@ -61,7 +61,7 @@ interface Account {
 }
 
 /** Returns the same value as `account_of` in client/documents/export_format.py, and keeps its receipts. */
-async function accountOf(receipts: Receipts, patient: string): Promise<object> {
+async function accountOf(receipts: Receipts, patient: string) {
   const preferences = await receipts.state<object>("preferences", patient);
   const { manager, representatives } = (await receipts.state<Account>("account", patient))
     ?? { manager: (await receipts.state<{ sponsor: string | null }>("identity", patient))?.sponsor ?? null, representatives: [] };
@@ -75,17 +75,28 @@ async function accountOf(receipts: Receipts, patient: string): Promise<object> {
 async function addConsents(draft: Draft): Promise<object[]> {
   const { session } = draft;
   const found = [];
-  for (const one of await consents(session)) {
+  for (const one of await consents(session, draft.patient)) {
     const { consent, grantee, purposes, effect, compartments, parent, provisions } = one!;
     const { obligations } = await session.state("consent", consent);
     const isConditional = obligations !== null;
-    const conditions = isConditional ? await conditionsOf(session, consent, obligations, parent).catch((error) => draft.omit("consent", consent, error)) : undefined;
-    found.push({ status: one!.standing, consent, patient: session.identity, grantee, purposes, effect, compartments, not_before_ms: one!.from,
+    const conditions = isConditional ? await fetchConditions(draft, consent, obligations, parent).catch((error) => draft.omit("consent", consent, error)) : undefined;
+    found.push({ status: one!.standing, consent, patient: draft.patient, grantee, purposes, effect, compartments, not_before_ms: one!.from,
       not_after_ms: one!.until, granted_ms: one!.grantedMs, revoked_ms: one!.revokedMs, provisions, is_conditional: isConditional, parent, conditions });
   }
   // JSON.stringify cannot write a BigInt as a number.
   const text = JSON.stringify(found, (_, value) => (typeof value === "bigint" ? String(value) : value), 2);
   await draft.bag.add("data/consents.json", text.replaceAll(`"${FOREVER}"`, `${FOREVER}`));
+  return found;
+}
+
+async function fetchConditions({ session, isOwn }: Draft, consent: string, digest: string, parent: string | null): Promise<object[]> {
+  if (!isOwn) throw new Refused(INCOMPLETE, "only the patient can decrypt its conditions");
+  return conditionsOf(session, consent, digest, parent);
+}
+
+async function addDisclosures(draft: Draft): Promise<object[]> {
+  const found = await disclosures(draft);
+  await draft.addJson("data/accounting/disclosures.json", found);
   return found;
 }
 
@@ -96,17 +107,17 @@ async function addApplications(draft: Draft): Promise<object[]> {
 }
 
 async function addAccounting(draft: Draft, genesis: unknown): Promise<object[]> {
-  const { session } = draft;
+  const { session, patient } = draft;
   try {
-    const { lines, rows, height } = await accessLog(session);
+    const { lines, rows, height } = await accessLog(session, patient);
     const head = new Receipts(session, genesis, height);
-    await head.state("accounting", session.identity);
+    await head.state("accounting", patient);
     const entries = rows.map(({ number, digest, line }) => ({ number, digest: line === null ? digest : null, line }));
     await draft.addJson("data/accounting/accounting.proof.json",
-      { format: "consilium-accounting", version: 1, patient: session.identity, entries, receipt: head.kept[0], categories: {} });
+      { format: "consilium-accounting", version: 1, patient, entries, receipt: head.kept[0], categories: {} });
     return lines;
   } catch (error) {
-    draft.omit("accounting", session.identity, error);
+    draft.omit("accounting", patient, error);
     return [];
   }
 }

@@ -20,11 +20,16 @@ export const INCOMPLETE = "export.incomplete";
 
 export class Draft {
   readonly session: Session;
+  readonly patient: string;
+  /** False if a guardian exports. */
+  readonly isOwn: boolean;
   readonly bag = new Bag();
   readonly omissions: Omission[] = [];
 
-  constructor(session: Session) {
+  constructor(session: Session, patient: string) {
     this.session = session;
+    this.patient = patient;
+    this.isOwn = patient === session.identity;
   }
 
   /** Lists an omission. An error that is not a refusal is a defect, so it ends the export. */

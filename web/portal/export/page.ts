@@ -27,7 +27,8 @@ export async function indexPage(source: ChartSource, records: Entry[], omissions
   return savedPage(source, {
     title: t("export.page"),
     withSensitive: true,
-    before: omissions.length > 0 ? html`<h2>${t("export.lacks")}</h2>${omissionList(omissions)}` : nothing,
+    before: html`${source.reader === "patient" ? nothing : html`<p>${t("export.guardian.why")}</p>`}
+      ${omissions.length > 0 ? html`<h2>${t("export.lacks")}</h2>${omissionList(omissions)}` : nothing}`,
     after: html`<h2>${t("export.files")}</h2><ul>${files}</ul>${others}`,
   });
 }

@@ -1,10 +1,11 @@
 // Adds a patient's records to an export, with their evidence and one FHIR Bundle for each author.
 
 import { toBase64 } from "../../client/base64.js";
-import { CLASSES, classesOf } from "../../client/enrolment.js";
+import { CLASSES } from "../../client/enrolment.js";
 import { eventsOfAll } from "../../client/events.js";
 import { LARGE, read, stream } from "../../client/reading.js";
 import { Refused } from "../../client/refused.js";
+import { classesBy } from "../pages/sharing-facts.js";
 import { type Draft, ERASED, INCOMPLETE } from "./draft.ts";
 import { type Facts, type Receipts, type Status, factsOf, statusesOf } from "./facts.ts";
 import { linkedAccount } from "./links.ts";
@@ -44,9 +45,9 @@ export type Progress = (count: number, total: number) => void;
 /** Adds every readable record, lists the others as omissions, and returns the entries of the index. */
 export async function addRecords(draft: Draft, receipts: Receipts, progress: Progress): Promise<Entry[]> {
   // Nodes prove only recent heights, so all receipts are fetched before the first record.
-  const facts = await proveRecords(draft, receipts);
+  const classes: Record<string, string> = await classesBy(draft.session, draft.patient);
+  const facts = await proveRecords(draft, receipts, (compartment) => draft.isOwn || classes[compartment] === "general");
   const statuses = statusesOf(facts);
-  const classes: Record<string, string> = await classesOf(draft.session);
   const entries: Entry[] = [];
   const keys: Record<string, object> = {};
   const resources = new Map<Entry, Blob>();
@@ -65,7 +66,7 @@ export async function addRecords(draft: Draft, receipts: Receipts, progress: Pro
     await draft.bag.add(file, content);
     keys[id] = { data_key: toBase64(evidence.key), envelope_head: toBase64(evidence.head) };
     if (entry.resource_type && entry.status === "current") resources.set(entry, new Blob([json!.text]));
-    const linked = await linkedAccount(draft.session, id, json?.value);
+    const linked = draft.isOwn && await linkedAccount(draft.session, id, json?.value);
     if (linked) draft.omit("account", linked, new Refused(INCOMPLETE, "it is linked to this account, and needs its own export"));
     progress(entries.push(entry), statuses.size);
   }
@@ -74,15 +75,22 @@ export async function addRecords(draft: Draft, receipts: Receipts, progress: Pro
   return entries;
 }
 
-async function proveRecords(draft: Draft, receipts: Receipts): Promise<Map<string, Facts>> {
-  const { rpc, identity } = draft.session;
+/** Proves the records of the wanted compartments, and their corrections, on which their status depends. */
+async function proveRecords(draft: Draft, receipts: Receipts, isWanted: (compartment: string) => boolean): Promise<Map<string, Facts>> {
+  const { session: { rpc }, patient } = draft;
   const listed = new Set<string>();
-  for await (const { data } of eventsOfAll(rpc, { kinds: ["records.anchored"], subject: identity })) listed.add(data.record);
+  for await (const { data } of eventsOfAll(rpc, { kinds: ["records.anchored"], subject: patient })) {
+    if (isWanted(data.compartment)) listed.add(data.record);
+  }
   const [ids, facts] = [[...listed], new Map<string, Facts>()];
-  for (let start = 0; start < ids.length; start += PROOFS_AT_ONCE) {
-    const some = ids.slice(start, start + PROOFS_AT_ONCE);
-    for (const [id, known] of await Promise.all(some.map(async (one) => [one, await factsOf(receipts, identity, one)] as const))) {
+  while (ids.length > 0) {
+    const some = ids.splice(0, PROOFS_AT_ONCE);
+    for (const [id, known] of await Promise.all(some.map(async (one) => [one, await factsOf(receipts, patient, one)] as const))) {
       if (known) facts.set(id, known);
+      if (known?.later && !listed.has(known.later)) {
+        listed.add(known.later);
+        ids.push(known.later);
+      }
       if (known?.isErased) draft.omit("record", id, new Refused(ERASED, "it was erased"));
       else if (!known?.isFinished) draft.omit("record", id, new Refused(INCOMPLETE, "its author had not finished recording it"));
     }
