@@ -285,6 +285,10 @@ def _other(written: EventReader, told: dict[str, Any]) -> Event:
     """Parse a transaction, association or custom event as an observation."""
     if "action" in written.event or written.event["type"] in FIELDS:
         _action(written)
+    if told["step"] in ("shipping", "receiving"):
+        strict.note(
+            f"The {written.event['type']} for {told['step']} moves no goods. Send an ObjectEvent too."
+        )
     name = "childEPCs" if "childEPCs" in written.event else "epcList"
     return Observation(**told, items=written.keys(name))
 

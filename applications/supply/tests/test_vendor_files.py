@@ -133,6 +133,12 @@ def test_unread_fields_are_reported():
     }
 
 
+def test_a_transaction_event_says_that_it_ships_nothing():
+    with strict.collect() as notes:
+        read(document(event("TransactionEvent", epcList=PACKS, bizStep="shipping")))
+    assert notes.lines == ["The TransactionEvent for shipping moves no goods. Send an ObjectEvent too."]
+
+
 def test_older_xml_forms_are_read():
     pattern = "<epcClass>urn:epc:idpat:sgtin:9521001.012345.*</epcClass>"
     text = (
