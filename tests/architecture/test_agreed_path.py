@@ -55,5 +55,5 @@ def test_one_module_alone_believes_what_a_process_found_of_signatures() -> None:
 def test_what_a_contract_imports_of_its_own_is_agreed_too() -> None:
     """Else two nodes could differ in it, and call their rules the same."""
     own = contract_digests.agreed_files("supply")
-    assert [path.name for path in own] == ["__init__.py", "packs.py"]
+    assert [path.name for path in own] == ["__init__.py", "packs.py", "version_2.py"]
     assert set(own) <= set(rules.agreed_files())
