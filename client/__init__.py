@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.client import private_data
+    from consilium.client import deposits, private_data
     from consilium.client.certified_state import CertifiedState, Remembering
     from consilium.client.crypto import boxes, group, texts
     from consilium.client.crypto.envelope import HeaderFields
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from consilium.client.operations.network.history import events_of, in_parts
     from consilium.client.operations.network.rules import contract_version, shared_version
     from consilium.client.operations.records import corrections, records
+    from consilium.client.operations.records.erasure import require_linkable, retain_by_default
     from consilium.client.operations.records.records import Payload, general_compartment, import_records
     from consilium.client.operations.records.writing import lacks_reason
     from consilium.client.private_data import (
@@ -124,6 +125,7 @@ __all__ = [
     "credentials",
     "decode_json",
     "deliver",
+    "deposits",
     "did_of_identity",
     "encode_json",
     "enrolment_tags",
@@ -161,8 +163,10 @@ __all__ = [
     "registry",
     "rehearse",
     "require_at_most",
+    "require_linkable",
     "require_not_erased",
     "research",
+    "retain_by_default",
     "save",
     "shared_version",
     "slices",
@@ -183,16 +187,19 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "box_key_of",
         "decrypt",
         "encrypt",
+        "lock",
         "new_box_key",
         "open_sealed",
         "seal_from",
         "seal_to",
+        "unlock",
     ),
     "carried": ("Carried", "FILE_BYTES_MAX", "UNSIGNED", "hand_in", "read", "sign", "write"),
     "charts": ("read_chart",),
     "consent": ("FOREVER", "grant", "revoke"),
     "corrections": ("can_correct", "correct"),
     "credentials": ("issue", "licence_of"),
+    "deposits": ("DELETED", "Deposit", "pointer", "resolve", "store"),
     "enrolment_tags": ("Scope", "TagReport", "institution_of", "lookups", "obtain", "unlink"),
     "group": (
         "hash_to_point",

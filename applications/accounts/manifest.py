@@ -14,9 +14,10 @@ APPLICATION = Application(
             "accounts",
             "Pending payments, the notes that say what each was for, and the stock of vouchers for exchanges.",
             schema="database.schema",
-            personal=False,
         ),
     ),
+    privacy="privacy",
+    unlinked="Payment notes that were written without `--patient`.",
     hooks="hooks",
     demo="demo",
 )

@@ -480,6 +480,8 @@ async def pay(
     text: PaymentText,
     money: contract.Money | None = None,
     keep: Keep | None = None,
+    *,
+    looks: Sequence[bytes] | None = None,
 ) -> Committed:
     """Settle a set of claims with one provider atomically, as the payer.
 
@@ -490,6 +492,8 @@ async def pay(
         text: The remittance, which is encrypted for the payer and the provider.
         money: The transfer on the ledger, or None if the payer pays outside it.
         keep: Saves the operation before submission, so that `finish` can resume it.
+        looks: The provider code of each line's coverage. From protocol version 5 it encrypts the line's claim numbers,
+            so that the patient's erasure makes them unreadable.
 
     Returns:
         The committed transaction.
@@ -498,7 +502,10 @@ async def pay(
         Refused: `claims.paid_before`, `claims.not_granted`, `claims.unpaid`.
     """
     readers = await asyncio.gather(*(identity_of(session, one) for one in (provider, session.identity)))
-    letter = private_data.seal_for([one.encryption_key for one in readers], text)
+    sent: codec.Wire = text
+    if looks is not None and await shared_version(session) >= REFERENCE_VERSION_MIN:
+        sent = private_data.lock_names(text, looks)
+    letter = private_data.seal_for([one.encryption_key for one in readers], sent)
     body = contract.Pay(payment, provider, list(entries), letter_digest(letter), money)
     asked = [CLAIMS.key(entry.claim) for entry in entries]
     left = [(contract.PAYMENT_LETTER, payment, letter)]
@@ -654,11 +661,12 @@ async def appeal_of(session: Session, view: ProviderView, claim: bytes) -> Appea
     return private_data.unseal(view.claim_text_key(claim), letter, AppealText)
 
 
-async def payment_of(session: Session, payment: bytes) -> PaymentText:
+async def payment_of(session: Session, payment: bytes, looks: Sequence[bytes | None] = ()) -> PaymentText:
     """Fetch and decrypt a payment's remittance, as its payer or provider.
 
     Args:
         payment: The payment's id.
+        looks: The provider code of each line's coverage. If `pay` was given these, a line without one names no claim.
 
     Returns:
         The remittance.
@@ -667,7 +675,13 @@ async def payment_of(session: Session, payment: bytes) -> PaymentText:
         Refused: as `bill_of`.
     """
     letter = await letters.fetch(session, (), contract.PAYMENT_LETTER, payment)
-    return private_data.unseal_for(session.wallet, letter, PaymentText)
+    try:
+        return private_data.unseal_for(session.wallet, letter, PaymentText)
+    except Refused as refusal:
+        if refusal.code != "claims.unreadable":
+            raise
+    locked = private_data.unseal_for(session.wallet, letter, private_data.LockedPaymentText)
+    return private_data.unlock_names(locked, looks)
 
 
 async def require_signed(session: Session, answer: SignedReply, payer: bytes) -> None:

@@ -14,5 +14,7 @@ APPLICATION = Application(
     ),
     converter="formats.converter",
     privacy="privacy",
+    unlinked="The nodes' copies of claims and remittances from before protocol version 5, which the payer's wallet "
+    "opens until they expire, and separate databases that `--book` selects.",
     demo="demo",
 )

@@ -11,6 +11,7 @@ APPLICATION = Application(
     errors="errors",
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",
+    unlinked="Prescriptions that were issued without the patient's account.",
     staff_actions="staff",
     converter="formats.converter",
     portal="portal",

@@ -31,6 +31,7 @@ from consilium.applications.trials.contract import (
 from consilium.applications.trials.contract.trial import Apart, Drawing, place_of
 from consilium.applications.trials.errors import BAD_BOOK, BAD_CRITERIA, ELSEWHERE
 from consilium.applications.trials.model import audit_trail
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.model.private_data import (
     REPORT_CHARS_MAX,
     DataText,
@@ -56,11 +57,15 @@ from consilium.client import (
     Carried,
     CertifiedState,
     Committed,
+    Disclosure,
     Registry,
     Session,
     carried,
     carry,
+    deposits,
+    is_erased,
     letter_digest,
+    log_disclosure,
     new_id,
     private_data,
     registry,
@@ -526,6 +531,7 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
             batch = await _batch(session, readers, number, book.entries[entered:], entered)
             await book.keep(batch)
         entries = book.entries[entered : batch.entries]
+        await _log_batch(session, which, readers, book.accounts_of(one.participant for one in entries))
         body = data.Record(
             trial=which,
             number=number,
@@ -820,7 +826,7 @@ async def answer(
         told = invited.said.site
     else:
         told = await recruiting.site_for(session, invited.about, site)
-        sealed = await _encrypt_for(session, [told], ReachText(reach))
+        sealed = await _encrypt_for(session, [told], ReachText(await _deposit(session, told, own, reach)))
     digest = None if sealed is None else letter_digest(sealed)
     body = recruitment.Answer(invited.id, told, own.signing.public, digest, carried.UNSIGNED)
     until_ms = await session.tip_ms() + DAY_MS
@@ -830,6 +836,8 @@ async def answer(
         await private_data.leave(
             session, (), recruitment.ANSWER_LETTER, own.participant, sealed, key=own.signing
         )
+    if invited.said is not None and (reach is None or invited.said.site != told):
+        await _deposit(session, invited.said.site, own, "")
     return done
 
 
@@ -838,6 +846,23 @@ async def answer(
 
 async def _act(session: Session, verb: str, body: codec.Wire) -> Committed:
     return await session.act(f"trials.{verb}", body, certified=True)
+
+
+async def _deposit(session: Session, site: bytes, own: ParticipantKey, reach: str) -> str:
+    """Deposit a volunteer's contact details at a site, and return the text that the private data must contain."""
+    ticket, until_ms = new_id(), await session.tip_ms() + DAY_MS + recruitment.ANSWERED_MS
+    deposit = deposits.Deposit(session.identity, "trials", own.participant, ticket, reach, until_ms)
+    return deposits.pointer(ticket) if await deposits.store(session, site, deposit) else reach
+
+
+async def _log_batch(
+    session: Session, which: bytes, readers: Sequence[bytes], patients: Sequence[bytes]
+) -> None:
+    """Log that the linked patients' trial data goes to these readers. An erased patient has no log."""
+    logged = [one for one in patients if not await is_erased(session, one)]
+    for reader in readers if logged else ():
+        if reader != session.identity:
+            await log_disclosure(session, Disclosure("trials", which, reader, "CLINTRCH"), logged)
 
 
 async def _relay(session: Session, signed: Carried[Any]) -> Committed:

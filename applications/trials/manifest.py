@@ -11,6 +11,8 @@ APPLICATION = Application(
     errors="errors",
     stores=(Store("trials", "A site's participants and trial data.", schema="database.schema"),),
     privacy="privacy",
+    unlinked="The names of participants whom their site has not linked to an account, and for 90 days the contact "
+    "details that volunteers did not deposit. Entries always stay in the audit trail under the trial's pseudonym.",
     hooks="hooks",
     portal="portal",
     demo="demo",

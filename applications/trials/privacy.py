@@ -1,19 +1,33 @@
-"""The privacy hooks of a site's logs.
-
-They reach only invitations, because a site does not record which patient has a participant's pseudonym.
-"""
+"""The privacy hooks of a site's logs. `client.record` logs the disclosures, and the store shows none."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import sqlalchemy as sa
 
 from consilium.appkit import PrivacyHooks
-from consilium.applications.trials.database.schema import INVITATIONS, RECIPIENTS
+from consilium.applications.trials.database.schema import INVITATIONS, PEOPLE, RECIPIENTS
+from consilium.applications.trials.database.tables import LogTables, account_key
+from consilium.applications.trials.database.values import Person
 from consilium.database import DatabaseTransaction
 
 
+def erase(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """Delete the name and the link of each participant who is this patient. Their entries stay in the audit trail."""
+    for row in _participations(transaction, patient):
+        transaction.execute(PEOPLE.delete().where(PEOPLE.c.patient == row.patient))
+        transaction.retire_key(row.patient)
+
+
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the invitations that the patient was sent."""
+    """Yield the patient's participations with all their entries, and the invitations that they were sent."""
+    for row in _participations(transaction, patient):
+        person = transaction.unpack(row.value, Person)
+        yield "participations", person
+        entries = LogTables(transaction, row.log).entries()
+        yield from (("entries", one) for one in entries if one.participant == person.participant)
     for row in transaction.rows_of(RECIPIENTS, patient):
         query = INVITATIONS.select().where(INVITATIONS.c.log == row.log, INVITATIONS.c.number == row.number)
         invitation, call, _ = transaction.unpack(
@@ -22,4 +36,9 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
         yield "invitations", {"invitation": invitation, "call": call}
 
 
-PRIVACY = PrivacyHooks(erase=None, export=export, account=None)
+def _participations(transaction: DatabaseTransaction, patient: bytes) -> Sequence[sa.Row[Any]]:
+    query = PEOPLE.select().where(PEOPLE.c.account == account_key(transaction.database, patient))
+    return transaction.execute(query.order_by(PEOPLE.c.number)).all()
+
+
+PRIVACY = PrivacyHooks(erase=erase, export=export, account=None)

@@ -9,7 +9,7 @@ The ledger has only keys and hashes, and this log links them to people. Each cha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -83,6 +83,11 @@ class SiteLog:
     def person(self, name: str) -> Person | None:
         """Return the participant with this name, or the latest one if an interrupted consent was restarted."""
         return self._called.get(name.strip().casefold())
+
+    def accounts_of(self, participants: Iterable[bytes]) -> list[bytes]:
+        """Return the distinct accounts that these participants are linked to."""
+        people = filter(None, map(self.people.get, participants))
+        return sorted({one.patient for one in people if one.patient is not None})
 
     async def know(self, person: Person) -> None:
         """Add or update a participant. Raises `trials.bad_text` if the name is invalid."""

@@ -49,10 +49,12 @@ from consilium.client import (
     as_one,
     carried,
     carry,
+    deposits,
     new_id,
     private_data,
     registry,
     rehearse,
+    require_not_erased,
 )
 from consilium.contracts.api import DAY_MS, Attestation, attestation_digest
 from consilium.formats import money
@@ -226,7 +228,8 @@ async def book(
     Args:
         found: The offer.
         place: The slot's number within the offer, from 0.
-        written: The patient's booking note.
+        written: The patient's booking note. If it names the session's patient, it is deposited in the clinic's
+            database, where that patient's erasure reaches it.
         region: The code of the region in which the patient will be.
         voucher: The code of the voucher from which the fee is held.
         payer: The id of a payer that has already put the fee in escrow, in place of a voucher.
@@ -247,6 +250,16 @@ async def book(
         return made
     known = await session.identity_of(clinic)
     sealed = booking_note.seal(written, made, known.encryption_key)
+    if written.patient is not None:
+        await require_not_erased(session, written.patient)
+        ticket, until_ms = (
+            booking_note.ticket_of(written, made),
+            found.begins_ms(place + 1) + contract.KEPT_MS,
+        )
+        text = booking_note.to_text(written)
+        deposit = deposits.Deposit(written.patient, "visit", made.visit, ticket, text, until_ms)
+        if await deposits.store(session, clinic, deposit):
+            sealed = booking_note.seal(_pointer(written, made), made, known.encryption_key)
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     bare = contract.Book(
         offer=found.id,
@@ -278,10 +291,16 @@ async def write_again(session: Session, found: VisitDetails, written: Letter, ow
         Refused: `visit.bad_letter` if it differs.
     """
     known = await session.identity_of(found.visit.clinic)
-    sealed = booking_note.seal(written, own, known.encryption_key)
-    if private_data.letter_digest(sealed) != found.visit.text:
+    forms = (booking_note.seal(one, own, known.encryption_key) for one in (written, _pointer(written, own)))
+    sealed = next((one for one in forms if private_data.letter_digest(one) == found.visit.text), None)
+    if sealed is None:
         raise BAD_LETTER("the visit was booked with different details")
     await private_data.leave(await _in_time(session), (), contract.LETTER, own.visit, sealed, own.signing)
+
+
+def _pointer(written: Letter, own: BookingToken) -> Letter:
+    """Return the note that stands for a deposited one."""
+    return Letter(deposits.pointer(booking_note.ticket_of(written, own)))
 
 
 async def _pledged(
@@ -323,8 +342,13 @@ async def read_letter(session: Session, found: VisitDetails, own: BookingToken |
         await _in_time(session), (), contract.LETTER, found.id, key, digest=found.visit.text
     )
     if own is not None:
-        return booking_note.open_as_patient(sealed, own)
-    return booking_note.open_as_clinic(sealed, session.wallet.encryption)
+        note = booking_note.open_as_patient(sealed, own)
+    else:
+        note = booking_note.open_as_clinic(sealed, session.wallet.encryption)
+    text = await deposits.resolve(session, found.visit.clinic, note.name)
+    if text is None:
+        return Letter(deposits.DELETED)
+    return note if text == note.name else booking_note.from_text(text)
 
 
 async def letters_of(

@@ -9,6 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    unlinked="The details of a booking that was made without the account's wallet, until 30 days after the visit.",
     hooks="hooks",
     staff_actions="staff",
     portal="portal",

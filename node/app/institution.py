@@ -234,10 +234,12 @@ class Institution:
             apply_erasure(self.database(), self._chain, self._wallet.identity, patient)
 
     def _clear(self) -> None:
-        """Remove erased patients' emergency summaries, and expired entries of the lookup log."""
+        """Remove erased patients' emergency summaries, expired deposits, and expired entries of the lookup log."""
         if self._summaries is not None:
             self._summaries.forget()
         self.patients.expire(self._chain.tip.time_ms)
+        if self.patient_data is not None:
+            self.patient_data.expire()
 
 
 def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:

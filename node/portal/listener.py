@@ -39,6 +39,8 @@ SELF_AUTHENTICATED: Final = (
     *("custodian.deposit", "custodian.conditions", "custodian.release", "custodian.piece"),
     *("accounting.list", "readings.lines", "patients.data", "staff.names", "letters.leave", "letters.fetch"),
     *(
+        "patients.deposit",
+        "patients.deposited",
         "patients.look",
         "patients.part",
         "patients.seen",

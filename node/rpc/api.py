@@ -118,6 +118,14 @@ class NodeApi(Protocol):
         """Answer a patient's request. Raises Refused `readings.not_yours`, and as `PatientDataService.page`."""
         ...
 
+    async def deposit(self, sealed: bytes, signed: Signed) -> bool:
+        """Store a patient's text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposit`."""
+        ...
+
+    async def deposited(self, sealed: bytes) -> bytes | None:
+        """Return a deposited text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposited`."""
+        ...
+
     async def own_readings(
         self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
     ) -> tuple[bytes, list[ProvedReading]]:

@@ -44,6 +44,8 @@ ANSWERED: Final = frozenset(
         "events.list",
         "node.status",
         "patients.data",
+        "patients.deposit",
+        "patients.deposited",
         "patients.look",
         "patients.part",
         "patients.seen",

@@ -1,4 +1,4 @@
-"""The RPC methods of the disclosure log, and of a patient's request for what the applications store."""
+"""The RPC methods of the disclosure log, of deposits, and of a patient's request for what the applications store."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from consilium.client.rpc.deposit_calls import SEALED_BYTES_MAX, DepositedValue, DepositValue
 from consilium.client.rpc.disclosure_log import PATIENTS_PER_CALL_MAX, Disclosure, LoggedValue, Part
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
 from consilium.ledger import codec
@@ -14,6 +15,7 @@ from consilium.node.rpc.local_reads import Time
 from consilium.node.services.patient_data.service import Signed
 
 DISCLOSURE_BYTES_MAX: Final = 256
+TICKET_BYTES_MAX: Final = 128
 ITEMS_MAX: Final = 2**31
 
 
@@ -40,7 +42,22 @@ class DataParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     consent: Hex16 | None = None
 
 
-def _signed(params: LogParams | DataParams) -> Signed:
+class DepositParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `patients.deposit`."""
+
+    sealed: Annotated[bytes, msgspec.Meta(max_length=SEALED_BYTES_MAX)]
+    key: Hex32
+    asked_ms: Time
+    signature: Hex64
+
+
+class DepositedParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `patients.deposited`."""
+
+    sealed: Annotated[bytes, msgspec.Meta(max_length=TICKET_BYTES_MAX)]
+
+
+def _signed(params: LogParams | DataParams | DepositParams) -> Signed:
     return Signed(bytes(params.key), params.asked_ms, bytes(params.signature))
 
 
@@ -57,6 +74,14 @@ async def data(context: Context, params: DataParams) -> Any:
     )
 
 
+async def deposit(context: Context, params: DepositParams) -> Any:
+    return DepositValue(await context.api.deposit(params.sealed, _signed(params)))
+
+
+async def deposited(context: Context, params: DepositedParams) -> Any:
+    return DepositedValue(await context.api.deposited(params.sealed))
+
+
 ROWS: Final = (
     Method("disclosures.log", "Log that an application disclosed patients' data.", LogParams, log),
     Method(
@@ -64,6 +89,15 @@ ROWS: Final = (
         "Return a patient's own stored data, disclosures, or the encrypted conditions of one of their consents.",
         DataParams,
         data,
+    ),
+    Method(
+        "patients.deposit", "Store a patient's text in the institution's database.", DepositParams, deposit
+    ),
+    Method(
+        "patients.deposited",
+        "Return a deposited text to the holder of its ticket.",
+        DepositedParams,
+        deposited,
     ),
 )
 """Rows of `methods.METHODS`."""

@@ -163,6 +163,14 @@ class Service:
         page = self._require_patient_data().page
         return await self._patient_data_calls.run(page, patient, part, after, ephemeral, signed, consent)
 
+    async def deposit(self, sealed: bytes, signed: Signed) -> bool:
+        """See `NodeApi.deposit`."""
+        return await self._patient_data_calls.run(self._require_patient_data().deposit, sealed, signed)
+
+    async def deposited(self, sealed: bytes) -> bytes | None:
+        """See `NodeApi.deposited`."""
+        return await self._patient_data_calls.run(self._require_patient_data().deposited, sealed)
+
     def _require_patient_data(self) -> PatientDataService:
         if self._patient_data is None:
             raise Refused("readings.not_yours")

@@ -99,6 +99,8 @@ class FakeDisclosureLog:
         """Refuse a patient's request, as a node without an institution's database does."""
         raise Refused("readings.not_yours")
 
+    deposit = deposited = page
+
 
 def service_of(
     node: HostedNode,

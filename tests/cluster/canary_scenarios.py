@@ -1,18 +1,22 @@
 """One patient's way through every interface and every application, with a canary in each value that people enter.
 
-An application that stores personal data needs an entry in `SCENARIOS`. A scenario is a generator: it uses the
-application, yields, and after the patient's erasure tries to add more.
+An application that stores personal data needs an entry in `SCENARIOS`, and any other runs its demo by default. A
+scenario is a generator: it uses the application, yields, and after the patient's erasure tries to add more.
 """
 
 import asyncio
 import json
 from datetime import UTC, datetime
+from io import StringIO
 from pathlib import Path
 
 import pytest
+from rich.console import Console
 
 from consilium import sdk
+from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import open_wallet
+from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.claims.cli.context import whole_card
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.datasets import client as datasets, demo as datasets_demo
@@ -40,6 +44,8 @@ CLINIC, PAYER, PHARMACY, BANK = "node-0", "node-1", "node-2", "node-3"
 SECOND_PAYER = PHARMACY
 NUMBERS = "urn:oid:1.2.276.0.99999.1"
 BORN = "1984-03-02"
+LINKED_BY = {"accounts": "--note", "prescription": "--for", "trials": "consent"}
+"""The word that marks each walkthrough's command to which the journey adds her account."""
 
 
 class Journey(Walker):
@@ -47,7 +53,6 @@ class Journey(Walker):
 
     Attributes:
         patient: Her wallet, which is also in the file `wallet_file`.
-        unreached: The canaries that her erasure cannot find. docs/concepts/erasure.md must list each kind.
         unstored: The canaries that no node receives in any form.
     """
 
@@ -57,19 +62,19 @@ class Journey(Walker):
         self.sessions = dict(zip(self.folders, map(cluster.session, range(4)), strict=True))
         super().__init__(self.folders, [*self.sessions.values()], root)
         self.patient, self.wallet_file = None, root / "patient.wallet"
-        self.unreached, self.unstored, self._replacements = set(), set(), {}
+        self.unstored, self._replacements = set(), {}
 
     @property
     def id(self):
         return self.patient.identity.hex()
 
-    def unreached_word(self, name):
-        self.unreached.add(name)
-        return self.word(name)
-
     def unstored_word(self, name):
         self.unstored.add(name)
         return self.word(name)
+
+    def unstored_file(self, name, file):
+        self.unstored.add(name)
+        self.canaries.secret(name, Path(file).read_bytes().strip())
 
     async def at(self, node, *words):
         return await super().type(*words, "--node", self.folders[node])
@@ -89,6 +94,8 @@ class Journey(Walker):
             return {"identity": self.id}
         if words[:2] == ("records", "import"):
             return [{"patient": self.id}]
+        if words[0] in LINKED_BY and LINKED_BY[words[0]] in words:
+            words = (*words, "--patient", self.id)
         return await super().type(*(self._replacements.get(word, word) for word in words))
 
     async def _lay_out_study(self, text):
@@ -187,14 +194,15 @@ WAYS_IN = (import_file, write_with_sdk, consent_to_research, send_to_gateway, fo
 
 
 async def accounts(journey):
-    await journey.walk("accounts", {"Invoice 4711": journey.unreached_word("payment note")})
+    await journey.walk("accounts", {"Invoice 4711": journey.word("payment note")})
     yield
 
 
 async def claims(journey):
     await journey.walk("claims", {"Ada Example": journey.word("insured name")})
-    billed = claim(journey.unreached_word("number in a remittance"), "XRAY")
+    billed = claim(journey.word("number in a remittance"), "XRAY")
     billed["diagnosis"][0]["diagnosisCodeableConcept"]["text"] = journey.word("claim diagnosis")
+    billed["patient"]["display"] = journey.word("insured name")
     await journey.at(CLINIC, "claims", "submit", saved("claim.json", billed), "--card", "ada.html")
     await journey.at(PAYER, "claims", "answer", "--all", "--by-plan")
     await journey.at(PAYER, "claims", "pay", "--all")
@@ -207,9 +215,8 @@ async def claims(journey):
         card = Card(b"", whole_card(file))
         journey.canaries.secret("member card", card.secret, card.look)
     yield
-    await journey.refused(
-        CLINIC, "claims", "submit", saved("late.json", claim("3", "LAB")), "--card", "ada.html"
-    )
+    late = claim("3", "LAB") | {"patient": billed["patient"]}
+    await journey.refused(CLINIC, "claims", "submit", saved("late.json", late), "--card", "ada.html")
     await journey.refused(PAYER, "claims", "cover", "--patient", journey.id, "--plan", "north-silver")
 
 
@@ -251,7 +258,7 @@ def medication_request(journey, medication):
 
 
 async def prescription(journey):
-    await journey.walk("prescription", {"Ada Example": journey.unreached_word("name on a slip")})
+    await journey.walk("prescription", {"Ada Example": journey.word("name on a slip")})
     file = saved("order.json", medication_request(journey, journey.word("medication")))
     issue = ("prescription", "issue", file, "--doctor", "lee.wallet", "--until", "28d")
     again = (*issue, "--not-duplicate", journey.word("reason for a second prescription"))
@@ -282,12 +289,16 @@ async def questions(journey):
 
 async def trials(journey):
     replacements = {
-        "Ada, 020 7946 0000": journey.unreached_word("volunteer contact"),
-        "P01": journey.unreached_word("participant"),
-        "point missing": journey.unreached_word("trial entry"),
+        "Ada, 020 7946 0000": journey.word("volunteer contact"),
+        "P01": journey.word("participant"),
+        "point missing": journey.word("trial entry"),
     }
-    await journey.walk("trials", replacements)
+    trial = (await journey.walk("trials", replacements))["TRIAL"]
+    volunteers = await journey.at(CLINIC, "trials", "volunteers", trial)
+    assert journey.word("volunteer contact") in json.dumps(volunteers)
     yield
+    value = ("visit 2/pain", "5", "--by", "Dr Lee")
+    await journey.refused(CLINIC, "trials", "enter", trial, journey.word("participant"), *value)
 
 
 async def vaccination(journey):
@@ -314,9 +325,49 @@ async def visit(journey):
     )
     await journey.at(CLINIC, "visit", "form", form["digest"])
     await journey.at(CLINIC, "visit", "offer", "5m", "--practitioner", "lee.wallet")
-    booking = ("--name", journey.unreached_word("booking name"), "--region", "DE-BY", "--yes")
+    booking = ("--name", journey.word("booking name"), "--region", "DE-BY", "--yes")
+    booking += ("--wallet", journey.wallet_file)
     await journey.at(PAYER, "visit", "book", CLINIC, "next", *booking)
+    assert journey.word("booking name") in json.dumps(await journey.at(CLINIC, "visit", "list", "--names"))
     yield
+
+
+async def recovery(journey):
+    guardian = ("--role", "patient", "--label", journey.unstored_word("guardian name"))
+    bob = (await Walker.type(journey, "keys", "create", *guardian, "--out", "bob.wallet"))["identity"]
+    await Walker.type(journey, "keys", "enrol", "--wallet", "bob.wallet", "--role", "patient")
+    terms = ("--capacity", "guardian", "--until", f"{datetime.now(UTC).year + 1}-12-31", bob, "--yes")
+    await journey.at(CLINIC, "representation", "appoint", "--wallet", journey.wallet_file, *terms)
+    await Walker.type(journey, "keys", "create", "--role", "patient", "--out", "fresh.wallet")
+    offer = ("--wallet", "fresh.wallet", "--patient", journey.id, "--out", "ada.offer")
+    await journey.at(CLINIC, "recovery", "offer", *offer)
+    yield
+
+
+async def rewards(journey):
+    # The sale of a dataset has opened a second currency.
+    await journey.walk("rewards", {"100": "100 USD", "ada.member": journey.unstored_word("member file")})
+    journey.unstored_file("reward member secret", journey.word("member file"))
+    yield
+
+
+async def supply(journey):
+    await journey.walk("supply", {"ada.txt": journey.unstored_word("pack receipt file")})
+    journey.unstored_file("pack receipt", journey.word("pack receipt file"))
+    yield
+
+
+def demo_of(name):
+    """Return the scenario of an application that has none: its demo, during which no canary may leak."""
+
+    async def scenario(journey):
+        plugin = plugins.installed()[name]
+        if plugin.manifest.demo:
+            stage = Stage([*journey.sessions.values()], Teller(Console(file=StringIO(), width=80)))
+            await plugin.attribute(plugin.manifest.demo, "tell")(stage)
+        yield
+
+    return scenario
 
 
 SCENARIOS = {
@@ -326,6 +377,9 @@ SCENARIOS = {
     "devices": devices,
     "prescription": prescription,
     "questions": questions,
+    "recovery": recovery,
+    "rewards": rewards,
+    "supply": supply,
     "trials": trials,
     "vaccination": vaccination,
     "visit": visit,

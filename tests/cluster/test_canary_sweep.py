@@ -16,10 +16,11 @@ from consilium.client.operations.charts import patient_data
 from consilium.client.operations.records.erasure_certificate import verify_certificate
 from consilium.config import institution_wallet
 from consilium.config.layout import node_config
+from consilium.contracts.erasure.retention_rules import rule_id
 from consilium.contracts.records.records import RECORDS
 from consilium.database import open_database
 from consilium.testkit.local_cluster import LocalCluster
-from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Journey
+from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Journey, demo_of
 from tests.cluster.canary_search import ENCRYPTED_RECORD, Canaries, Institution, Recovery, readable
 from tests.cluster.founded_network import command
 from tests.cluster.test_own_records import PASSPHRASE
@@ -30,7 +31,18 @@ DISCLOSURES = {
     ("datasets", "HRESCH"),
     ("devices", "TREAT"),
     ("questions", "HRESCH"),
+    ("trials", "CLINTRCH"),
 }
+EXPORTED = (
+    "booking name",
+    "name on a slip",
+    "participant",
+    "payment note",
+    "trial entry",
+    "volunteer contact",
+)
+TRIAL_RECORDS = {"participant", "trial entry"}
+"""What the site's retention rule keeps for 25 years."""
 
 
 @pytest.mark.parametrize(
@@ -54,7 +66,7 @@ def test_the_search_finds_a_planted_canary(tmp_path, encode):
 
 def test_every_application_that_stores_personal_data_has_a_scenario():
     manifests = {name: plugin.manifest for name, plugin in plugins.installed().items()}
-    storing = {name for name, one in manifests.items() if any(store.personal for store in one.stores)}
+    storing = {name for name, one in manifests.items() if one.privacy or one.unlinked}
     assert storing
     assert storing <= SCENARIOS.keys() <= manifests.keys()
 
@@ -77,6 +89,12 @@ async def erase(patient):
         while not (await sdk.erasure.status(patient, ordered.erasure)).complete:  # noqa: ASYNC110
             await asyncio.sleep(0.2)
     return verify_certificate(await sdk.erasure.certificate(patient, ordered.erasure), patient.genesis)
+
+
+def has_key(institution, patient):
+    config = node_config(institution.folder)
+    with open_database(config, institution_wallet.open_wallet(config)) as database:
+        return database.keys.of_patient(database.patient_ref(patient)) is not None
 
 
 def plant(institution, canaries):
@@ -115,7 +133,7 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
         for way_in in WAYS_IN:
             await way_in(journey)
         monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
-        scenarios = {name: SCENARIOS[name](journey) for name in plugins.names() if name in SCENARIOS}
+        scenarios = {name: SCENARIOS.get(name, demo_of(name))(journey) for name in plugins.names()}
 
         async def advance_scenarios():
             for name, scenario in scenarios.items():
@@ -134,6 +152,8 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
             if one.logged_ms
         }
         assert logged >= DISCLOSURES
+        exported = repr((await patient_data.data_of(patient)).items)
+        assert [name for name in EXPORTED if canaries.word(name) not in exported] == []
         recovery = Recovery(everyone, canaries, await contexts_of(patient, patient.identity))
 
         async def recoverable():
@@ -142,33 +162,37 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
                 await command("backup", "create", one.folder)
             return await asyncio.to_thread(recovery.recoverable)
 
-        async def surviving():
-            found = await recoverable()
-            return {name: paths for name, paths in found.items() if name not in journey.unreached}
-
         # The keys recover every stored canary, which shows that the search reaches each store.
         assert (await recoverable()).keys() == canaries.names() - journey.unstored
         assert (await asyncio.to_thread(readable, everyone, canaries)).keys() <= {ENCRYPTED_RECORD}
 
-        # A payer must retain its claims. Only its own stores keep anything, and the certificate says why.
-        until_ms = payer.clock_ms + 86_400_000
-        hold, _ = await sdk.erasure.hold(payer, patient.identity, "legal-obligation", not_after_ms=until_ms)
-        certified = await erase(patient)
-        assert [(one.holder, one.basis) for one in certified.kept] == [(payer.identity, "legal-obligation")]
-        await advance_scenarios()
-        retained = await surviving()
-        assert "claim diagnosis" in retained
-        assert all(map(institutions[PAYER].has, set().union(*retained.values()))), retained
-
-        await sdk.erasure.lift(payer, hold)
+        # A payer must retain its claims, and a site its trial records. The certificate names both rules.
+        await journey.at(PAYER, "erasure", "retain", "claims", "--for", "2h")
         await cluster.wait_level()
-        assert (await erase(patient)).kept == ()
+        certified = await erase(patient)
+        assert [(one.holder, one.hold, one.basis) for one in certified.kept] == [
+            (journey.sessions[CLINIC].identity, rule_id("trials"), "legal-obligation"),
+            (payer.identity, rule_id("claims"), "legal-obligation"),
+        ]
+        await advance_scenarios()
+        retained = await recoverable()
+        assert "claim diagnosis" in retained
+        paths = set().union(*(retained[name] for name in retained.keys() - TRIAL_RECORDS))
+        assert all(map(institutions[PAYER].has, paths)), retained
+
+        # The payer's node deletes the claims when the period ends.
+        await cluster.pass_time(hours=3)
+        async with asyncio.timeout(120):
+            while await asyncio.to_thread(has_key, institutions[PAYER], patient.identity):  # noqa: ASYNC110
+                await asyncio.sleep(0.2)
         planted = await asyncio.to_thread(plant, institutions[CLINIC], canaries)
-        left = await surviving()
-        assert left.keys() == planted, left
+        left = await recoverable()
+        assert left.keys() == planted | TRIAL_RECORDS, left
+        assert all(map(institutions[CLINIC].has, left["participant"]))
         assert (await asyncio.to_thread(readable, everyone, canaries)).keys() == {"planted in a log"}
         answers = await patient_data.data_of(patient)
-        assert (any(answers.items.values()), answers.errors) == (False, {})
+        applications = {one.application for items in answers.items.values() for one in items}
+        assert (applications, answers.errors) == ({"trials"}, {})
 
     # The gateway and the connector log to this process's standard error.
     log = capfd.readouterr().err

@@ -30,7 +30,7 @@ from consilium.appkit import (
 )
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
-from consilium.applications.accounts.cli.context import NoteOption, PaymentService
+from consilium.applications.accounts.cli.context import NO_NOTE, NoteOption, PaymentService
 from consilium.applications.accounts.cli.parsers import (
     AmountArgument,
     Issuer,
@@ -147,7 +147,7 @@ async def transfer(
     programme: TheirProgramme = None,
     source: Source = None,
     issuer: Issuer = None,
-    note: NoteOption = None,
+    note: NoteOption = NO_NOTE,
 ) -> Answer:
     """Pay another institution or a programme. If the connection fails, repeat the command: it pays only once."""
     receiver = to if programme is None else await parsers.programme(session, to, programme)
@@ -155,7 +155,7 @@ async def transfer(
     part = contract.Part(receiver, units, None)
     with formatted_amounts(currency):
         done = await PaymentService(session, chosen, report).once(
-            ("transfer", holder, receiver, currency.id, units, note),
+            ("transfer", holder, receiver, currency.id, units, note.text),
             lambda keep: client.transfer(session, currency.id, [part], source=holder, keep=keep),
             note=note,
         )
@@ -225,7 +225,7 @@ async def hold(
     fact: Annotated[tuple[str, bytes, bytes | None] | None, Made(_awaited_fact)] = None,
     source: Source = None,
     issuer: Issuer = None,
-    note: NoteOption = None,
+    note: NoteOption = NO_NOTE,
 ) -> Answer:
     """Reserve money for a receiver until it is paid out with `take`. The remainder is refunded on expiry.
 
@@ -252,7 +252,7 @@ async def hold(
         )
         return done
 
-    said = ("hold", holder, receiver, currency.id, units, rule, *(fact or ()), note)
+    said = ("hold", holder, receiver, currency.id, units, rule, *(fact or ()), note.text)
     with formatted_amounts(currency):
         done = await PaymentService(session, chosen, report).once(
             said, perform, beside=(made.hex(),), note=note
@@ -302,7 +302,7 @@ async def give(
     ] = None,
     source: Source = None,
     issuer: Issuer = None,
-    note: NoteOption = None,
+    note: NoteOption = NO_NOTE,
 ) -> Answer:
     """Issue vouchers to individuals: codes on paper or a phone that any institution can redeem with `take`.
 
@@ -320,7 +320,7 @@ async def give(
         )
         return done
 
-    said, codes = ("give", holder, currency.id, amounts, note), [one.code for one in fresh]
+    said, codes = ("give", holder, currency.id, amounts, note.text), [one.code for one in fresh]
     with formatted_amounts(currency):
         here = PaymentService(session, chosen, report)
         done = await here.once(said, perform, beside=codes, note=note, however_late=True)
@@ -358,7 +358,7 @@ async def take(
     amount: Annotated[
         str | None, option("--amount AMOUNT", "Amount to take.", show_default="the full remaining amount")
     ] = None,
-    note: NoteOption = None,
+    note: NoteOption = NO_NOTE,
 ) -> Answer:
     """Redeem a voucher, take money that is held for you, or pay out one of your holds to its receiver.
 
@@ -374,7 +374,7 @@ async def take(
             return await client.take(session, held, units, keep=keep)
 
     done = await PaymentService(session, chosen, report).once(
-        ("take", identifier, amount, note), perform, note=note
+        ("take", identifier, amount, note.text), perform, note=note
     )
     (moved,) = [
         one async for one in queries.moves(session, identifier) if one.transaction == done.committed.id

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 from consilium.appkit import (
     Keep,
     LazyStore,
+    Made,
     Node,
     Once,
     Report,
@@ -20,6 +21,8 @@ from consilium.appkit import (
     StoreLocation,
     exclusive_lock,
     option,
+    options,
+    variant,
 )
 from consilium.applications.accounts.database.note_files import (
     FOLDER,
@@ -27,15 +30,44 @@ from consilium.applications.accounts.database.note_files import (
     NOTES_FILE,
     read_notes,
 )
-from consilium.client import SECRET_MODE, Committed, Session, private_folder, read_bounded, write_over
+from consilium.client import (
+    SECRET_MODE,
+    Committed,
+    Session,
+    private_folder,
+    read_bounded,
+    require_linkable,
+    write_over,
+)
 from consilium.ledger.api import Refused
 
 SCHEMA_MODULE: Final = "consilium.applications.accounts.database.schema"
 NOTE_CHARS_MAX: Final = 200
 
-NoteOption = Annotated[
-    str | None, option("--note TEXT", "Purpose of the payment. It appears only in your own statements.")
-]
+
+class Note(NamedTuple):
+    """A payment's purpose, and the patient whom it is about."""
+
+    text: str | None = None
+    patient: bytes | None = None
+
+
+def _note(
+    note: Annotated[
+        str | None, option("--note TEXT", "Purpose of the payment. It appears only in your own statements.")
+    ] = None,
+    patient: Annotated[
+        bytes | None,
+        variant(options.Patient, "The patient whom the note is about, so that their erasure deletes it."),
+    ] = None,
+) -> Note:
+    if patient is not None and not note:
+        raise Refused("cli.bad_value", "--patient links a note to a patient, so it needs --note")
+    return Note(note, patient)
+
+
+NO_NOTE: Final = Note()
+NoteOption = Annotated[Note, Made(_note)]
 
 
 class PaymentService:
@@ -59,10 +91,14 @@ class PaymentService:
         perform: Callable[[Keep], Awaitable[Committed]],
         *,
         beside: Sequence[str] = (),
-        note: str | None = None,
+        note: Note = NO_NOTE,
         however_late: bool = False,
     ) -> Once:
         """Run `perform`, unless an identical earlier command committed without its result being reported."""
+        if note.patient is not None:
+            if self._store is None:
+                raise Refused("cli.bad_value", "--patient needs --node to be your institution's node folder")
+            await require_linkable(self._session, note.patient)
         words = json.dumps([one.hex() if isinstance(one, bytes) else one for one in typed])
         try:
             retyped = Retyped(self._folder, self._report.when_told, self._store)
@@ -78,10 +114,9 @@ class PaymentService:
             self._report.note(
                 "An identical earlier command was unconfirmed but did take effect. Nothing new was submitted."
             )
-        if note:
-            await self._write(
-                done.committed.id, "".join(one if one.isprintable() else " " for one in note[:NOTE_CHARS_MAX])
-            )
+        if note.text:
+            text = "".join(one if one.isprintable() else " " for one in note.text[:NOTE_CHARS_MAX])
+            await self._write(done.committed.id, text, note.patient)
         return done
 
     async def notes(self, payments: Sequence[bytes]) -> Mapping[bytes, str]:
@@ -92,11 +127,13 @@ class PaymentService:
 
         return await self._store.run(lambda transaction: notes_of(transaction, payments))
 
-    async def _write(self, payment: bytes, note: str) -> None:
+    async def _write(self, payment: bytes, note: str, patient: bytes | None) -> None:
         if self._store is not None:
             from consilium.applications.accounts.database.tables import put_notes
 
-            await self._store.run(lambda transaction: put_notes(transaction, {payment: note}), write=True)
+            await self._store.run(
+                lambda transaction: put_notes(transaction, {payment: note}, patient), write=True
+            )
             return
         private_folder(self._folder)
         with exclusive_lock(self._folder):

@@ -1,4 +1,7 @@
-"""The tables of an institution's pending payments, notes and stock of vouchers. The institution's key encrypts them."""
+"""The tables of an institution's pending payments, notes and stock of vouchers.
+
+A note that is about a patient is encrypted under that patient's key. The institution's key encrypts everything else.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,14 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.appkit import idempotency_table
-from consilium.database import StoreSchema
+from consilium.database import StoreSchema, patient_column
 
 SCHEMA: Final = StoreSchema("accounts", legacy="consilium.applications.accounts.database.legacy")
 idempotency_table.declare(SCHEMA)
 NOTES: Final = SCHEMA.table(
     "notes",
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the payment's transaction id
+    patient_column(nullable=True),
     sa.Column("note", sa.LargeBinary, nullable=False),
 )
 STOCK: Final = SCHEMA.table(

@@ -11,10 +11,14 @@ from consilium.database import DatabaseTransaction
 NOTES_PER_QUERY: Final = 500
 
 
-def put_notes(transaction: DatabaseTransaction, notes: Mapping[bytes, str]) -> None:
-    """Store notes by their payments' transaction ids."""
+def put_notes(
+    transaction: DatabaseTransaction, notes: Mapping[bytes, str], patient: bytes | None = None
+) -> None:
+    """Store notes by their payments' transaction ids, under the key of the patient whom they are about."""
+    ref = None if patient is None else transaction.database.patient_ref(patient)
     rows = [
-        {"key": _key(transaction, one), "note": transaction.pack(None, note)} for one, note in notes.items()
+        {"key": _key(transaction, one), "patient": ref, "note": transaction.pack(ref, note)}
+        for one, note in notes.items()
     ]
     transaction.upsert(NOTES, rows)
 

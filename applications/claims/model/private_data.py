@@ -14,11 +14,12 @@ from contextlib import suppress
 from typing import Annotated, Final, TypeVar, cast
 
 import msgspec
+from msgspec.structs import replace
 from nacl.utils import random
 
-from consilium.applications.claims.contract import LINES_MAX, MARKS_MAX, PAYERS_MAX, Evidence
+from consilium.applications.claims.contract import ENTRIES_MAX, LINES_MAX, MARKS_MAX, PAYERS_MAX, Evidence
 from consilium.applications.claims.errors import TOO_LONG, UNREADABLE
-from consilium.applications.claims.model.documents import Bill, Cover, Remittance, Reply
+from consilium.applications.claims.model.documents import Bill, Cover, Names, Remittance, Reply
 from consilium.applications.claims.model.nullifiers import Proof, mark_of, verify_inputs, verify_proofs
 from consilium.applications.claims.model.service_marks import OFFSET_MAX, ServiceMarks
 from consilium.applications.claims.model.services import LineDetail
@@ -39,6 +40,7 @@ _REPLY: Final = Tag("consilium/claims/reply/1")
 _SIGNED: Final = Tag("consilium/claims/signed-reply/1")
 _APPEAL: Final = Tag("consilium/claims/appeal/1")
 _PAYMENT: Final = Tag("consilium/claims/payment/1")
+_LINE_KEY: Final = Tag("consilium/claims/payment-line-key/1")
 
 _W = TypeVar("_W", bound=codec.Wire)
 
@@ -122,6 +124,21 @@ class PaymentText(codec.Wire, frozen=True):
     remittance: Remittance
 
 
+class LockedPaymentText(codec.Wire, frozen=True):
+    """A remittance whose lines name no claim. `names` has each line's names, encrypted under its coverage's key.
+
+    The nodes keep a remittance after a patient's erasure, which deletes that key from every database.
+    """
+
+    remittance: Remittance
+    names: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=ENTRIES_MAX)]
+
+
+class _LineNames(codec.Wire, frozen=True):
+    claim: Names
+    answer: Names
+
+
 KINDS: Final[dict[type[codec.Wire], Tag]] = {
     CoverText: _COVER,
     BillText: _BILL,
@@ -129,6 +146,7 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
     SignedReply: _REPLY,
     AppealText: _APPEAL,
     PaymentText: _PAYMENT,
+    LockedPaymentText: Tag("consilium/claims/payment/2"),
 }
 
 
@@ -187,6 +205,30 @@ def unseal_for(wallet: Wallet, sealed: bytes, kind: type[_W]) -> _W:
             key = boxes.open_sealed(wallet.encryption, sealed[start : start + KEY_BOX_BYTES])
             return unseal(key, sealed[2 * KEY_BOX_BYTES :], kind)
     raise UNREADABLE("it is encrypted for other recipients")
+
+
+def lock_names(text: PaymentText, looks: Sequence[bytes]) -> LockedPaymentText:
+    """Encrypt the names in a remittance's lines. `looks` has the provider code of each line's coverage."""
+    parts = text.remittance.parts
+    names = tuple(
+        boxes.lock(_LINE_KEY.digest(look), codec.encode(_LineNames(part.claim, part.answer)))
+        for part, look in zip(parts, looks, strict=True)
+    )
+    bare = tuple(replace(part, claim=(), answer=()) for part in parts)
+    return LockedPaymentText(replace(text.remittance, parts=bare), names)
+
+
+def unlock_names(text: LockedPaymentText, looks: Sequence[bytes | None]) -> PaymentText:
+    """Reverse `lock_names`. A line without a provider code keeps only its amount. Raises `claims.unreadable`."""
+    parts = list(text.remittance.parts)
+    for place, (part, locked, look) in enumerate(zip(parts, text.names, looks, strict=False)):
+        if look is not None:
+            try:
+                names = codec.decode(boxes.unlock(_LINE_KEY.digest(look), locked), _LineNames, len(locked))
+            except Refused as refusal:
+                raise UNREADABLE(refusal.words) from None
+            parts[place] = replace(part, claim=names.claim, answer=names.answer)
+    return PaymentText(replace(text.remittance, parts=tuple(parts)))
 
 
 def signed(wallet: Wallet, chain_id: bytes, claim: bytes, reply: Reply) -> SignedReply:

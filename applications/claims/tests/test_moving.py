@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from consilium import sdk
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
 from consilium.applications.claims.model.cards import Card
@@ -28,6 +29,7 @@ from consilium.applications.claims.tests.resources import (
 from consilium.applications.claims.workflows import payer_transfer
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
+from consilium.client.events import wait_until_visible
 from consilium.client.wallet import Wallet
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource
@@ -213,6 +215,17 @@ async def test_five_years_later_it_is_history(move: Move) -> None:
     move.until_ms = move.clinic.session.clock_ms + DAY_MS
     moved = await move.take(await move.hand_over(await move.ask()), await move.covered(move.new))
     assert read_bundle(moved.bundle) == []
+
+
+async def test_the_history_of_an_erased_member_is_refused(move: Move) -> None:
+    person = move.patient.identity
+    await sdk.records.enrol(move.clinic.session, "patient", move.patient.wallet)
+    move.card = (await move.covered(move.old, person, "own")).card
+    history, cover = await move.hand_over(await move.ask()), await move.covered(move.new, person)
+    await sdk.erasure.request(move.patient, "consent-withdrawn")
+    await wait_until_visible(move.patient.rpc, move.new.session.rpc)
+    assert await code_of(move.take(history, cover)) == "erasure.erased"
+    assert await move.new.book.moved(cover.view.look) == []
 
 
 async def test_what_another_patient_or_payer_has_is_refused_by_name(move: Move) -> None:

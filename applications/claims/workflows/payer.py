@@ -391,7 +391,9 @@ class PayerService:
             payment = KnownPayment(identifier, self.session.identity, provider, text, paid)
             payments.append(payment)
             entries = [Entry(claims[place].id, backs[place]) for place in places]
-            acts.append(partial(self._pay, payment, entries, account))
+            acts.append(
+                partial(self._pay, payment, entries, [claims[place].look for place in places], account)
+            )
         moved = [
             (one.provider, total, one.id) for one in payments if (total := one.text.remittance.total) > 0
         ]
@@ -402,12 +404,19 @@ class PayerService:
         return payments
 
     async def _pay(
-        self, payment: KnownPayment, entries: Sequence[Entry], account: Account | None, session: Session
+        self,
+        payment: KnownPayment,
+        entries: Sequence[Entry],
+        looks: Sequence[bytes],
+        account: Account | None,
+        session: Session,
     ) -> None:
         total = payment.text.remittance.total
         money = Money(account.currency, total) if account is not None and total > 0 else None
         keep = DatabaseOutbox(self.book, payment)
-        await client.pay(session, payment.id, payment.provider, entries, payment.text, money, keep)
+        await client.pay(
+            session, payment.id, payment.provider, entries, payment.text, money, keep, looks=looks
+        )
 
     async def named(self, names: Names, patient: Names) -> KnownClaim:
         """Look up the claim to this payer that a document refers to. Raises Refused `claims.unknown_claim`."""

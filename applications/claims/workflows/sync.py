@@ -67,7 +67,8 @@ async def catch_up(session: Session, book: ClaimsDatabase) -> SyncResult:
                 raise
             news.unread[thing] = refusal
 
-    await in_parts([*states, *payments], read)
+    await in_parts(list(states), read)
+    await in_parts(list(payments), read)  # A remittance's lines open only with their claims.
     await book.keep_seen(
         states, payments, str(bookmark.at(cursor.position)), news.unread, before.keys() - news.unread.keys()
     )
@@ -98,7 +99,8 @@ async def _read_payment(
     known = await session.state(PAYMENTS, payment)
     if known is None or await book.payment(payment) is not None:
         return
-    text = await client.payment_of(session, payment)
+    settled = [await book.claim(one) for one in claims]
+    text = await client.payment_of(session, payment, [None if one is None else one.look for one in settled])
     paid = KnownPayment(payment, known.payer, known.provider, text, tuple(claims))
     await book.keep_payment(paid)
     news.paid.append(paid)

@@ -40,7 +40,7 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     prompt_for_slip,
     with_error_origin,
 )
-from consilium.client import SECRET_MODE, Session, Wallet, free_path, read_given, write_new
+from consilium.client import SECRET_MODE, Session, Wallet, free_path, read_given, require_linkable, write_new
 from consilium.ledger.api import Refused
 
 app = group()
@@ -108,6 +108,12 @@ def _prescribed(
     patient: Annotated[
         str | None, option("--for NAME", "The patient's name, as on their identity document.")
     ] = None,
+    account: Annotated[
+        bytes | None,
+        variant(
+            options.Patient, "The patient's account, so that their export and erasure reach the prescription."
+        ),
+    ] = None,
     code: Annotated[
         str | None,
         option("--code SYSTEM|CODE", "The medicine's code, such as http://www.whocc.no/atc|J01CA04."),
@@ -119,7 +125,7 @@ def _prescribed(
 ) -> typed_orders.Order | Path:
     """Return the prescription file, or an order built from the options. Raises Refused `cli.bad_value`."""
     if prescription_file is not None:
-        if medicine or amount or patient:
+        if medicine or amount or patient or account:
             raise Refused(
                 "cli.bad_value",
                 f"{prescription_file} already gives the medicine, quantity and patient: omit those options",
@@ -127,7 +133,9 @@ def _prescribed(
         return prescription_file
     if medicine is None or amount is None or patient is None:
         raise Refused("cli.bad_value", "give a file, or at least --medicine, --amount and --for")
-    return typed_orders.Order(medicine, code, amount, refills, every, patient, directions, not exactly)
+    return typed_orders.Order(
+        medicine, code, amount, refills, every, patient, directions, not exactly, account
+    )
 
 
 UntilOption = Annotated[
@@ -183,6 +191,8 @@ async def issue(
     Anyone who has the slip can collect the medicine. No node learns the medicine or the patient.
     """
     here = counter(session, chosen, report, slips)
+    if isinstance(prescribed, typed_orders.Order) and prescribed.account is not None:
+        await require_linkable(session, prescribed.account)
     before = None if replaces is None else await here.slips.find(replaces)
     skipped: list[fhir.Order] = []
     review, tables = order_marks.Review(not_duplicate), await terminology_of(chosen, session)

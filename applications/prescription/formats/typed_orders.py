@@ -60,6 +60,8 @@ class Order(NamedTuple):
     patient: str
     directions: str | None
     may_substitute: bool
+    account: bytes | None = None
+    """The patient's id on the ledger, through which their export and erasure find the prescription."""
 
 
 def request(order: Order, doctor: str, written: datetime) -> bytes:
@@ -83,6 +85,8 @@ def request(order: Order, doctor: str, written: datetime) -> bytes:
         "dispenseRequest": supply,
         "substitution": {"allowedBoolean": order.may_substitute},
     }
+    if order.account is not None:
+        asked["subject"]["identifier"] = {"system": "urn:consilium:person", "value": order.account.hex()}
     if order.directions:
         asked["dosageInstruction"] = [{"text": order.directions}]
     return _bundle(asked)

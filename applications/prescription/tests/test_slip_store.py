@@ -11,6 +11,7 @@ from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept, SlipFiles
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.last_seen import Seen
+from consilium.applications.prescription.privacy import PRIVACY
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of
@@ -126,6 +127,17 @@ async def test_slips_are_encrypted_and_erased_with_the_patient_whom_they_name(da
     )
     assert database.erase(ADA, [SCHEMA]) == 2
     assert [name for name, _ in await store.each()] == [called]
+
+
+async def test_the_accounting_names_each_pharmacy_of_the_patients_own_prescriptions(database):
+    store, holder, dispenser = SlipStore(database), b"h" * 16, b"d" * 16
+    seen = replace(CLAIMED, pharmacy=holder.hex(), gave_last=dispenser.hex())
+    await store.keep(slips.new(), seen, patient=(f"urn:consilium:person|{ADA.hex()}",))
+    await store.keep(slips.new(), replace(seen, pharmacy=(b"o" * 16).hex()), patient=("urn:mrn|7",))
+    with database.read() as transaction:
+        found = [(one.application, one.recipient, one.purpose) for one in PRIVACY.account(transaction, ADA)]
+        assert list(PRIVACY.export(transaction, ADA)) == [("prescriptions", seen)]
+    assert found == [("prescription", holder, "TREAT"), ("prescription", dispenser, "TREAT")]
 
 
 async def test_an_earlier_folder_is_imported_with_every_name_and_outbox_entry(database):

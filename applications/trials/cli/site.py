@@ -11,6 +11,7 @@ from consilium.appkit import (
     FindNode,
     Made,
     Node,
+    Report,
     anybody,
     argument,
     beginning,
@@ -32,9 +33,9 @@ from consilium.applications.trials.contract.trial import UNKNOWN
 from consilium.applications.trials.errors import NAME_TAKEN
 from consilium.applications.trials.formats import odm, readers
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.operations import data_entry, data_import, queries
+from consilium.applications.trials.operations import accounts, data_entry, data_import, queries
 from consilium.applications.trials.store import Person
-from consilium.client import SECRET_MODE, Session, Wallet, write_new
+from consilium.client import SECRET_MODE, Session, Wallet, require_linkable, write_new
 from consilium.contracts.api import DAY_MS
 from consilium.formats import OfficialNumber
 from consilium.ledger.api import Refused
@@ -90,6 +91,7 @@ def _number(
 async def consent(
     session: Session,
     chosen: Node,
+    report: Report,
     trial: TrialArgument,
     name: Annotated[str, argument("NAME", "Your site's name for the participant.")],
     of_age: Annotated[
@@ -102,6 +104,10 @@ async def consent(
         ),
     ] = None,
     lost: Annotated[bool, option("--lost", "Replace the code of a participant who has lost it.")] = False,
+    patient: Annotated[
+        bytes | None,
+        variant(options.Patient, "Their account, so that their export and erasure reach this trial."),
+    ] = None,
     form: parsers.FormOption = None,
     book_file: BookOption = None,
 ) -> Answer:
@@ -109,6 +115,8 @@ async def consent(
 
     They receive a participant code with which they can sign a newer form, or leave, from anywhere.
     """
+    if patient is not None:
+        await require_linkable(session, patient)
     async with parsers.book_of(session, chosen, trial, book_file) as book:
         course, now_ms = (await queries.look(session, trial)).course, await session.tip_ms()
         form = queries.form_to_sign(course, form, now_ms)
@@ -125,14 +133,43 @@ async def consent(
         until_ms = now_ms + DAY_MS
         act = own.consent(session.chain_id, trial, session.identity, form, until_ms=until_ms, participant=who)
         if not is_there:
-            await book.know(Person(participant=who, name=name, of_age_ms=of_age))
+            await book.know(Person(participant=who, name=name, of_age_ms=of_age, patient=patient))
+        elif patient is not None:
+            await accounts.link(session, book, who, patient)
         done = await client.consent(session, act)
+    if await accounts.declare_retention(session):
+        report.note(
+            f"Erasure certificates now state that your site keeps trial data for {accounts.RETENTION_YEARS} years. "
+            "Change this with `consilium erasure retain trials`."
+        )
     value = {"participant": who.hex(), "form": form, "code": own.code, **committed(done)}
     told = (
         f"{name} has consented to form {form}, with the id {who.hex()}. Their private participant code: "
         f"{own.code}"
     )
     return Answer(value, told)
+
+
+@app.command("link", epilog=example("consilium trials link 9f3e… P01 --patient 5b0c… --node demo/node-1"))
+@signed(by=anybody)
+async def link(
+    session: Session,
+    chosen: Node,
+    trial: TrialArgument,
+    who: PersonArgument,
+    patient: options.Patient,
+    book_file: BookOption = None,
+) -> Answer:
+    """Link a participant to their account, so that their export, accounting and erasure reach this trial.
+
+    The link stays in the site's database.
+    """
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
+        participant = parsers.participant_id(book, who)
+        await accounts.link(session, book, participant, patient)
+    return Answer(
+        {"participant": participant.hex(), "patient": patient.hex()}, f"{who} is linked to {patient.hex()}"
+    )
 
 
 @app.command(

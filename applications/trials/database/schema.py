@@ -1,8 +1,8 @@
 """The tables of a site's logs. The column `log` is a keyed hash of a log's name.
 
-A participant's id is a pseudonym for one trial, and the site does not record which patient has it. That id therefore
-selects the key of the participant's name. The institution's key encrypts the entries, because an audit trail must stay
-complete. An invitation's recipients are patients, whose own keys apply.
+A participant's id is a pseudonym for one trial, and selects the key of the participant's name and account. The
+institution's key encrypts the entries, because an audit trail must stay complete. An invitation's recipients are
+patients, whose own keys apply.
 
 All tables are journaled, because the ledger has the Merkle roots of entries that a restore must not take back.
 """
@@ -18,7 +18,7 @@ from consilium.database import StoreSchema, patient_column
 SCHEMA: Final = StoreSchema("trials", legacy="consilium.applications.trials.database.legacy")
 
 
-def _table(name: str, *columns: sa.Column[bytes]) -> sa.Table:
+def _table(name: str, *columns: sa.Column[bytes], retainable: bool = True) -> sa.Table:
     return SCHEMA.table(
         name,
         sa.Column("log", sa.LargeBinary, primary_key=True),
@@ -26,12 +26,14 @@ def _table(name: str, *columns: sa.Column[bytes]) -> sa.Table:
         *columns,
         sa.Column("value", sa.LargeBinary, nullable=False),
         journaled=True,
+        retainable=retainable,
     )
 
 
-PEOPLE: Final = _table("people", patient_column())
+PEOPLE: Final = _table("people", patient_column(), sa.Column("account", sa.LargeBinary, index=True))
+"""The participants. `account` is a keyed hash of a linked patient's id."""
 ENTRIES: Final = _table("entries")
 BATCHES: Final = _table("batches")
 INVITATIONS: Final = _table("invitations")
-RECIPIENTS: Final = _table("recipients", patient_column(primary_key=True))
+RECIPIENTS: Final = _table("recipients", patient_column(primary_key=True), retainable=False)
 """The recipients of the invitation that has the same number."""

@@ -34,6 +34,11 @@ def log_key(database: Database, path: Path) -> bytes:
     return database.lookup("trials.log", folder, path.name)
 
 
+def account_key(database: Database, patient: bytes) -> bytes:
+    """Return the value of the column `account` for a patient's id on the ledger."""
+    return database.lookup("trials.account", patient)
+
+
 class LogTables:
     """One log within one transaction."""
 
@@ -52,9 +57,12 @@ class LogTables:
     def add_person(self, person: Person) -> None:
         """Append a participant's name."""
         number = self._transaction.next_number("trials")
-        self._transaction.insert(
-            PEOPLE, self._row(number, person, self._database.patient_ref(person.participant))
-        )
+        ref = self._database.patient_ref(person.participant)
+        # An earlier row may link the participant to another account.
+        earlier = PEOPLE.update().where(PEOPLE.c.patient == ref, PEOPLE.c.account.is_not(None))
+        self._transaction.execute(earlier.values(account=None))
+        account = person.patient and account_key(self._database, person.patient)
+        self._transaction.insert(PEOPLE, {**self._row(number, person, ref), "account": account})
 
     def add_entry(self, entry: Entry) -> None:
         """Append an entry. Raises Refused `trials.bad_book` if its number is taken."""

@@ -13,11 +13,15 @@ NAME_CHARS_MAX: Final = 200
 
 
 class Person(msgspec.Struct, frozen=True, kw_only=True):
-    """The site's name for a participant. `of_age_ms` is when a minor, for whom a parent signed, comes of age."""
+    """The site's name for a participant. `of_age_ms` is when a minor, for whom a parent signed, comes of age.
+
+    `patient` is their account on the ledger, if the site has linked it.
+    """
 
     participant: bytes
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
     of_age_ms: int | None = None
+    patient: bytes | None = None
 
 
 class Batch(msgspec.Struct, frozen=True):

@@ -30,6 +30,7 @@ from consilium.client import (
     carried,
     private_data,
     reading_private_data as reading,
+    require_not_erased,
 )
 from consilium.contracts.api import DAY_MS, identity, is_quarter_day
 
@@ -70,12 +71,15 @@ async def enter(
     `reason` is for a value that already was a correction in the system that it comes from.
 
     Raises:
-        Refused: `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age` or `trials.entered_already`.
+        Refused: `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age`, `trials.entered_already` or
+            `erasure.erased`.
     """
     one, course, now_ms = await (recent or ParticipantCache()).of(session, participant)
     participants.require_taking_part(one, course, now_ms)
     require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
+    for patient in book.accounts_of([participant]):
+        await require_not_erased(session, patient)
     return await _add(
         book, signer, participant=participant, what=what, value=value, reason=reason, by=by, at_ms=now_ms
     )

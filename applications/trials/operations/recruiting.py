@@ -36,6 +36,7 @@ from consilium.client import (
     Wallet,
     boxes,
     chart_for,
+    deposits,
     in_parts,
     letter_digest,
     private_data,
@@ -158,7 +159,8 @@ async def _reach(session: Session, who: bytes) -> str | None:
         if refusal.code in NOT_HERE:
             return None
         raise
-    return unseal(session.wallet, sealed, ReachText).reach
+    text = unseal(session.wallet, sealed, ReachText).reach
+    return await deposits.resolve(session, session.identity, text) or deposits.DELETED
 
 
 # --- institutions with patients ---------------------------------------------------------------------------------------

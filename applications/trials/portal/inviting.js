@@ -4,6 +4,7 @@
 import { encrypt, sealTo } from "consilium-web/client/boxes.js";
 import { carry, keyOf, signed } from "consilium-web/client/carrying.js";
 import { stateKey } from "consilium-web/client/codec.js";
+import { deposit } from "consilium-web/client/deposits.ts";
 import { pastEvents } from "consilium-web/client/events.js";
 import { prefixOf, tagged } from "consilium-web/client/hash.js";
 import { fetchLetter, leave, letterDigest } from "consilium-web/client/letters.js";
@@ -112,10 +113,12 @@ export async function answer(session, { id, site, key, who, said }, reach) {
   const told = reach === null ? said.site : site;
   require(told, "trials.unknown", "the trial has no site yet");
   const { value: reader, timeMs } = await session.stateAt("identity", told);
-  const sealed = reach === null ? null : await sealReach(reach, reader.encryption_key);
+  const store = (at, text) => deposit(session, at, { application: "trials", reference: who, text, untilMs: timeMs + DAY_MS + ANSWERED_MS });
+  const sealed = reach === null ? null : await sealReach((await store(told, reach)) ?? reach, reader.encryption_key);
   const body = { invitation: id, site: told, key: key.signingKey, sealed: sealed && letterDigest(sealed) };
   await carry(session, [signed(session.chainId, key, "trials.answer", body, { until: timeMs + DAY_MS })]);
   if (sealed) await leave(session, stateKey("trials.willing", who), sealed, key);
+  if (said && (reach === null || said.site !== told)) await store(said.site, "");
 }
 
 /** As `sealed.seal` does it. @param {string} reach @param {string} reader its encryption key */

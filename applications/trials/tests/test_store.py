@@ -4,9 +4,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from consilium.appkit import plugins
 from consilium.applications.trials import store
 from consilium.applications.trials.database.schema import SCHEMA
 from consilium.applications.trials.model.private_data import Entry
+from consilium.applications.trials.privacy import PRIVACY
 from consilium.applications.trials.store import Asked, Batch, Person, SiteLog
 from consilium.ledger.api import Refused, codec
 from consilium.testkit.memory.network import code_of
@@ -58,6 +60,29 @@ async def test_an_erasure_leaves_the_audit_trail_complete(database, log):
     assert (database.erase(ADA, [SCHEMA]), database.erase(WHO, [SCHEMA])) == (1, 1)
     async with SiteLog(log) as book:
         assert (book.people, book.entries, book.asked) == ({}, [entry(1)], [replace(ASKED, people=[BEA])])
+
+
+async def test_a_linked_participant_is_exported_and_is_erased_unless_a_rule_retains_them(database, log):
+    linked = replace(PERSON, patient=ADA)
+    async with SiteLog(log) as book:
+        for person in (replace(PERSON, patient=BEA), linked):
+            await book.know(person)
+        await book.add(entry(1))
+        await book.ask(ASKED)
+
+    def exported(patient):
+        with database.read() as transaction:
+            return [one for one in PRIVACY.export(transaction, patient) if one[0] != "invitations"]
+
+    assert (exported(ADA), exported(BEA)) == ([("participations", linked), ("entries", entry(1))], [])
+    database.erase(ADA, plugins.schemas(), retained=[SCHEMA])
+    assert database.keys.of_patient(database.patient_ref(ADA)) is None
+    async with SiteLog(log) as book:
+        assert (book.people, book.asked) == ({WHO: linked}, [replace(ASKED, people=[BEA])])
+    database.erase(ADA, plugins.schemas())
+    assert database.keys.of_patient(database.patient_ref(WHO)) is None
+    async with SiteLog(log) as book:
+        assert (book.people, book.entries) == ({}, [entry(1)])
 
 
 async def test_two_programs_do_not_write_at_once(monkeypatch, log):

@@ -34,7 +34,7 @@ from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.model.booking_note import NAME_CHARS_MAX
 from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.client import Committed, Session, Wallet
-from consilium.contracts.api import DAY_MS
+from consilium.contracts.api import DAY_MS, identity
 from consilium.ledger.api import Refused
 
 UNCLEAR: Final = ("institutions.", "letters.", "rpc.", "vault.")
@@ -63,6 +63,23 @@ With = Annotated[
 def anonymous_patient(node: Node) -> Signer:
     """Return a throwaway signer for a patient. The booking code signs, and an institution's node relays."""
     return Signer(Wallet.create("at home"))
+
+
+def booking_patient(
+    node: Node,
+    wallet_file: Annotated[
+        Path | None,
+        option(
+            "--wallet FILE",
+            "Your wallet. The clinic learns your account, and your erasure deletes your details.",
+        ),
+    ] = None,
+    passphrase_file: options.PassphraseFile = None,
+) -> Signer:
+    """Return the patient's own signer if they give their wallet, and otherwise a throwaway one."""
+    return (
+        anonymous_patient(node) if wallet_file is None else anybody(node, wallet_file, None, passphrase_file)
+    )
 
 
 def clinic_or_patient(
@@ -105,7 +122,7 @@ async def offers(
         "--region DE-BY --voucher GR3X-… --node demo/node-1",
     ),
 )
-@signed(by=anonymous_patient)
+@signed(by=booking_patient)
 async def book(
     session: Session,
     report: Report,
@@ -154,7 +171,9 @@ async def book(
     for text in (name, phone, born):
         if len(text) > NAME_CHARS_MAX:
             raise Refused("cli.bad_value", f"{text[:40]!r}…: at most {NAME_CHARS_MAX} characters")
-    own, written_down = again or booking_token.new(), Letter(name, born, phone, reason)
+    known = await session.state(identity.IDENTITIES, session.identity)
+    account = session.identity if known is not None and known.kind == identity.PATIENT else None
+    own, written_down = again or booking_token.new(), Letter(name, born, phone, reason, account)
     if again is not None and (found := await _standing(session, own)) is not None:
         await client.write_again(session, found, written_down, own)
         return await _booked(session, own)

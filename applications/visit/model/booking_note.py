@@ -19,11 +19,13 @@ from consilium.ledger.api import Refused, Tag, codec
 
 NAME_CHARS_MAX: Final = 200
 REASON_CHARS_MAX: Final = 1_500
+TICKET_BYTES: Final = 16
 
 _BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
 _LENGTHS: Final = (1_024 - _BOX_BYTES, THING_LETTER_BYTES_MAX - _BOX_BYTES)
 _ONCE: Final = Tag("consilium/visit/letter-box/1")
 _NONCE: Final = Tag("consilium/visit/letter-nonce/1")
+_TICKET: Final = Tag("consilium/visit/letter-ticket/1")
 _TAG: Final = Tag("consilium/visit/letter/1")
 
 Line = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
@@ -59,6 +61,28 @@ def seal(letter: Letter, slip: BookingToken, clinic: bytes) -> bytes:
         raise BAD_LETTER(str(error)) from None
     once = boxes.box_key_of(_ONCE.digest(slip.secret))
     return boxes.seal_from(once, clinic, slip.letter_key) + sealed
+
+
+def ticket_of(letter: Letter, slip: BookingToken) -> bytes:
+    """Return the ticket of a note's deposit, which is the same on a retry with the same details."""
+    return _TICKET.digest(slip.secret, codec.encode(letter))[:TICKET_BYTES]
+
+
+def to_text(letter: Letter) -> str:
+    """Return a note as the JSON text of a deposit."""
+    return msgspec.json.encode(
+        msgspec.structs.asdict(letter) | {"patient": (letter.patient or b"").hex()}
+    ).decode()
+
+
+def from_text(text: str) -> Letter:
+    """Parse the result of `to_text`. Raises `visit.bad_letter`."""
+    try:
+        fields = msgspec.json.decode(text, type=dict[str, str])
+        *texts_given, patient = (fields.get(name, "") for name in Letter.__struct_fields__)
+        return msgspec.convert([*texts_given, bytes.fromhex(patient) or None], Letter)
+    except (msgspec.DecodeError, ValueError) as error:
+        raise BAD_LETTER(str(error)) from None
 
 
 def open_as_patient(sealed: bytes, slip: BookingToken) -> Letter:

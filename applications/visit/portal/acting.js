@@ -3,6 +3,7 @@
 import { carry, keyOf, signed } from "consilium-web/client/carrying.js";
 import { VOUCHER, readCode } from "consilium-web/client/codes.js";
 import { stateKey } from "consilium-web/client/codec.js";
+import { deposit } from "consilium-web/client/deposits.ts";
 import { tagged } from "consilium-web/client/hash.js";
 import { leave, letterDigest } from "consilium-web/client/letters.js";
 import { Refused, isAway, require } from "consilium-web/client/refused.js";
@@ -14,6 +15,8 @@ import { DAY_MS, MINUTE_MS } from "./times.js";
 
 /** So long a word holds that is on its way. */
 const SOON_MS = 10 * MINUTE_MS;
+/** How long the clinic can read the booking's details after the visit (contract.py). */
+const KEPT_MS = 30 * DAY_MS;
 /** So long after a visit its fee waits (contract.py). */
 const SETTLE_MS = 14 * DAY_MS;
 const LEAVE_TRIES = 5;
@@ -67,7 +70,12 @@ export function booker(session, hour, { keep, drop }) {
 /** What the slip signs, and its letter. @param {Session} session @param {import("./offers.js").Hour} hour @param {Slip} slip @param {Wanted} wanted */
 async function bookingOf(session, { id, offered, place, untilMs }, slip, { region, form, letter, voucher }) {
   const { value: clinic, timeMs } = await session.stateAt("identity", offered.clinic);
-  const sealed = await sealLetter(letter, slip, clinic.encryption_key);
+  // A retry must keep the ticket, because the earlier attempt may have been committed.
+  const ticket = tagged("consilium/visit/letter-ticket/1", slip.letterKey).subarray(0, 16);
+  const details = { application: "visit", reference: slip.visit, ticket, text: JSON.stringify(letter), untilMs: untilMs + KEPT_MS };
+  const pointer = letter.patient ? await deposit(session, offered.clinic, details) : null;
+  const sent = pointer ? { name: pointer, born: "", contact: "", reason: "", patient: "" } : letter;
+  const sealed = await sealLetter(sent, slip, clinic.encryption_key);
   const how = { until: timeMs + SOON_MS, by: offered.clinic };
   const body = { offer: id, place, key: slip.key.signingKey, region, form, text: letterDigest(sealed), payer: null };
   const acts = [signed(session.chainId, slip.key, "visit.book", body, how)];

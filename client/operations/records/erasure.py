@@ -9,7 +9,9 @@ from typing import Final
 import msgspec
 
 from consilium.client.continuations import chain_from, counterpart
+from consilium.client.operations.charts.patient_data import require_not_erased
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
+from consilium.client.operations.network.rules import shared_version
 from consilium.client.operations.records.erasure_certificate import (
     CERTIFICATE_VERSION,
     FIRST_VERSION,
@@ -36,6 +38,7 @@ from consilium.ledger.execution import RESULT_BYTES_MAX
 
 ERASURE_KINDS: Final = (erasure_types.REQUESTED.name, erasure_types.CARRIED.name, erasure_types.ATTESTED.name)
 
+RULES_VERSION_MIN: Final = 5
 CERTIFIED_S: Final = 10.0
 """The time to wait for the next block header, which certifies the previous block."""
 
@@ -213,6 +216,20 @@ async def require_unneeded(session: Session, patient: bytes) -> None:
         raise Refused("erasure.mapping_needed", f"{patient.hex()}: {why}")
 
 
+async def require_linkable(session: Session, patient: bytes) -> None:
+    """Check an id that a user has typed, before an application links its data to that patient.
+
+    Args:
+        patient: The patient's id.
+
+    Raises:
+        Refused: `identity.unknown`, `records.not_a_patient`, `erasure.erased`.
+    """
+    if (await session.identity_of(patient)).kind != identity.PATIENT:
+        raise Refused("records.not_a_patient", patient.hex())
+    await require_not_erased(session, patient)
+
+
 async def hold(
     session: Session,
     patient: bytes,
@@ -284,6 +301,29 @@ async def retain(
         raise Refused("retention.bad_period", f"the period of {period_ms} ms is negative or over 30 years")
     body = retention_rules.DeclareRetention(application, basis, period_ms)
     return await session.submit([operation("retention.declare", body)], certified=True)
+
+
+async def retain_by_default(
+    session: Session, application: str, basis: retention.HoldBasis, *, period_ms: int
+) -> bool:
+    """Declare a retention rule as `retain` does, unless the institution has one for the application.
+
+    Args:
+        application: The application's name.
+        basis: The legal basis.
+        period_ms: The period.
+
+    Returns:
+        Whether this call has declared the rule. It is False before protocol version 5, which has no such rules.
+
+    Raises:
+        Refused: as `retain`.
+    """
+    declared = {(one.holder, one.application) for one in await rules(session)}
+    if (session.identity, application) in declared or await shared_version(session) < RULES_VERSION_MIN:
+        return False
+    await retain(session, application, basis, period_ms=period_ms)
+    return True
 
 
 async def rules(session: Session) -> list[retention_rules.RetentionRule]:

@@ -12,6 +12,7 @@ import msgspec
 from consilium.appkit import plugins
 from consilium.client.crypto import boxes
 from consilium.client.crypto.obligations import is_sealed_conditions
+from consilium.client.rpc.deposit_calls import SEALED_BYTES_MAX, Deposit, Ticket, deposit_request_digest
 from consilium.client.rpc.disclosure_log import (
     DataItem,
     Disclosure,
@@ -27,6 +28,7 @@ from consilium.client.rpc.disclosure_log import (
 from consilium.contracts.access import readings
 from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.kernel.purposes import require_purpose
+from consilium.contracts.people.representation import require_patient
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger import codec
@@ -54,7 +56,7 @@ class Signed:
 
 
 class PatientDataService:
-    """The service behind `disclosures.log` and `patients.data`. Its methods block, so call them in a thread."""
+    """The service behind `disclosures.log`, `patients.data` and deposits. Call its methods in a thread."""
 
     def __init__(
         self,
@@ -142,6 +144,53 @@ class PatientDataService:
         raw = self._envelope(held.obligations)
         return [raw] if raw is not None and is_sealed_conditions(raw) else []
 
+    def deposit(self, sealed: bytes, signed: Signed) -> bool:
+        """Durably store or delete the text of the patient who signed the request, and return whether one is stored.
+
+        Raises Refused `readings.*`, `identity.*`, `records.not_a_patient`, `database.*`, `sealing.*`, `codec.*`,
+        `letters.full`, `erasure.erased`.
+        """
+        from consilium.node.services.patient_data import deposits
+
+        deposit = codec.decode(self._opened(sealed), Deposit, SEALED_BYTES_MAX)
+        digest = deposit_request_digest(self._chain_id, self._reads.institution, deposit, signed.asked_ms)
+        self._reads.require_signed(deposit.patient, signed.key, signed.asked_ms, digest, signed.signature)
+        require_patient(self._state(), deposit.patient)
+        database = self._database()
+        database.prepare(deposits.SCHEMA)
+        with database.write() as transaction:
+            if deposit.text and patient_erased(self._state(), deposit.patient):
+                raise Refused("erasure.erased", deposit.patient.hex())
+            deposits.put(transaction, deposit, self._clock())
+        return bool(deposit.text)
+
+    def deposited(self, sealed: bytes) -> bytes | None:
+        """Return a deposit's text, encrypted for the holder of its ticket, or None if there is none.
+
+        Raises Refused `database.*`, `sealing.*`, `codec.*`.
+        """
+        from consilium.node.services.patient_data import deposits
+
+        asked = codec.decode(self._opened(sealed), Ticket, SEALED_BYTES_MAX)
+        database = self._database()
+        database.prepare(deposits.SCHEMA)
+        with database.read() as transaction:
+            text = deposits.text_of(transaction, asked.ticket, self._clock())
+        return None if text is None else boxes.seal_to(asked.reply_to, text.encode())
+
+    def expire(self) -> None:
+        """Delete the expired deposits. Raises Refused `database.*`."""
+        if self._database.was_created:
+            from consilium.node.services.patient_data import deposits
+
+            database = self._database()
+            database.prepare(deposits.SCHEMA)
+            with database.write() as transaction:
+                deposits.expire(transaction, self._clock())
+
+    def _opened(self, sealed: bytes) -> bytes:
+        return boxes.open_sealed(self._reads.wallet.encryption, sealed)
+
     def _write_leaves(self, entries: Sequence[DisclosureEntry]) -> Sequence[int]:
         committed = readings.log_of(self._state(), self._reads.institution)
         digests = [one.digest for one in entries]
@@ -178,10 +227,13 @@ class PatientDataService:
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
+    from consilium.node.services.patient_data import deposits
     from consilium.node.services.patient_index import directory, tag_table
 
     for section, value in (*directory.export(transaction, patient), *tag_table.export(transaction, patient)):
         yield DataItem("patient_index", section, json_value(value))
+    for one in deposits.of_patient(transaction, patient):
+        yield DataItem(one.application, "deposits", {"reference": one.reference.hex(), "text": one.text})
     for application, hooks in plugins.privacy_hooks().items():
         for section, value in hooks.export(transaction, patient):
             yield DataItem(application, section, json_value(value))

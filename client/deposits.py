@@ -1,0 +1,95 @@
+"""Deposits: a patient's texts for one institution, which the patient's erasure and export reach.
+
+Every node keeps a copy of private data, and no node may learn whose it is, so an erasure cannot delete it. An
+application therefore deposits a personal text in the recipient's database, and puts only a pointer into private data.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from consilium.client.crypto import boxes
+from consilium.client.custody import institutions
+from consilium.client.operations.charts.patient_data import NO_LOG
+from consilium.client.operations.network.rules import shared_version
+from consilium.client.rpc.deposit_calls import (
+    Deposit as Deposit,
+    DepositedValue,
+    DepositValue,
+    Ticket,
+    deposit_request_digest,
+)
+from consilium.client.session import Session
+from consilium.contracts.people import identity
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+
+PROTOCOL_VERSION_MIN: Final = 5
+"""The protocol version from which every recipient's program follows a pointer."""
+DELETED: Final = "(erased or expired)"
+"""What a reader shows in place of a text that no longer exists."""
+
+_POINTER: Final = re.compile(r"consilium:deposit/([0-9a-f]{32})")
+_UNSUPPORTED: Final = (NO_LOG, "rpc.unknown_method")
+
+
+def pointer(ticket: bytes) -> str:
+    """Return the text that stands for a deposit in private data."""
+    return f"consilium:deposit/{ticket.hex()}"
+
+
+async def store(session: Session, institution: bytes, deposit: Deposit) -> bool:
+    """Store the deposit of the session's patient at an institution. It is idempotent.
+
+    Returns:
+        False if the caller must send the text itself, because the session is not that patient's, the institution runs
+        no validator, or the network's protocol version is too old.
+
+    Raises:
+        Refused: `erasure.erased`, `letters.full`, or `rpc.*` and `database.*` if the institution is unavailable.
+    """
+    known = await session.state(identity.IDENTITIES, deposit.patient)
+    if known is None or known.kind != identity.PATIENT or session.identity != deposit.patient:
+        return False
+    node = (await institutions.discover(session.rpc)).get(institution)
+    if node is None or await shared_version(session) < PROTOCOL_VERSION_MIN:
+        return False
+    signing, asked_ms = session.wallet.signing, session.clock_ms
+    params = {
+        "sealed": await _sealed_for(session, institution, deposit),
+        "key": signing.public.hex(),
+        "asked_ms": asked_ms,
+        "signature": signing.sign(
+            deposit_request_digest(session.chain_id, institution, deposit, asked_ms)
+        ).hex(),
+    }
+    try:
+        await node.ask("patients.deposit", params, DepositValue)
+    except Refused as refusal:
+        if refusal.code not in _UNSUPPORTED:
+            raise
+        return False
+    return True
+
+
+async def resolve(session: Session, institution: bytes, text: str) -> str | None:
+    """Return the deposited text if `text` is a pointer, and otherwise `text`. Return None if the deposit is gone.
+
+    Raises:
+        Refused: `rpc.*` or `database.*` if the institution is unavailable.
+    """
+    if (found := _POINTER.fullmatch(text)) is None:
+        return text
+    if (node := (await institutions.discover(session.rpc)).get(institution)) is None:
+        raise Refused("rpc.unreachable", f"institution {institution.hex()} no longer runs a validator")
+    reply_to = boxes.new_box_key()
+    sealed = await _sealed_for(session, institution, Ticket(bytes.fromhex(found[1]), reply_to.public))
+    answer = await node.ask("patients.deposited", {"sealed": sealed}, DepositedValue)
+    return (
+        None if answer.sealed is None else boxes.open_sealed(reply_to, answer.sealed).decode(errors="replace")
+    )
+
+
+async def _sealed_for(session: Session, institution: bytes, value: codec.Wire) -> bytes:
+    return boxes.seal_to((await session.identity_of(institution)).encryption_key, codec.encode(value))
