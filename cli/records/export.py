@@ -9,7 +9,7 @@ import msgspec
 
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, identity_id
+from consilium.appkit.cli.inputs import identifier
 from consilium.appkit.cli.output import Answer, ExitStatus, Report, error_value, example
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
@@ -35,11 +35,7 @@ async def create(
     out: Annotated[Path, variant(options.OutFolder, "The folder to create.")],
     patient: Annotated[
         bytes | None,
-        option(
-            "--patient ID",
-            "For a guardian: the patient whose general category to export.",
-            parser=identity_id,
-        ),
+        variant(options.Patient, "For a guardian: the patient whose general category to export."),
     ] = None,
     only: Annotated[
         list[str] | None, option("--only RECORD", "Export only this record and its corrections. Repeatable.")

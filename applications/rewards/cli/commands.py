@@ -246,10 +246,9 @@ async def admit(
     ] = False,
     patient: Annotated[
         bytes | None,
-        option(
-            "--patient ID",
+        variant(
+            options.Patient,
             "With a national identifier: the person's account, whose erasure then destroys the link to it.",
-            parser=identity_id,
         ),
     ] = None,
     print_to: Print = None,

@@ -194,10 +194,9 @@ async def enrol(
     ] = False,
     patient: Annotated[
         bytes | None,
-        option(
-            "--patient ID",
+        variant(
+            options.Patient,
             "With a national identifier: the person's account, whose erasure then destroys the link to it.",
-            parser=identity_id,
         ),
     ] = None,
     book_file: BookOption = None,
