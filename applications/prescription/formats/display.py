@@ -11,7 +11,13 @@ from typing import Any, NamedTuple
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.fhir_values import document_of, member_of
 from consilium.applications.prescription.formats.medication import Medication, read_medication
-from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Dispense, Note, Prescription
+from consilium.applications.prescription.model.document import (
+    AS_PRESCRIBED,
+    WORD_CHARS_MAX,
+    Dispense,
+    Note,
+    Prescription,
+)
 from consilium.formats import dosage_text, in_a_line, terminology, values
 from consilium.ledger.api import Refused
 
@@ -92,10 +98,19 @@ def notes_of(prescription: Prescription) -> tuple[str, ...]:
     return tuple(str(note["text"]) for note in notes if note.get("text"))
 
 
-def _product(prescription: Prescription, dispense: Dispense, resource: bytes) -> str:
+def dispensed_name(dispense: Dispense, resource: bytes) -> str:
+    """Return the name of the product in a dispense's resource, or an empty string if it gives none."""
     medication = medication_in(resource, "MedicationDispense")
-    if medication is not None and medication.name not in ("", *dispense.products):
-        return medication.name
+    return (
+        ""
+        if medication is None or medication.name in (AS_PRESCRIBED, *dispense.products)
+        else medication.name
+    )
+
+
+def _product(prescription: Prescription, dispense: Dispense, resource: bytes) -> str:
+    if name := dispensed_name(dispense, resource):
+        return name
     if set(dispense.products) <= set(prescription.products):
         return prescription.medicine
     return in_a_line(", ".join(" ".join(terminology.Code.parse(one)) for one in dispense.products))

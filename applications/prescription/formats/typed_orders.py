@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from consilium.applications.prescription.formats.fhir_values import amount_of, member_of
-from consilium.applications.prescription.model.document import Dispense, Prescription
+from consilium.applications.prescription.model.document import AS_PRESCRIBED, Dispense, Prescription
 from consilium.ledger.api import Refused
 
 PACK: Final = "urn:consilium:pack"
@@ -100,7 +100,7 @@ def dispense(
     If `event` is given, the id is derived from it, so that a repeated command is recognised as a duplicate.
     """
     products = () if prescription is None else prescription.products
-    medicine = "as prescribed" if prescription is None else prescription.medicine
+    medicine = AS_PRESCRIBED if prescription is None else prescription.medicine
     gave: dict[str, Any] = {
         "resourceType": "MedicationDispense",
         "id": str(uuid.uuid5(uuid.NAMESPACE_OID, f"{event}/{given}") if event else uuid.uuid4()),

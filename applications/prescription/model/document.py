@@ -24,6 +24,8 @@ ENTRIES_MAX: Final = 1_024
 DISPENSES_MAX: Final = 64
 WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 16
+AS_PRESCRIBED: Final = "as prescribed"
+"""The medication's name in a dispense that was built without the prescription. It names no product."""
 REASON_PREFIX: Final = "Not a duplicate: "
 """The start of the entry in `Limits.rules` that holds the prescriber's reason for issuing a suspected duplicate."""
 

@@ -32,8 +32,7 @@ def require_matching(text: Text, dispenses: Sequence[Dispense], tables: terminol
     _require_schedule(text.prescription, tables)
     for dispense in dispenses:
         _require_patient(text.prescription, dispense)
-        medication = display.medication_in(dispense.resource, "MedicationDispense")
-        name = "" if medication is None or medication.name in dispense.products else medication.name
+        name = display.dispensed_name(dispense, dispense.resource)
         if name or dispense.products:
             _require_product(text, name, dispense.products, fhir.declared_substitution(dispense), tables)
 

@@ -84,6 +84,7 @@ def verdict(ordered, dispensed, tables=None):
     ("allowed", "medication", "declared", "without_table", "with_table"),
     [
         ("N", product("1", "Another label", "urn:oid:2.16.840.1.113883.6.88"), None, "ok", "ok"),
+        ("N", {"text": "as prescribed"}, None, "ok", "ok"),
         ("N", GENERIC, "G", FORBIDDEN, FORBIDDEN),
         ("N", {"text": "Warfarin"}, None, FORBIDDEN, FORBIDDEN),
         ("an unknown code", GENERIC, "G", FORBIDDEN, FORBIDDEN),
