@@ -18,6 +18,7 @@ from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import with_current_state
 from consilium.client import Session, Wallet
 from consilium.contracts.api import DAY_MS
+from consilium.formats import strict
 from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("Hillside Practice", "Linden Pharmacy", "Harbour Pharmacy", "Medical Board")
@@ -78,7 +79,8 @@ async def _accredited(sessions: Sequence[Session]) -> Wallet:
 
 async def _issued(practice: Session, doctor: Wallet) -> SlipStatus:
     until_ms = await practice.tip_ms() + DAYS * DAY_MS
-    ((prescription, limits, _),) = await orders.ordered(practice, ORDER, DOCTOR, until_ms, None)
+    with strict.collect():  # The demo has no drug table, and the notice about it is not part of the story.
+        ((prescription, limits, _),) = await orders.ordered(practice, ORDER, DOCTOR, until_ms, None)
     return await client.issue(practice, doctor, prescription, limits)
 
 
