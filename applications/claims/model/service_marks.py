@@ -36,7 +36,7 @@ class ServiceMarks:
         services = []
         for line, detail in zip(bill.lines, details, strict=True):
             if (service := service_of(line, detail)) is None:
-                raise NO_SERVICE_DATE(f"line {line.number}")
+                raise NO_SERVICE_DATE(f"item {line.number} has no date of service")
             services.append(service)
         self.exact = _numbered(("exact", *key) for one in services for key in one.exact_keys())
         room = MARKS_MAX - len(self.exact)

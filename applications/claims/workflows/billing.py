@@ -211,7 +211,7 @@ class Billing:
         for line in bill.lines:
             last = line.last_day or line.first_day
             if last is None:
-                raise NO_SERVICE_DATE(f"line {line.number}")
+                raise NO_SERVICE_DATE(f"item {line.number} has no date of service")
             if last > (now + EARLIEST_ZONE_LEAD).date():
                 raise FOR_THE_FUTURE(str(last))
             plan = await self.plans.on(cover.text.plan, last)
