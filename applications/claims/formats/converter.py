@@ -75,7 +75,8 @@ def _coverage(resource: Resource) -> Json:
 
 def _response(resource: Resource) -> Json:
     resource.may_omit_currency = True
-    return _fields(reply_of(resource))
+    response: Json = _fields(reply_of(resource))
+    return response
 
 
 def _explanation(resource: Resource) -> Json:
