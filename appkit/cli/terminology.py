@@ -27,12 +27,13 @@ async def terminology_of(source: Node | Database, session: Session | None = None
     """
     place: StoreLocation | Database
     if not hasattr(source, "institution"):
-        place = cast("Database", source)
+        place = source
     else:
-        folder = folder_of(source)
+        node = cast("Node", source)
+        folder = folder_of(node)
         if folder is None or not (folder / ID_FILE).exists():
             return Tables()
-        place = StoreLocation(folder / "terminology", source, session.wallet if session else None)
+        place = StoreLocation(folder / "terminology", node, session.wallet if session else None)
     from consilium.database.terminology import load
 
     return await LazyStore(place, _SCHEMA).run(load)

@@ -20,6 +20,8 @@ FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 ROWS_MAX: Final = 500_000
 NAME_CHARS_MAX: Final = 200
 
+_BAD_TABLE: Final = Refusal("terminology.bad_table", "", "")
+"""The cause and the remedy of this code are in `formats.errors`."""
 _COLUMNS: Final = {
     "system": ("system", "code system", "code system oid"),
     "code": ("code",),
@@ -62,35 +64,38 @@ def read_tables(raw: bytes, file: str, name: str = "", system: str = "") -> list
     Raises:
         Refused: `terminology.bad_table`, or `bundle.*` if the file is in another format or is malformed FHIR.
     """
+    try:
+        return _tables(raw, file, name, system)
+    except Refused as error:
+        raise Refused(error.code, f"{file}: {error.detail}") from None
 
-    def refusal(detail: str = "") -> Refused:
-        return Refused("terminology.bad_table", f"{file}: {detail}")
 
+def _tables(raw: bytes, file: str, name: str, system: str) -> list[Table]:
     recognition.refuse_other_formats(raw, expected="a FHIR ValueSet or a CSV table")
     default = file.rpartition(".")[0] or file
     tables: list[Table]
     if as_utf8(raw).lstrip().startswith((b"{", b"<")):
-        resources = Document(raw, refusal).require("ValueSet")
-        tables = [_value_set(one.value, refusal, name, default) for one in resources]
+        resources = Document(raw, _BAD_TABLE).require("ValueSet")
+        tables = [_value_set(one.value, name, default) for one in resources]
     else:
         try:
             tables = [_csv_table(raw, name or default, system)]
         except ValueError as error:
-            raise refusal(str(error)) from None
+            raise _BAD_TABLE(str(error)) from None
     if len({table.name.casefold() for table in tables}) < len(tables):
-        raise refusal("several value sets would have the same name")
+        raise _BAD_TABLE("several value sets would have the same name")
     if any(len(table.name) > NAME_CHARS_MAX or not table.name.isprintable() for table in tables):
-        raise refusal(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
+        raise _BAD_TABLE(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
     return tables
 
 
 # --- FHIR -----------------------------------------------------------------------------------------------------------
 
 
-def _value_set(resource: dict[str, object], refusal: Refusal, name: str, default: str) -> ValueSet:
+def _value_set(resource: dict[str, object], name: str, default: str) -> ValueSet:
     is_expanded = bool(resource.get("expansion"))
     harmless = (*_HARMLESS, "compose") if is_expanded else _HARMLESS
-    with read_resource(resource, refusal, harmless) as member:
+    with read_resource(resource, _BAD_TABLE, harmless) as member:
         own_name = member["name"].text() or member["id"].text() or default
         name, url = name or own_name, member["url"].text()
         if (status := member["status"].word(("draft", "active", "retired", "unknown"))) in (
@@ -225,7 +230,7 @@ def _add_drugs(
         raise ValueError(f"{wrong[:20]!r} is not an ATC code")
     facts = (ingredients, row["strength"], row["form"], atc, _schedule(row["schedule"]))
     for pair in pairs:
-        first, known = drugs.setdefault(Code.of(*pair), (line, Drug(*pair, row["name"], *facts)))
+        first, known = drugs.setdefault(Code.of(*pair), (line, Drug(pair[0], pair[1], row["name"], *facts)))
         if (known.ingredients, known.strength, known.form, known.atc, known.schedule) != facts:
             raise ValueError(
                 f"it contradicts line {first}, which has the same code: use one row for each code"

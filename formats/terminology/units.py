@@ -154,7 +154,7 @@ def _library_line(source: str, target: str, molar_mass: float) -> tuple[float, f
 @cache
 def _parser() -> Callable[[str], Any]:
     # PintUcumRegistry would build a second unit registry and never use it.
-    from ucumvert import UcumToPintTransformer, get_ucum_parser
+    from ucumvert import UcumToPintTransformer, get_ucum_parser  # type: ignore[import-untyped]
 
     parser, transformer = get_ucum_parser(), UcumToPintTransformer()
     return lambda unit: transformer.transform(parser.parse(unit))
