@@ -4,7 +4,7 @@ import pytest
 
 from consilium.appkit import Report
 from consilium.applications.accounts import client
-from consilium.applications.accounts.cli.context import PaymentService
+from consilium.applications.accounts.cli.context import Note, PaymentService
 from consilium.applications.accounts.contract import Part
 from consilium.applications.accounts.database.schema import SCHEMA
 from consilium.applications.accounts.tests.bank import bank
@@ -27,7 +27,7 @@ async def test_a_pending_payment_and_a_note_are_encrypted(database, tmp_path, mo
 
         # Without a node's folder, the service writes the same files as an earlier release.
         before = PaymentService(here.north, MemoryNode() if is_imported else node, Report(as_json=True))
-        rent = await before.once(["rent"], pay, note="Lovelace's dialysis")
+        rent = await before.once(["rent"], pay, note=Note("Lovelace's dialysis"))
         here.care.rpc.fail["wait"] = [Refused("rpc.timeout")]
         assert await code_of(before.once(["gift"], pay, beside=["VOUCHER-CODE"])) == "rpc.timeout"
         if is_imported:
