@@ -88,7 +88,7 @@ def not_imported(files: PackageFiles, index: Index) -> Iterator[Problem]:
     if index.scope in layout.SCOPE_NOTES:
         yield Problem("export.not_imported", "", layout.SCOPE_NOTES[index.scope])
     names = set(files.names())
-    counts = {
+    counts: dict[str, int | str] = {
         "hidden or superseded records": sum(one.status in ("hidden", "superseded") for one in index.records)
     }
     counts |= {what: _length(files, name) for name, what in _LISTS.items() if name in names}
