@@ -90,6 +90,14 @@ class Gate:
             one for one, limit in (await self._limits(requester, patients)).items() if limit.hides_patient
         }
 
+    async def limited_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> set[bytes]:
+        """Return the patients whose unclassified data must be withheld, because it could belong to any compartment.
+
+        Raises:
+            Refused: `gateway.unreachable`.
+        """
+        return set(await self._limits(requester, patients))
+
     async def fingerprint(self, requester: FhirRequester, patients: Collection[bytes]) -> bytes:
         """Return a hash of the limits on these patients. A stored result is valid only while the hash is unchanged.
 

@@ -8,7 +8,7 @@ POST   /staff/review/N                       decide: assign, edit, confirm, reje
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -18,6 +18,7 @@ from consilium.client.session import Session
 from consilium.database import Database
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.enforcement import ADMITTED, GATE
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.review import views
 from consilium.gateway.review.replay import Replayer
@@ -31,6 +32,7 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 
 PAGE_ITEMS: Final = 50
+WITHHELD: Final = "You may not read this patient's records. Another reviewer must handle this item."
 
 
 class PageRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -90,23 +92,28 @@ class ReviewRoutes:
             raise Refused("gateway.bad_request", str(error)) from None
         query = self._queue.database.query
         page = await query(self._queue.page, asked.state, None, asked.after, PAGE_ITEMS + 1)
+        withheld = await self._withheld(request, page[:PAGE_ITEMS])
+        notice = {"label": "", "code": "", "message": WITHHELD, "accounts": []}
         return private_json_response(
             {
                 "open": (await query(self._queue.totals)).open,
-                "items": [views.summary(one) for one in page[:PAGE_ITEMS]],
+                "items": [
+                    views.summary(one) | (notice if one.number in withheld else {})
+                    for one in page[:PAGE_ITEMS]
+                ],
                 "next": page[PAGE_ITEMS - 1].number if len(page) > PAGE_ITEMS else None,
             }
         )
 
     async def _show(self, request: web.Request) -> web.Response:
         service = await self._service(request)
-        return private_json_response(await service.show(int(request.match_info["number"])))
+        return private_json_response(await service.show(await self._allowed_number(request)))
 
     async def _decide(self, request: web.Request) -> web.Response:
         service = await self._service(request)
         asked = await read_value(request, DecisionRequest)
         return private_json_response(
-            await service.view(await self._act(service, int(request.match_info["number"]), asked))
+            await service.view(await self._act(service, await self._allowed_number(request), asked))
         )
 
     async def _act(self, service: ReviewService, number: int, asked: DecisionRequest) -> Item:
@@ -131,6 +138,22 @@ class ReviewRoutes:
                 return await service.replay(number, asked.reason, self._replayer)
             case "discard":
                 return await service.discard(number, asked.reason)
+
+    async def _allowed_number(self, request: web.Request) -> int:
+        """Return the number of the requested item. Raises Refused `gateway.denied` or `review.unknown_item`."""
+        item = await self._queue.database.query(self._queue.get, int(request.match_info["number"]))
+        if await self._withheld(request, [item]):
+            raise Refused("gateway.denied", "another reviewer must handle this item")
+        return item.number
+
+    async def _withheld(self, request: web.Request, found: Sequence[Item]) -> set[int]:
+        """Return the numbers of the items that the gate withholds from this reviewer."""
+        accounts = await self._queue.database.query(
+            lambda: {one.number: self._queue.accounts_of(one) for one in found}
+        )
+        patients = {one for some in accounts.values() for one in some}
+        limited = await request.app[GATE].limited_patients(request[ADMITTED], patients)
+        return {number for number, some in accounts.items() if some & limited}
 
     async def _service(self, request: web.Request) -> ReviewService:
         """Authenticate a reviewer."""

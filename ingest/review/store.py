@@ -146,6 +146,13 @@ class ReviewQueue:
             found = transaction.execute(sa.select(ORIGINALS.c.content).where(which)).scalar()
             return b"" if found is None else transaction.decrypt(found)
 
+    def accounts_of(self, item: Item) -> set[bytes]:
+        """Return the accounts that an item concerns, including those that were created after it was held."""
+        held = item.description
+        keys = [key for patient in held.identifiers for key in record_number_keys(patient, self.systems)]
+        matched = [one.identity for key in keys for one in self._journal.known_by(key)]
+        return {one for one in (*held.accounts, held.assigned, *matched) if one}
+
     def totals(self, source: str | None = None) -> Totals:
         """Count the open items, of all sources or of one."""
         conditions = () if source is None else (ITEMS.c.source == self._source(source),)
