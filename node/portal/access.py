@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.people import identity, representation
+from consilium.contracts.people import identity, licences, representation
 from consilium.contracts.registry import default_registry
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, verify
@@ -71,7 +71,9 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
     if not patients and not key.startswith(STAFF_PREFIXES):
         return True
     caller = _caller(state, credentials)
-    return _is_staff(state, caller) or any(_acts_for(state, caller, one, credentials) for one in patients)
+    return _is_staff(state, caller, credentials) or any(
+        _acts_for(state, caller, one, credentials) for one in patients
+    )
 
 
 def may_read_events(
@@ -81,7 +83,7 @@ def may_read_events(
     if subject is not None and _kind(state, subject) is None and kinds and _SHARED_KINDS.isdisjoint(kinds):
         return True  # The subject is a random id, such as that of a prescription or an erasure.
     caller = _caller(state, credentials)
-    return _is_staff(state, caller) or (
+    return _is_staff(state, caller, credentials) or (
         subject is not None and _acts_for(state, caller, subject, credentials)
     )
 
@@ -99,9 +101,11 @@ def _caller(state: StateReader, credentials: Credentials) -> bytes | None:
     return entry.identity if entry.not_after is None or credentials.time_ms < entry.not_after else None
 
 
-def _is_staff(state: StateReader, caller: bytes | None) -> bool:
-    is_member = _kind(state, caller) in (identity.INSTITUTION, identity.PRACTITIONER)
-    return caller is not None and is_member and identity.standing(state, caller) is None
+def _is_staff(state: StateReader, caller: bytes | None, credentials: Credentials) -> bool:
+    if caller is None or _kind(state, caller) not in (identity.INSTITUTION, identity.PRACTITIONER):
+        return False
+    is_active = identity.standing(state, caller) is None
+    return is_active and not licences.has_lapsed(state, caller, credentials.time_ms)
 
 
 def _acts_for(state: StateReader, caller: bytes | None, subject: bytes, credentials: Credentials) -> bool:

@@ -5,6 +5,7 @@ import pytest
 from consilium.contracts.access import accounting, consent, emergency
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import identity
+from consilium.contracts.people.credentials import RevokeCredential
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.node.portal import access
@@ -12,7 +13,7 @@ from consilium.node.portal.listener import GUARDED, portal_methods
 from consilium.node.rpc.methods import METHODS
 from consilium.runtime.clock import NodeClock
 from consilium.testkit import contracts as w
-from consilium.testkit.contracts import APP, DORA, NOBODY, PAUL, PETRA, SOUTH, ContractHarness
+from consilium.testkit.contracts import APP, DORA, NOBODY, PAUL, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import care
 
 CHAIN, NOW_MS = bytes(32), 10**12
@@ -40,6 +41,14 @@ def test_only_the_patient_and_staff_see_a_patients_activity(world):
     assert [one for one in callers if sees_petra(world, one)] == [PETRA, DORA, SOUTH]
     w.settle(world, DORA, "suspended")
     assert not sees_petra(world, DORA)
+
+
+def test_a_practitioner_whose_licence_has_ended_is_not_staff(world):
+    world.ok(WEST, care.licensing(world))
+    assert sees_petra(world, DORA)
+    world.ok(WEST, RevokeCredential(w.some("credential/licence")))
+    assert not sees_petra(world, DORA)
+    assert not access.may_read_events(credentials(world, DORA), None, None, world.state)
 
 
 def test_a_representative_and_a_guest_see_it_until_their_time_ends(world):
