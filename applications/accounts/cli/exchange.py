@@ -54,7 +54,7 @@ async def stock(
 
     They must last at least as long as the vouchers that they will replace.
     """
-    from consilium.applications.accounts.operations.exchange import add_stock
+    from consilium.applications.accounts.workflows.exchange import add_stock
 
     store = _store(session, chosen)
     _, currency, units = await parsers.payer(session, None, asked, issuer)
@@ -92,7 +92,7 @@ async def exchange(
 
     Only this institution can connect the old voucher to the new ones. Repeating the command shows the same codes.
     """
-    from consilium.applications.accounts.operations import exchange as exchanging
+    from consilium.applications.accounts.workflows import exchange as exchanging
 
     items = await exchanging.exchange(session, _store(session, chosen), held)
     (currency,) = [one for one in await queries.currencies(session) if one.id == items[0].currency]

@@ -10,8 +10,8 @@ from consilium.applications.accounts.cli.context import SCHEMA_MODULE
 from consilium.applications.accounts.database import stock
 from consilium.applications.accounts.database.schema import SCHEMA
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations.exchange import add_stock, exchange
 from consilium.applications.accounts.tests.bank import bank
+from consilium.applications.accounts.workflows.exchange import add_stock, exchange
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of, later

@@ -14,9 +14,10 @@ import msgspec
 from consilium.applications.prescription.errors import BAD_MEMBER
 from consilium.applications.prescription.formats import fhir, ncpdp, typed_orders
 from consilium.applications.prescription.formats.fhir_values import document_of
+from consilium.applications.prescription.model import schedules
 from consilium.applications.prescription.model.document import Limits, Prescription
 from consilium.applications.prescription.model.limits import limits_of
-from consilium.applications.prescription.rules import form, schedules
+from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.adopted import rules_in_force
 from consilium.applications.prescription.rules.form import PLAIN
 from consilium.client import Session, read_given

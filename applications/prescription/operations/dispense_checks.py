@@ -11,10 +11,9 @@ import msgspec
 
 from consilium.applications.prescription.errors import OTHER_PATIENT
 from consilium.applications.prescription.formats import display, fhir
-from consilium.applications.prescription.model import amounts, checks, limits, products
+from consilium.applications.prescription.model import amounts, checks, limits, products, schedules
 from consilium.applications.prescription.model.document import Dispense, Note, Prescription, Text
 from consilium.applications.prescription.model.products import Product, Substitution
-from consilium.applications.prescription.rules import schedules
 from consilium.formats import strict, terminology
 
 GTIN_SYSTEM: Final = "https://www.gs1.org/gtin"

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import combinations
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from consilium.applications.questions.model.design import Column, Design, Filter, Group
+from consilium.applications.questions.model.patient_row import Row
 from consilium.formats import terminology
-
-if TYPE_CHECKING:
-    from consilium.applications.questions.model.rows import Row
 
 UNKNOWN: Final = "unknown:"
 """The prefix of a term that selects the patients for whom the rest of the term cannot be evaluated."""

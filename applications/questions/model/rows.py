@@ -10,36 +10,19 @@ the institution, and patient ids are used only to check consent.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from random import SystemRandom
 from typing import Any, Final
 
 from consilium.applications.questions.errors import BAD_DATA
 from consilium.applications.questions.model import matching
 from consilium.applications.questions.model.design import PATIENT, Column, Design, word
+from consilium.applications.questions.model.patient_row import Row as Row, Value as Value
 from consilium.formats import csv_reader, csv_writer, strict, terminology
 
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
 BETWEEN: Final = "|"
 TOLD_CHARS: Final = 200
-
-_WITHOUT_TABLES: Final = terminology.Matcher()
-
-Value = str | int | list[str] | None
-
-
-@dataclass(frozen=True, slots=True)
-class Row:
-    """One patient's values, in column order.
-
-    For a multi-valued column from a chart, `facts` has the codes with their systems and certainty, by column index.
-    `matcher` matches them against a question's terms.
-    """
-
-    patient: bytes
-    values: tuple[Value, ...]
-    facts: Mapping[int, Sequence[terminology.Fact]] = field(default_factory=dict, compare=False, repr=False)
-    matcher: terminology.Matcher = field(default=_WITHOUT_TABLES, compare=False, repr=False)
 
 
 def row(design: Design, patient: bytes, said: Mapping[str, Any]) -> Row:

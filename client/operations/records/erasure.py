@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from consilium.client.continuations import chain_from, counterpart
-from consilium.client.operations.charts.patient_data import require_not_erased
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.operations.records.erasure_certificate import (
@@ -227,7 +226,8 @@ async def require_linkable(session: Session, patient: bytes) -> None:
     """
     if (await session.identity_of(patient)).kind != identity.PATIENT:
         raise Refused("records.not_a_patient", patient.hex())
-    await require_not_erased(session, patient)
+    if await session.state(tombstones.ERASED_PATIENTS, patient) is not None:
+        raise Refused("erasure.erased", f"patient {patient.hex()}")
 
 
 async def hold(

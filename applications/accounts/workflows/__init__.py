@@ -1,0 +1,1 @@
+"""Workflows that combine the client's operations with the institution's database."""
