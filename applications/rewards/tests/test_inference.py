@@ -8,7 +8,7 @@ from consilium.appkit import LazyStore
 from consilium.applications.accounts.cli.context import SCHEMA_MODULE
 from consilium.applications.accounts.contract import HOLDS
 from consilium.applications.accounts.model import voucher
-from consilium.applications.accounts.operations.exchange import add_stock, exchange
+from consilium.applications.accounts.workflows.exchange import add_stock, exchange
 from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.tests.fund import fund
 from consilium.client import events_of

@@ -26,6 +26,7 @@ from consilium.appkit import (
     plugins,
     signed,
     unsigned,
+    variant,
 )
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers
@@ -69,8 +70,8 @@ def booking_patient(
     node: Node,
     wallet_file: Annotated[
         Path | None,
-        option(
-            "--wallet FILE",
+        variant(
+            options.Onlooker,
             "Your wallet. The clinic learns your account, and your erasure deletes your details.",
         ),
     ] = None,
