@@ -25,7 +25,7 @@ from consilium.ledger import codec
 
 RECORDS_PER_ERASURE_MAX: Final = 64
 HOLDERS_MAX: Final = 256
-RETENTION_RULES_MAX: Final = 112
+RETENTION_RULES_MAX: Final = 80
 """A verdict with this many rules, and with the most holds and holders, still fits into an operation's result."""
 
 ErasureBasis = Literal[

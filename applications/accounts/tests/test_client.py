@@ -16,7 +16,7 @@ from consilium.appkit import plugins
 from consilium.appkit.cli.output import Report
 from consilium.appkit.hooks import Waits
 from consilium.applications.accounts import client, contract, hooks
-from consilium.applications.accounts.cli.context import PaymentService
+from consilium.applications.accounts.cli.context import Note, PaymentService
 from consilium.applications.accounts.contract import Awaited, Part
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.operations import statement
@@ -253,7 +253,7 @@ async def test_what_a_payment_was_for_stands_in_ones_own_statement(
             return await client.transfer(here.north, here.usd.id, parts, keep=keep)
 
         for number in range(2):
-            await desk.once(("pay", number), pay, note=f"@SUM(A{number})\n\x1b[31m\u202eand more")
+            await desk.once(("pay", number), pay, note=Note(f"@SUM(A{number})\n\x1b[31m\u202eand more"))
         found = await client.statement(here.north, here.usd)
         notes = await desk.notes([one.transaction for one in found.entries])
         assert [notes.get(one.transaction) for one in found.entries[1:]] == [

@@ -163,7 +163,7 @@ async def test_files_that_were_imported_before_a_refusal_are_named(
     monkeypatch.setattr(import_run, "Intake", Intake)
     monkeypatch.setattr(import_run, "custodians", no_custodians)
     files: Any = [
-        SimpleNamespace(path=Path(name), release=lambda: None)
+        SimpleNamespace(path=Path(name), patient_file=None, release=lambda: None)
         for name in ("good.json", "bad.json", "later.json")
     ]
     node: Any = SimpleNamespace(config=None, connect=nobody)
@@ -204,7 +204,9 @@ async def test_what_was_imported_before_stops_no_other_file(
     node: Any = SimpleNamespace(config=None, connect=nobody)
 
     async def take(*names: str) -> list[str]:
-        files: Any = [SimpleNamespace(path=Path(name), release=lambda: None) for name in names]
+        files: Any = [
+            SimpleNamespace(path=Path(name), patient_file=None, release=lambda: None) for name in names
+        ]
         nothing: Any = None
         taken = await import_run.import_files(Report(False), node, wallet, JOURNAL, nothing, files, [], False)
         return [one.path.name for one in taken]

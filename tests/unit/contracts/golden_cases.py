@@ -55,7 +55,7 @@ from tests.unit.contracts import (
 )
 from tests.unit.contracts.records.test_records import _SHARED, beginning, sharing
 
-_FIRST = Registry((*SHARED[1], *plugins.contracts()))
+_FIRST = Registry((*SHARED[1], *(plugins.versions(name)[-1] for name in plugins.names())))
 
 Case = tuple[str, Callable[[ContractHarness], tuple[bytes, codec.Wire]]]
 """A name, and what prepares the world and returns (sender, body)."""
@@ -106,7 +106,7 @@ def perform(state: StateReader, case: dict[str, Any]) -> dict[str, Any]:
 
 
 def _rules(case: dict[str, Any]) -> Registry:
-    """What version 1 of the shared rules has is executed by it, unless the case names another."""
+    """Return version 1 of all rules if it has the operation, unless the case names another version."""
     is_first = case["operation"] in _FIRST.operations and "shared" not in case
     return _FIRST if is_first else plugins.registry()
 
