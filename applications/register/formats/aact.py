@@ -108,7 +108,7 @@ def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
                 "briefTitle": row.get("brief_title"),
                 "officialTitle": row.get("official_title"),
                 "acronym": row.get("acronym"),
-                "organization": {"fullName": row.get("source")},
+                "organization": {"fullName": row.get("source"), "class": code(row.get("source_class", ""))},
             },
             "statusModule": {
                 "overallStatus": row["overall_status"],

@@ -17,7 +17,7 @@ from consilium.applications.register.formats.registry_codes import code
 from consilium.applications.register.model import partial, registration
 from consilium.applications.register.model.registration import ACTUAL, ESTIMATED, Registration
 from consilium.applications.register.model.registry_numbers import number_of, numbers_in
-from consilium.formats import Document, Found, Member, read_resource
+from consilium.formats import Document, Found, Member, read_resource, strict
 
 KIND: Final = "ResearchStudy"
 NAMESPACE: Final = b"http://hl7.org/fhir"
@@ -191,8 +191,20 @@ class _Study:
         parties = {_code(one["role"]): one for one in self._study["associatedParty"]}
         for role in SPONSORS:
             if role in parties:
+                if self._is_person(parties[role]["party"]):
+                    strict.use(parties[role].value)
+                    return registration.ANONYMOUS_SPONSOR
                 return _text(parties[role]["name"]) or self._named(parties[role]["party"])
         return self._named(self._study["sponsor"])
+
+    def _is_person(self, reference: Member) -> bool:
+        target = self._document.follow(reference.value, self._found)
+        kinds = (
+            reference["type"].text(),
+            *reference["reference"].text().split("/")[-2:-1],
+            target and target.kind,
+        )
+        return any(kind in ("Practitioner", "PractitionerRole") for kind in kinds)
 
     def _named(self, reference: Member) -> str:
         target = self._follow(reference)

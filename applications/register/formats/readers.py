@@ -20,7 +20,7 @@ import msgspec
 
 from consilium.applications.register.errors import BAD_FILE
 from consilium.applications.register.formats import aact, fhir, fhir_export, legacy_xml, search_csv
-from consilium.applications.register.model import partial, registration
+from consilium.applications.register.model import partial, registration, sponsors
 from consilium.applications.register.model.registration import Registration
 from consilium.formats import as_utf8, read_json, recognition, strict
 from consilium.ledger.api import Refused
@@ -56,6 +56,11 @@ def read(files: Sequence[bytes], names: Sequence[str] = ()) -> list[Registration
     Raises:
         Refused: `register.bad_file`, `register.bad_member` or `bundle.*`.
     """
+    # A file that this application wrote has a `source`, and its names were checked before.
+    return [one if one.source else _sourced(sponsors.without_people(one)) for one in _read(files, names)]
+
+
+def _read(files: Sequence[bytes], names: Sequence[str]) -> list[Registration]:
     found: list[Registration] = []
     rows: list[Sequence[aact.Row]] = []
     for place, raw in enumerate(files):
@@ -76,7 +81,7 @@ def read(files: Sequence[bytes], names: Sequence[str] = ()) -> list[Registration
             raise Refused(refusal.code, f"{names[place]}: {refusal.detail}") from None
     if rows:
         found += aact.read(rows)
-    return [_sourced(one) for one in found]
+    return found
 
 
 def read_published(content: bytes) -> Registration:
@@ -86,7 +91,7 @@ def read_published(content: bytes) -> Registration:
         Refused: As `read` does, or `register.bad_file` unless the file has exactly one registration.
     """
     with strict.collect():
-        found = read([content])
+        found = [_sourced(one) for one in _read([content], ())]
     if len(found) != 1:
         raise BAD_FILE(f"the file has {len(found)} registrations, but a version must have exactly one")
     return (

@@ -8,7 +8,7 @@ import pytest
 
 from consilium.applications.register import client
 from consilium.applications.register.formats import converter, readers
-from consilium.applications.register.model import facts, partial, registration
+from consilium.applications.register.model import facts, partial, registration, sponsors
 from consilium.applications.register.tests.samples import PAIN, WALK, drawn, heard, made, study
 from consilium.applications.register.tests.test_facts import in_a_browser, told
 from consilium.formats import strict
@@ -105,6 +105,64 @@ async def test_the_csv_download_is_read_and_matches_the_json_record():
     assert known.facts.registered.verdict == "before"
 
 
+def sponsored(name, kind="", party=""):
+    module = {"leadSponsor": {"name": name, "class": kind}, "responsibleParty": {"type": party}}
+    return page(
+        sponsorCollaboratorsModule=module
+    ).protocol_section.sponsor_collaborators_module.lead_sponsor.name
+
+
+@pytest.mark.parametrize(
+    ("sponsor", "published"),
+    [
+        (("Ada Mispel",), ""),
+        (("Ada Mispel, MD", "OTHER"), ""),
+        (("Ada Mispel, North Hospital", "OTHER"), ""),
+        (("Ada Mispel", "OTHER", "SPONSOR_INVESTIGATOR"), "A person"),
+        (("Ada Mispel", "INDIV"), "A person"),
+        (("Mispel Quitte", "INDUSTRY"), "Mispel Quitte"),
+        (("Mispel Quitte", "OTHER", "SPONSOR"), "Mispel Quitte"),
+        (("Mispel Quitte, Inc.",), "Mispel Quitte, Inc."),
+        (("Université du Nord",), "Université du Nord"),
+    ],
+)
+def test_a_partial_record_names_a_sponsor_only_if_it_is_an_organisation(sponsor, published):
+    assert sponsored(*sponsor) == published
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        f"NCT Number,Sponsor,Funder Type\n{NUMBER},Ada Mispel,OTHER\n".encode(),
+        readers.written([WHOLE], "tables")["-studies.psv"].replace(b"||\n", b"|Ada Mispel|\n"),
+        study(
+            sponsorCollaboratorsModule={"collaborators": [{"name": "Ada Mispel"}, {"name": "South Clinic"}]}
+        ),
+        readers.written([WHOLE], "r4")[".json"].replace(b"North Hospital", b"Ada Mispel"),
+    ],
+    ids=["download", "table", "collaborator", "fhir"],
+)
+def test_an_unclear_name_is_left_out_and_the_earlier_one_stays(file):
+    with strict.collect() as notes:
+        found = read(file)
+    assert b"Mispel" not in registration.written(found)
+    assert sponsors.OMITTED in notes.lines
+    assert b"North Hospital" in registration.written(partial.filled(found, WHOLE))
+
+
+def test_a_practitioner_who_sponsors_a_fhir_study_is_not_named():
+    resource = json.loads(readers.written([WHOLE], "r5")[".json"])
+    resource["associatedParty"][0] |= {"name": "Ada Mispel", "party": {"reference": "Practitioner/7"}}
+    assert read(resource).protocol_section.sponsor_collaborators_module.lead_sponsor.name == "A person"
+
+
+def test_a_published_version_keeps_the_name_that_it_has():
+    content = json.dumps(
+        study(sponsorCollaboratorsModule={"leadSponsor": {"name": "Mispel Quitte"}})
+    ).encode()
+    assert b"Mispel Quitte" in registration.written(readers.read_published(content))
+
+
 def test_a_refusal_names_the_file_and_line():
     with pytest.raises(Refused, match=r"found\.csv: line 2: Enrollment 'many'"):
         readers.read([DOWNLOAD.replace(b",120,", b",many,")], ["found.csv"])
@@ -133,7 +191,7 @@ def test_no_meaningful_field_is_ignored():
     row = {
         "NCT Number": NUMBER,
         "Study URL": "x",
-        "Sponsor": "North",
+        "Sponsor": "North Hospital",
         "Enrollment": "8",
         "Start Date": "2022-03-02",
     }

@@ -1,0 +1,67 @@
+"""Keep the name of a sponsor who may be a person out of a registration, because publication is permanent.
+
+ClinicalTrials.gov gives most sponsor-investigators the class OTHER, as it does universities. A complete record shows
+the difference through its responsible party, but a search result or a table often has only the name.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.applications.register.model.registration import ANONYMOUS_SPONSOR, Firm, Registration
+from consilium.formats import strict
+
+ORGANISATION_CLASSES: Final = frozenset({"FED", "INDUSTRY", "NETWORK", "NIH", "OTHER_GOV"})
+ORGANISATION_PARTIES: Final = frozenset({"SPONSOR", "PRINCIPAL_INVESTIGATOR"})
+"""The types of responsible party for which the lead sponsor is not the investigator."""
+SPONSOR_INVESTIGATOR: Final = "SPONSOR_INVESTIGATOR"
+OMITTED: Final = (
+    "A sponsor's name was left out, because the partial record does not show that it names an organisation. "
+    "Enter the complete JSON record to publish it."
+)
+
+_ORGANISATION: Final = re.compile(
+    r"univers|h[oô]s?pita|ospedal|[ck]l[ií]ni[ckq]|i?n?stitut|f[ou]+nda[tczç]|pharma|therapeutic|laborator|medic[aei]"
+    r"|health|research|national|acad[eé]m|associa|ministr|krankenhaus|ziekenhuis|stiftung"
+    r"|\b(?:cent(?:er|re|ro)s?|college|school|society|group|network|trust|council|agency|department|company|sciences?)\b"
+)
+_LEGAL_FORM: Final = re.compile(r"\b(?:inc|llc|ltd|limited|corp|corporation|gmbh|plc|a/s)\.?$")
+
+
+def without_people(found: Registration) -> Registration:
+    """Anonymise a sponsor-investigator, and omit the unclear names of a partial registry record.
+
+    Readers take an omitted name from the version before, as they do every field that a partial record lacks.
+    """
+    protocol = found.protocol_section
+    named, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
+    lead, party = sponsors.lead_sponsor, sponsors.responsible_party.type
+    if party == SPONSOR_INVESTIGATOR and _may_be_person(lead):
+        if named.organization.full_name == lead.name:
+            named = replace(named, organization=replace(named.organization, full_name=ANONYMOUS_SPONSOR))
+        sponsors = replace(sponsors, lead_sponsor=replace(lead, name=ANONYMOUS_SPONSOR))
+    if found.is_partial and found.is_on_record:
+        before = named, sponsors
+        if party not in ORGANISATION_PARTIES and _may_be_person(sponsors.lead_sponsor):
+            sponsors = replace(sponsors, lead_sponsor=replace(lead, name=""))
+        # A shorter list would read as the removal of a collaborator.
+        if any(map(_may_be_person, sponsors.collaborators)):
+            sponsors = replace(sponsors, collaborators=())
+        submitter = Firm(name=named.organization.full_name, kind=named.organization.kind)
+        if submitter.name != sponsors.lead_sponsor.name and _may_be_person(submitter):
+            named = replace(named, organization=replace(named.organization, full_name=""))
+        if (named, sponsors) != before:
+            strict.note(OMITTED)
+    protocol = replace(protocol, identification_module=named, sponsor_collaborators_module=sponsors)
+    return replace(found, protocol_section=protocol)
+
+
+def _may_be_person(firm: Firm) -> bool:
+    """Return whether neither the class nor the name shows an organisation. A comma may precede an affiliation."""
+    if firm.name in ("", ANONYMOUS_SPONSOR) or firm.kind in ORGANISATION_CLASSES:
+        return False
+    name = firm.name.strip().casefold()
+    return not (_ORGANISATION.search(re.split(r"[,(]", name)[0]) or _LEGAL_FORM.search(name))
