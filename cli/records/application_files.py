@@ -17,7 +17,8 @@ EXAMINED_BYTES_MAX: Final = 16 * 1024 * 1024
 _FHIR: Final = re.compile(rb'"resourceType"|xmlns\s*=\s*["\']http://hl7\.org/fhir["\']')
 _CLINICAL: Final = re.compile(
     rb'(?:"resourceType"\s*:\s*"|<)'
-    rb"(?:AllergyIntolerance|Condition|DiagnosticReport|DocumentReference|Encounter|Observation|Procedure)\b"
+    rb"(?:AllergyIntolerance|CarePlan|Condition|DiagnosticReport|DocumentReference|Encounter|FamilyMemberHistory"
+    rb"|ImagingStudy|MedicationAdministration|MedicationStatement|Observation|Procedure)\b"
 )
 
 
@@ -41,7 +42,9 @@ def read_as(file: Path, chosen: str | None) -> dict[str, Any] | None:
         return None
     with file.open("rb") as opened:
         start = opened.read(EXAMINED_BYTES_MAX)
-    is_fhir, known = _FHIR.search(start) is not None, recognise(start)
+    known = recognise(start)
+    start = start.replace(b"\0", b"")  # The patterns then match UTF-16 too.
+    is_fhir = _FHIR.search(start) is not None
     if (known and known.key in ("cda", "hl7v2", "gzip")) or (is_fhir and _CLINICAL.search(start)):
         return None
     found, errors = _try_each(file)
@@ -51,6 +54,10 @@ def read_as(file: Path, chosen: str | None) -> dict[str, Any] | None:
             strict.note(line)
         return {"application": name, "read": read}
     if is_fhir:
+        if found:
+            strict.note(
+                f"The file was read as a chart. {' and '.join(found)} read it too: choose one with --for."
+            )
         for name, error in errors.items():
             strict.note(f"The file was read as a chart. The application {name} refuses it: {error.words}")
     elif found:

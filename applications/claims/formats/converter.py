@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -39,6 +40,11 @@ AMOUNTS: Final = frozenset(
 )
 """The model's fields that hold minor units."""
 
+_ABOUT_CARE: Final = re.compile(
+    rb'(?:"resourceType"\s*:\s*"|<)(?:Medication(?:Request|Dispense)|Immunization)\b'
+)
+"""A Coverage beside one of these resources only says who pays for it."""
+
 
 def convert(path: Path) -> Json | None:
     """Return the claims resources of a file as they would be read, or None if it has none."""
@@ -49,6 +55,8 @@ def convert(path: Path) -> Json | None:
         return None
     source = Source(read_given(path, TRANSFER_BYTES_MAX))
     resources = [one for one in source.resources(*_READERS) if one.found.container is None]
+    if all(one.found.kind == "Coverage" for one in resources) and _ABOUT_CARE.search(head):
+        return None
     source.note_omissions(_READERS)
     return {"resources": [_described(one) for one in resources]} if resources else None
 
