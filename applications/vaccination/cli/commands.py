@@ -11,6 +11,7 @@ from rich.console import Group
 from consilium.appkit import (
     Answer,
     Made,
+    Node,
     Report,
     anybody,
     argument,
@@ -25,6 +26,7 @@ from consilium.appkit import (
     qr,
     reported,
     signed,
+    terminology_of,
     unsigned,
     variant,
     when,
@@ -103,6 +105,7 @@ async def permit(
 @signed(by=institution)
 async def certify(
     session: Session,
+    chosen: Node,
     report: Report,
     given: EntryOptions,
     file: Annotated[
@@ -122,7 +125,14 @@ async def certify(
     lost copy.
     """
     today = await _today(session)
-    read = [ParsedEntry("", given.over(None, today))] if file is None else _entries(file, given, today)
+    if file is None:
+        read = [ParsedEntry("", given.over(None, today))]
+    elif given:
+        raise Refused(
+            "cli.bad_value", f"{file} already has the vaccination details: do not also give them as options"
+        )
+    else:
+        read = parsers.entries(file, today, await terminology_of(chosen, session))
     found = [(place, one.found) for place, one in enumerate(read) if one.found is not None]
     refused = {place: one.refusal for place, one in enumerate(read) if one.refusal is not None}
     made: dict[int, WrittenCertificate] = {}
@@ -147,14 +157,6 @@ async def _today(session: Session) -> date:
     """Return today's local date, capped by the network's time in case this computer's clock is ahead."""
     here = datetime.fromtimestamp(session.clock_ms / 1000).astimezone().date()
     return min(here, await client.last_day(session))
-
-
-def _entries(file: Path, given: parsers.VaccinationOptions, today: date) -> list[ParsedEntry]:
-    if given:
-        raise Refused(
-            "cli.bad_value", f"{file} already has the vaccination details: do not also give them as options"
-        )
-    return parsers.entries(file, today)
 
 
 @app.command(

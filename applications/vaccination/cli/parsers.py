@@ -17,7 +17,7 @@ from consilium.applications.vaccination.model import certificate, fields
 from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.client import named_file, read_given
-from consilium.formats import as_utf8, read_edited
+from consilium.formats import as_utf8, read_edited, terminology
 from consilium.ledger.api import GENESIS_BYTES_MAX, Genesis, Refused, genesis_from_json
 
 GENESIS_FILE: Final = "genesis.json"
@@ -108,11 +108,11 @@ def given(
     return VaccinationOptions(name, born, code, vaccine, dose, day, product, lot, place)
 
 
-def entries(path: Path, today: date) -> list[ParsedEntry]:
+def entries(path: Path, today: date, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
     """Read the vaccinations in a FHIR, HL7 v2 or CSV file. Raises `vaccination.bad_file`, `cli.*` or `bundle.*`."""
     raw = read_given(path, tables.FILE_BYTES_MAX)
     try:
-        return readers.read(raw, today)
+        return readers.read(raw, today, drugs)
     except Refused as refusal:
         raise Refused(refusal.code, f"{path}: {refusal.detail}") from None
 

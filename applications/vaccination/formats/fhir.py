@@ -11,7 +11,7 @@ from datetime import date
 from typing import Any, Final
 
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
-from consilium.applications.vaccination.formats import cells, validity
+from consilium.applications.vaccination.formats import cells, products, validity
 from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination
@@ -23,6 +23,7 @@ from consilium.formats import (
     encode_document as encoded,
     read_resource,
     strict,
+    terminology,
 )
 from consilium.ledger.api import Refused
 
@@ -42,7 +43,7 @@ HARMLESS_OF_PATIENT: Final = (
 )
 
 
-def read(raw: bytes) -> list[ParsedEntry]:
+def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
     """Read all vaccinations in a JSON or XML file. Raises `vaccination.bad_file` or `bundle.*`."""
     document = Document(raw, BAD_FILE)
     found = document.require("Immunization")
@@ -51,7 +52,9 @@ def read(raw: bytes) -> list[ParsedEntry]:
         for one in found
         if one.id and not one.container and one.value.get("status") == "entered-in-error"
     }
-    return [_read(document, one, is_retracted=one.id in retracted and not one.container) for one in found]
+    return [
+        _read(document, one, drugs, is_retracted=one.id in retracted and not one.container) for one in found
+    ]
 
 
 def write(one: Vaccination) -> bytes:
@@ -87,7 +90,9 @@ def write(one: Vaccination) -> bytes:
     return encoded({**immunization, "contained": [patient]})
 
 
-def _read(document: Document, found: Found, *, is_retracted: bool) -> ParsedEntry:
+def _read(
+    document: Document, found: Found, drugs: terminology.Tables | None, *, is_retracted: bool
+) -> ParsedEntry:
     where = found.place or "Immunization"
     try:
         with read_resource(found.value, BAD_ENTRY, HARMLESS) as said:
@@ -98,7 +103,7 @@ def _read(document: Document, found: Found, *, is_retracted: bool) -> ParsedEntr
             if person is None or person.kind != "Patient":
                 raise said["patient"].refuse("the file does not have the patient: export both together")
             with read_resource(person.value, BAD_ENTRY, HARMLESS_OF_PATIENT) as patient:
-                one = _vaccination(document, found, said, patient)
+                one = _vaccination(document, found, said, patient, drugs)
                 _require_possible(said, patient, one.day)
         return ParsedEntry(where, one)
     except Refused as refusal:
@@ -144,8 +149,10 @@ def _require_possible(said: Member, patient: Member, day: date) -> None:
         strict.note("A patient is marked as inactive or deceased. That does not invalidate an earlier dose.")
 
 
-def _vaccination(document: Document, found: Found, said: Member, patient: Member) -> Vaccination:
-    codes, others = _codes(said["vaccineCode"])
+def _vaccination(
+    document: Document, found: Found, said: Member, patient: Member, drugs: terminology.Tables | None
+) -> Vaccination:
+    codes, others = _codes(said["vaccineCode"], drugs)
     protocols = list(said["protocolApplied"])
     illnesses = [_called(one) for protocol in protocols for one in protocol["targetDisease"]]
     dose, doses = cells.least_complete([_series(one) for one in protocols])
@@ -173,7 +180,7 @@ def _plain(illness: str) -> str:
     return illness.removesuffix(" (disorder)").replace(", ", " ")
 
 
-def _codes(concept: Member) -> tuple[tuple[Code, ...], str]:
+def _codes(concept: Member, drugs: terminology.Tables | None) -> tuple[tuple[Code, ...], str]:
     """Return the supported vaccine codes, and the display name of the first other coding as the product name."""
     codes, others = [], ""
     for one in concept["coding"]:
@@ -185,7 +192,11 @@ def _codes(concept: Member) -> tuple[tuple[Code, ...], str]:
             others = others or one["display"].text()
         else:
             codes.append(code)
-    return tuple(dict.fromkeys(codes)), others
+    codings = [(one["system"].text(), one["code"].text()) for one in concept["coding"] if one["code"]]
+    try:
+        return tuple(dict.fromkeys(codes or products.vaccine_codes(codings, drugs))), others
+    except ValueError as error:
+        raise concept.refuse(str(error)) from None
 
 
 def _called(concept: Member) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import date
 from pathlib import Path
 from typing import Any, Final
@@ -11,22 +12,24 @@ from consilium.applications.vaccination.errors import BAD_FILE
 from consilium.applications.vaccination.formats import fhir, tables, vxu
 from consilium.applications.vaccination.formats.tables import FILE_BYTES_MAX, ParsedEntry
 from consilium.applications.vaccination.model import entry, fields
-from consilium.formats import as_utf8, dates, recognition
+from consilium.formats import as_utf8, dates, recognition, terminology
 from consilium.ledger.api import Refused
 
 EXPECTED: Final = "FHIR R4 Immunization resources, HL7 v2 VXU messages and CSV"
 LATEST_ZONE_MS: Final = 14 * 3_600_000
 """The largest offset from UTC, so that a dose given today in any zone is not in the future."""
 
+_IMMUNIZATION: Final = re.compile(rb'(?:"resourceType"\s*:\s*"|<(?:[\w.-]+:)?)Immunization\b')
 
-def read(raw: bytes, today: date) -> list[ParsedEntry]:
-    """Read the vaccinations in a file. Raises `vaccination.bad_file` or `bundle.*`."""
+
+def read(raw: bytes, today: date, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
+    """Read the vaccinations in a file. `drugs` maps product codes. Raises `vaccination.bad_file` or `bundle.*`."""
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     recognition.refuse_other_formats(raw, ("hl7v2",), EXPECTED)
     if recognition.recognise(raw) is not None:
-        return vxu.read(raw)
-    return tables.read(raw, today) if tables.is_table(raw) else fhir.read(raw)
+        return vxu.read(raw, drugs)
+    return tables.read(raw, today) if tables.is_table(raw) else fhir.read(raw, drugs)
 
 
 def convert(path: Path) -> dict[str, Any] | None:
@@ -52,4 +55,4 @@ def convert(path: Path) -> dict[str, Any] | None:
 def _has_vaccinations(raw: bytes) -> bool:
     if (known := recognition.recognise(raw)) is not None:
         return known.key == "hl7v2" and b"VXU" in as_utf8(raw)[: recognition.HEAD_BYTES]
-    return tables.has_header(raw) if tables.is_table(raw) else b"Immunization" in as_utf8(raw)
+    return tables.has_header(raw) if tables.is_table(raw) else bool(_IMMUNIZATION.search(as_utf8(raw)))

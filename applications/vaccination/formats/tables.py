@@ -64,7 +64,7 @@ CHECKS: Final[dict[Callable[[str], None], str]] = {
 }
 """The columns that decide whether a dose counts. Every such column of a table is checked."""
 VAGUE: Final = frozenset(
-    {"date", "datum", "fecha", "day", "patient", "site", "vaccinated", "administered", "given"}
+    {"date", "datum", "fecha", "day", "patient", "site", "dose", "vaccinated", "administered", "given"}
 )
 """Headings that yield to a more specific one for the same field."""
 
@@ -76,6 +76,23 @@ _CHECKED: Final = {
 }
 _ANSWERS: Final = frozenset({"given", "vaccinated", "administered"})
 """Headings of a name or a date, under which other tables answer yes or no."""
+_REFUSAL_HEADING: Final = re.compile(r"(?:^|_)(?:refus|declin|not_given|not_administered)")
+_ABOUT_PATIENT: Final = re.compile(
+    r"(?:^|_)(?:race|ethnic[a-z]*|sex|gender|language|religion|marital|phone|e_?mail|ssn|insurance|reminders?)(?:_|$)"
+)
+"""Headings under which `Declined` or `Expired` says nothing about the dose."""
+_EXPIRY_HEADING: Final = re.compile(
+    r"(?:(?:vaccine|vax|lot|batch|product|vial|dose)_)*exp(?:ir[a-z]+)?(?:_(?:date|dt|on))?"
+)
+_AMOUNT: Final = re.compile(r"[0-9]*[.,]?[0-9]+ *(?:ml|cc|mcg|[uµ]g)|0?[.,][0-9]+", re.IGNORECASE)
+_BODY_SITE: Final = re.compile(
+    r"[lr](?:[adtg]|[ul]a|vl|lfa)"
+    r"|(?:(?:left|right|[lr]t?) (?:[a-z]+ )?)?(?:deltoid|arm|forearm|thigh|vastus|glute[a-z]+)"
+    r"(?: lateralis| medius)?(?:,? \(?(?:left|right|[lr])\)?)?|oral|mouth|nasal|nose",
+    re.IGNORECASE,
+)
+_OTHER_MEANINGS: Final = {"dose": _AMOUNT, "dosis": _AMOUNT, "site": _BODY_SITE, "location": _BODY_SITE}
+"""Headings under which other tables give the volume or the injection site, with the form of those values."""
 
 
 class ParsedEntry(NamedTuple):
@@ -144,9 +161,20 @@ def _require_valid(header: Sequence[str], row: Sequence[str], columns: Mapping[s
         cell, key = row[place] if place < len(row) else "", csv_reader.column_key(heading)
         check = _CHECKED.get(key)
         if place in details:
+            # A system without a status column may have the refusal in place of the lot.
+            if place != columns.get("lot"):
+                continue
+            check = validity.require_no_objection
+        elif _ABOUT_PATIENT.search(key):
+            if cell:
+                strict.skipped(f"column {heading}")
             continue
-        if key in _ANSWERS and validity.truth(cell) is not None:
+        elif key in _ANSWERS and validity.truth(cell) is not None:
             check = validity.require_given
+        elif _OTHER_MEANINGS.get(key) is _AMOUNT:
+            check = validity.require_amount if _AMOUNT.fullmatch(cell) else None
+        elif check is None and _REFUSAL_HEADING.search(key):
+            check = validity.require_not_refused
         try:
             (check or validity.require_no_objection)(cell)
         except ValueError as error:
@@ -196,6 +224,8 @@ def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) ->
 def _name(said: Mapping[str, str]) -> str:
     """Return the full name. Beside a given name, a column `Name` may hold only the family name, as in German."""
     name, given, family = (said.get(one, "") for one in ("name", "given", "family"))
+    if given and family and not set(folded(family)) <= set(folded(name)):
+        return f"{given} {family}"  # A column `Patient` may hold a record number.
     if name and given and not family and not set(folded(given)) <= set(folded(name)):
         return f"{given} {name}"
     return name or " ".join(filter(None, (given, family)))
@@ -206,10 +236,13 @@ def _columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> dict[str, 
     found: dict[str, int] = {}
     keys = list(map(csv_reader.column_key, header))
     for place, key in sorted(enumerate(keys), key=lambda one: one[1] in VAGUE):
-        if key in _ANSWERS:
-            filled = [row[place] for row in rows if place < len(row) and row[place]]
-            if filled and all(validity.truth(cell) is not None for cell in filled):
-                continue
+        filled = [row[place] for row in rows if place < len(row) and row[place]]
+        if key in _ANSWERS and filled and all(validity.truth(cell) is not None for cell in filled):
+            continue
+        if key in _OTHER_MEANINGS and any(map(_OTHER_MEANINGS[key].fullmatch, filled)):
+            continue
         if key in _NAMED:
             found.setdefault(_NAMED[key], place)
+        elif _EXPIRY_HEADING.fullmatch(key):
+            found.setdefault("expiry", place)
     return found

@@ -51,6 +51,9 @@ _GIVEN: Final = frozenset(
     }
 )
 _OWN: Final = re.compile(r"0?0(?:_.*)?|new(?:_.*)?|administered")
+_BEGINS_WITH_REFUSAL: Final = re.compile(
+    r"(?:(?:patient|pt|parent|guardian|vaccine|dose)_)?(?:refused|declined|refusal|not_given|not_administered)_"
+)
 _ZERO: Final = re.compile(r"0*[.,]?0+ *[^\W\d]*")
 
 
@@ -61,8 +64,9 @@ def truth(text: str) -> bool | None:
 
 
 def require_no_objection(text: str) -> None:
-    """Refuse a text, such as a remark, that consists of a status like `Refused`."""
-    if reason := _REASONS.get(csv_reader.column_key(text)):
+    """Refuse a text, such as a remark, that is a status like `Wasted` or begins with a refusal."""
+    word = csv_reader.column_key(text)
+    if reason := _REASONS.get(word) or (_BEGINS_WITH_REFUSAL.match(word) and NOT_GIVEN):
         raise _invalid(text, reason)
 
 

@@ -16,17 +16,18 @@ from datetime import date
 from typing import Any, Final, TypeVar
 
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
-from consilium.applications.vaccination.formats import cells, validity
+from consilium.applications.vaccination.formats import cells, products, validity
 from consilium.applications.vaccination.formats.tables import ROWS_MAX, ParsedEntry
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination, identity_digest
-from consilium.formats import strict, text_files
+from consilium.formats import strict, terminology, text_files
 
 MESSAGE_CHARS_MAX: Final = 64 * 1024
 """The parser builds an object for each delimiter, so this limit bounds its memory."""
 DOSE_NUMBER: Final = "30973-2"
 SERIES_DOSES: Final = "59782-3"
 DOSE_VALIDITY: Final = "59781-5"
+VACCINE_TYPES: Final = ("30956-7", "38890-0")
 HARMLESS: Final = (
     *("MSH-*", "PD1-*", "NK1-*", "PV1-*", "IN1-*", "IN2-*", "GT1-*", "ORC-*", "RXR-*"),
     *(f"PID-{number}" for number in (1, 2, 3, 4, 6, *range(8, 29))),
@@ -42,6 +43,8 @@ CHECKS: Final = (
 )
 """The fields of RXA that decide whether the dose counts."""
 
+_RESULT_STATUSES: Final = ("", "F", "C")
+_NOT_PRODUCTION: Final = ("T", "D")
 _BATCH_SEGMENTS: Final = ("FHS", "BHS", "BTS", "FTS")
 _DATE: Final = re.compile(
     r"([0-9]{4})(?:([0-9]{2})(?:([0-9]{2})(?:[0-9]{2}){0,3}(?:\.[0-9]+)?)?)?(?:[+-][0-9]{4})?"
@@ -90,23 +93,25 @@ class _Dose:
     header: _Segment
     patient: _Segment | None
     rxa: _Segment
+    drugs: terminology.Tables | None
     observations: list[_Segment] = field(default_factory=list)
 
 
-def read(raw: bytes) -> list[ParsedEntry]:
+def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
     """Read all doses in a file of one or more messages. Raises `vaccination.bad_file`."""
     entries: list[ParsedEntry] = []
     positions: dict[bytes, list[int]] = {}
     for number, text in enumerate(_messages(raw), start=1):
         segments, start = _segments(text, f"message {number}"), len(entries)
-        for dose in _doses(segments, f"message {number}"):
+        for dose in _doses(segments, f"message {number}", drugs):
             if len(entries) >= ROWS_MAX:
                 raise BAD_FILE(f"it has more than {ROWS_MAX} doses: split the file")
             entry = _entry(dose)
             if entry.found is not None and entry.found.codes:
                 positions.setdefault(identity_digest(entry.found), []).append(len(entries))
-            for position in positions.pop(_deleted(dose), ()):
-                refusal = BAD_ENTRY(f"{dose.where} deletes this record")
+            for position in positions.pop(_retracted(dose), ()) if entry.refusal else ():
+                verb = "deletes" if dose.rxa.text(21).upper() == "D" else "invalidates"
+                refusal = BAD_ENTRY(f"{dose.where} {verb} this record")
                 entries[position] = ParsedEntry(entries[position].where, None, refusal)
             entries.append(entry)
         if all(one.found for one in entries[start:]):
@@ -157,7 +162,7 @@ def _segments(text: str, where: str) -> list[_Segment]:
     return segments
 
 
-def _doses(segments: list[_Segment], where: str) -> list[_Dose]:
+def _doses(segments: list[_Segment], where: str, drugs: terminology.Tables | None) -> list[_Dose]:
     patient = current = None
     doses: list[_Dose] = []
     for segment in segments:
@@ -166,7 +171,7 @@ def _doses(segments: list[_Segment], where: str) -> list[_Dose]:
         elif segment.name == "ORC":
             current = None
         elif segment.name == "RXA":
-            current = _Dose(f"{where}, RXA {len(doses) + 1}", segments[0], patient, segment)
+            current = _Dose(f"{where}, RXA {len(doses) + 1}", segments[0], patient, segment, drugs)
             doses.append(current)
         elif segment.name == "OBX" and current is not None:
             current.observations.append(segment)
@@ -177,7 +182,7 @@ def _doses(segments: list[_Segment], where: str) -> list[_Dose]:
 
 def _entry(dose: _Dose) -> ParsedEntry:
     try:
-        if dose.header.text(11) in ("T", "D"):
+        if dose.header.text(11) in _NOT_PRODUCTION:
             raise ValueError("MSH-11: the message is for training or debugging, not production")
         for number, check in CHECKS:
             dose.rxa.parse(number, check)
@@ -190,9 +195,9 @@ def _entry(dose: _Dose) -> ParsedEntry:
     return ParsedEntry(dose.where, found)
 
 
-def _deleted(dose: _Dose) -> bytes:
-    """Return the identity of the vaccination that an RXA deletes, or empty bytes if it deletes none."""
-    if dose.rxa.text(21).upper() == "D":
+def _retracted(dose: _Dose) -> bytes:
+    """Return the identity of the vaccination that a rejected RXA deletes or updates, or else empty bytes."""
+    if dose.rxa.text(21).upper() in ("D", "U") and dose.header.text(11) not in _NOT_PRODUCTION:
         with suppress(ValueError):
             found = _vaccination(dose)
             return identity_digest(found) if found.codes else b""
@@ -204,8 +209,7 @@ def _vaccination(dose: _Dose) -> Vaccination:
     if patient is None:
         raise ValueError("no PID segment names the patient")
     born = patient.parse(7, _timestamp)
-    codings = [(rxa.text(5, first), rxa.text(5, first + 2)) for first in (1, 4) if rxa.text(5, first)]
-    codes = rxa.parse(5, lambda _: [vaccines.code_of(system, code) for code, system in codings])
+    codes = rxa.parse(5, lambda _: _codes(dose))
     number, total = _series(dose.observations)
     return Vaccination(
         name=_name(patient),
@@ -213,7 +217,7 @@ def _vaccination(dose: _Dose) -> Vaccination:
         born_precision=born.precision,
         day=rxa.parse(3, _full_day),
         vaccine=rxa.text(5, 2) or rxa.text(5, 5),
-        codes=tuple(dict.fromkeys(one for one in codes if one is not None)),
+        codes=tuple(dict.fromkeys(codes)),
         dose=number,
         doses=total,
         product=rxa.text(17, 2) or rxa.text(17),
@@ -222,13 +226,38 @@ def _vaccination(dose: _Dose) -> Vaccination:
     )
 
 
+def _codes(dose: _Dose) -> list[vaccines.Code]:
+    """Return the vaccine codes of RXA-5, or else of its product in a drug table, or else of its only vaccine type."""
+    rxa = dose.rxa
+    codings = [(rxa.text(5, first + 2), rxa.text(5, first)) for first in (1, 4) if rxa.text(5, first)]
+    stated = [code for one in codings if (code := vaccines.code_of(*one))]
+    if codes := stated or products.vaccine_codes(codings, dose.drugs):
+        return codes
+    types = {
+        vaccines.code_of(one.text(5, 3), one.text(5))
+        for one in dose.observations
+        if one.text(3) in VACCINE_TYPES and one.text(11) in _RESULT_STATUSES
+    }
+    # The types of a combination vaccine's components do not identify the vaccine.
+    if len(types) == 1 and (only := types.pop()):
+        strict.note("Doses without a vaccine code in RXA-5 got theirs from the vaccine type in OBX.")
+        return [only]
+    if codings:
+        raise ValueError(
+            f"{' '.join(codings[0])[: cells.SHOWN_CHARS]!r} is not a CVX code: send one too, or load a drug table "
+            "that gives the product's CVX or ATC code with `consilium terminology load`"
+        )
+    return []
+
+
 def _series(observations: list[_Segment]) -> tuple[int | None, int | None]:
     """Return the dose number and series length. Observations that share OBX-4 describe one vaccine component."""
     components: dict[str, dict[str, int | None]] = {}
     for one in observations:
         code = one.text(3)
-        if code not in (DOSE_NUMBER, SERIES_DOSES, DOSE_VALIDITY) or one.text(11) not in ("", "F", "C"):
-            strict.skipped(f"OBX {code}")
+        if code not in (DOSE_NUMBER, SERIES_DOSES, DOSE_VALIDITY) or one.text(11) not in _RESULT_STATUSES:
+            if "OBX-5" not in one.fields.used:
+                strict.skipped(f"OBX {code}")
         elif code != DOSE_VALIDITY:
             components.setdefault(one.text(4), {})[code] = one.parse(5, cells.dose_of)[0]
         elif validity.truth(one.text(5)) is False:

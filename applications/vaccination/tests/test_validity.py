@@ -11,7 +11,7 @@ from consilium.applications.vaccination import client
 from consilium.applications.vaccination.formats import fhir, readers
 from consilium.applications.vaccination.model import certificate, entry, fields
 from consilium.applications.vaccination.tests.clinic import ada, clinic
-from consilium.formats import strict
+from consilium.formats import strict, terminology
 from consilium.ledger.errors import Refused
 from consilium.testkit.mutations import ignored_fields
 from tests.conftest import test_data as test_data
@@ -75,6 +75,11 @@ EXPIRED = "expired on 2023-10-31, and the dose was given on 2023-11-14"
         (table({**ROW, "Status": "pending"}), "not known"),
         (table({**ROW, "Status": "Complete", "Validity": "Invalid"}), "Validity"),
         (table({**ROW, "Remark": "declined"}), "Remark"),
+        (table({**ROW, "Outcome": "Refused by parent"}), "Outcome: .*nothing was given"),
+        (table({**ROW, "Patient Refused?": "Y"}), "nothing was given"),
+        (table({**ROW, "Lot": "REFUSED"}), "Lot: .*nothing was given"),
+        (table({**ROW, "Dose": "0 mL"}), "nothing was given"),
+        (table({**ROW, "Vaccine Exp. Date": "2023-10-31"}), EXPIRED),
         (table({**ROW, "Given": "No"}), "nothing was given"),
         (table({**ROW, "Refusal Reason": "Parental decision"}), "nothing was given"),
         (table({**ROW, "Subpotent": "Y"}), "subpotent"),
@@ -174,6 +179,57 @@ def test_a_retraction_applies_to_the_other_versions_in_its_file():
     assert (deleted.found, again.found.lot) == (None, "K2")
     versions = [resource(id="a", status="entered-in-error"), resource(id="a"), resource(id="b")]
     assert [bool(one.found) for one in fhir.read(json.dumps(versions).encode())] == [False, False, True]
+
+
+def test_an_update_to_not_administered_invalidates_the_earlier_message():
+    added, _ = readers.read(message() + message({20: "NA", 21: "U"}), TODAY)
+    assert "message 2, RXA 1 invalidates this record" in str(added.refusal)
+    added, _ = readers.read(message() + message({21: "D"}).replace(b"|P|", b"|T|"), TODAY)
+    assert added.found
+
+
+def test_an_ambiguous_heading_is_judged_by_its_values():
+    row = {"Patient": "40711", "First Name": "Ada", "Last Name": "Example", "DOB": "1985-03-02", "CVX": "03"}
+    one = read(table({**row, "Date": "2023-11-14", "Dose": "0.5 mL", "Site": "Left Deltoid"}))
+    assert (one.name, one.dose, one.place) == ("Ada Example", None, "")
+    one = read(table({**ROW, "Dose": "1", "Dose Number": "2", "Site": "Left Bank Clinic"}))
+    assert (one.dose, one.place) == (2, "Left Bank Clinic")
+
+
+def test_a_patient_who_declines_to_state_a_race_is_still_vaccinated():
+    assert read(
+        table({**ROW, "Race": "Declined", "Ethnicity Refused": "Y", "Insurance": "Expired"})
+    ).is_complete
+
+
+NDC = {5: "99999-0123-01^MMR vaccine^NDC"}
+MMR = "Measles, Mumps, Rubella"
+
+
+def drugs(**fields):
+    return terminology.Tables(
+        [terminology.DrugTable("t", (terminology.Drug("ndc", "99999012301", **fields),))]
+    )
+
+
+@pytest.mark.parametrize("known", [drugs(atc=("J07BD52",)), drugs(ingredients=("cvx|03",))])
+def test_a_drug_table_gives_the_vaccine_code_of_an_ndc(known):
+    coding = {"system": "http://hl7.org/fhir/sid/ndc", "code": "99999-123-01"}
+    for raw in (message(NDC), json.dumps(resource(vaccineCode={"coding": [coding]})).encode()):
+        (one,) = readers.read(raw, TODAY, known)
+        assert one.found.about == MMR
+    added, _ = readers.read(message(NDC) + message({**NDC, 21: "D"}), TODAY, known)
+    assert added.found is None
+
+
+def test_an_ndc_without_a_drug_table_needs_one_vaccine_type():
+    kind = "OBX|1|CE|30956-7^Vaccine type^LN|1|{}^^CVX||||||F"
+    assert read(message(NDC, kind.format("03"))).about == MMR
+    for observations in ((), (kind.format("107"), kind.format("45"))):
+        with pytest.raises(Refused, match=r"RXA-5: 'NDC 99999-0123-01' .* load a drug table"):
+            read(message(NDC, *observations))
+    (antibody,) = readers.read(message(NDC), TODAY, drugs(atc=("J06BD08",)))
+    assert "not a vaccine" in str(antibody.refusal)
 
 
 def test_no_meaningful_field_is_ignored():
