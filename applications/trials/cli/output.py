@@ -131,9 +131,13 @@ def results(rows: Sequence[Row]) -> Answer:
     arms = sorted({arm for row in rows for arm in row.arms})
     value = [
         {"what": row.what, "arms": {letters([arm]): _plain(one) for arm, one in row.arms.items()}}
+        | ({"unit": row.unit} if row.unit else {})
         for row in rows
     ]
-    lines = [(row.what, *(_summary(row.arms.get(arm)) for arm in arms)) for row in rows]
+    lines = [
+        (f"{row.what} ({row.unit})" if row.unit else row.what, *(_summary(row.arms.get(arm)) for arm in arms))
+        for row in rows
+    ]
     return Answer(
         value, table(f"{len(rows)} values", ("value", *(f"arm {letters([arm])}" for arm in arms)), lines)
     )

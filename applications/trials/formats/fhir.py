@@ -6,10 +6,11 @@ The resource gives a current status, not a history, so the caller decides what h
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import date
 from typing import Any, Final
 
 from consilium.applications.trials.errors import BAD_FILE
-from consilium.formats import codings, parts
+from consilium.formats import Member, read_resource, strict
 
 ENROLLED: Final = frozenset(
     {"follow-up", "off-study", "on-study", "on-study-intervention", "on-study-observation"}
@@ -20,8 +21,18 @@ BEFORE: Final = frozenset(
     {"candidate", "eligible", "in-prescreening", "ineligible", "not-registered", "pending-on-study"}
     | {"potential-candidate", "screening"}
 )
+STATES: Final = ENROLLED | LEFT | BEFORE
 OF_RESOURCE: Final = frozenset({"active", "draft", "retired", "unknown"})
 """R5 values of `status` that describe the resource. The subject's own state is then in `progress`."""
+HARMLESS: Final = (
+    "individual",
+    "subject",
+    "identifier.*",
+    "progress.type",
+    "progress.*.text",
+    "*.coding.system",
+)
+"""The patient, whom a trial knows only by the subject's identifier, and the labels of identifiers and states."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,36 +58,40 @@ class Subject:
 
 
 def subject(resource: Any) -> Subject:
-    """Parse a decoded ResearchSubject. Raises `trials.bad_file` if it is invalid."""
+    """Parse a decoded ResearchSubject. Raises `trials.bad_file` if it is invalid or not in force."""
     if not isinstance(resource, dict) or resource.get("resourceType") != "ResearchSubject":
         raise BAD_FILE("the resource is not a ResearchSubject")
-    status = str(resource.get("status"))
-    if status in OF_RESOURCE:
-        status = next(reversed(_codes(resource, "subjectState")), "candidate")
-    if status not in ENROLLED | LEFT | BEFORE:
-        raise BAD_FILE(f"status is {status[:40]!r}, which is not a FHIR subject status")
-    consent = resource.get("consent")
-    return Subject(
-        study=_reference(resource.get("study")),
-        identifier=_identifier(resource),
-        status=status,
-        has_consent=bool(consent) or "informedConsentSigned" in _codes(resource, "reason"),
-        assigned=resource.get("assignedArm") or resource.get("assignedComparisonGroup"),
-        actual=resource.get("actualArm") or resource.get("actualComparisonGroup"),
-    )
+    with read_resource(resource, BAD_FILE, HARMLESS) as said:
+        status = said["status"].word(STATES | OF_RESOURCE)
+        if status == "active":
+            status = _latest_state(said["progress"])
+        elif status not in STATES:
+            raise said["status"].refuse(f"it is {status or 'missing'}, so the subject's state is unknown")
+        reasons = [code for step in said["progress"] for code in _codes(step["reason"])]
+        return Subject(
+            study=said["study"]["reference"].text(),
+            identifier=next(
+                filter(None, (one["value"].text() for one in said["identifier"])), said["id"].text()
+            ),
+            status=status,
+            has_consent=bool(strict.use(said["consent"].value)) or "informedConsentSigned" in reasons,
+            assigned=(said["assignedArm"] or said["assignedComparisonGroup"]).text() or None,
+            actual=(said["actualArm"] or said["actualComparisonGroup"]).text() or None,
+        )
 
 
-def _reference(value: Any) -> str:
-    return str(value.get("reference", "")) if isinstance(value, dict) else ""
+def _latest_state(progress: Member) -> str:
+    """Return the state of R5's last `progress` entry: by start date if all have one, and otherwise by position."""
+    steps = [(step["startDate"].day(), step["subjectState"]) for step in progress if step["subjectState"]]
+    if not steps:
+        raise progress.refuse("no entry has a subjectState")
+    if all(day for day, _ in steps):
+        steps.sort(key=lambda step: step[0] or date.min)
+    state = steps[-1][1]
+    if (known := next((code for code in _codes(state) if code in STATES), None)) is None:
+        raise state.refuse("it is not a FHIR subject state")
+    return known
 
 
-def _identifier(resource: dict[str, Any]) -> str:
-    named = [one for one in parts(resource.get("identifier")) if one.get("value")]
-    return str(named[0]["value"]) if named else str(resource.get("id", ""))
-
-
-def _codes(resource: dict[str, Any], name: str) -> list[str]:
-    """Return the codes of one field of R5's `progress` entries, in order."""
-    return [
-        str(one.get("code")) for one in codings([step.get(name) for step in parts(resource.get("progress"))])
-    ]
+def _codes(concept: Member) -> list[str]:
+    return [one["code"].text() for one in concept["coding"]]

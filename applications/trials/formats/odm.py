@@ -83,6 +83,12 @@ class Item:
     reason: str = ""
     is_whole: bool = False
     former_name: str = ""
+    unit: str = ""
+
+    @property
+    def text(self) -> str:
+        """The value as it is stored: with its unit's OID, so that values from different files can be compared."""
+        return f"{self.value} {self.unit}" if self.unit else self.value
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,18 +216,11 @@ class _Reader:
     """The text collected for each open element that needs it, by depth."""
 
     def items(self) -> Iterator[Item]:
-        units: dict[str, set[str]] = defaultdict(set)
-        for one in self._found:
-            if one.unit:
-                units[one.item.what.rpartition("/")[2]].add(one.unit)
         for one in self._found:
             item = _audited(one, self._audits)
             name = item.what.rpartition("/")[2]
-            if one.unit and item.value and len(units[name]) > 1:
-                strict.note(f"{name} has several units, so each value is stored with its unit.")
-                item = replace(item, value=f"{item.value} {one.unit}")
-            elif one.unit:
-                strict.note(f"{name} has the unit {one.unit}, which is not stored with its values.")
+            if one.unit and item.value:
+                item = replace(item, unit=one.unit)
             if not one.record_field:
                 yield item
             elif item.is_whole:

@@ -3,7 +3,8 @@
     {"how": "…", "blocks": [4], "shares": [1, 1], "commitments": […], "revealed_seeds": […], "lists": {"0": "BABA…"}}
 
 Seeds and commitments are hexadecimal, and arms are letters in list order. A single block size may be given as
-`block`. Files written here also contain the list's `root` and the `participants` with their positions.
+`block`. Files written here also contain the list's `root` and the `participants` with their positions,
+which `check` reports as not read.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import msgspec
 from consilium.applications.trials.contract.trial import BLOCK_PLACES_MAX, PLACES_MAX, SEEDERS, Design
 from consilium.applications.trials.errors import BAD_FILE, OTHER_LIST
 from consilium.applications.trials.model import allocation_list as lists
-from consilium.formats import as_utf8, dates
+from consilium.formats import dates, strict, text_files
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 HOW: Final = (
@@ -85,7 +86,7 @@ def check(raw: bytes) -> int:
     """Verify a published randomisation by repeating it, and return the number of allocations.
 
     Raises:
-        Missing: A seed is not revealed.
+        SeedsMissing: A seed is not revealed.
         Refused: `trials.other_list` with the first difference, or `trials.bad_file`.
     """
     file = _read(raw)
@@ -122,13 +123,16 @@ def _read(raw: bytes) -> File:
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
-        file = msgspec.json.decode(as_utf8(raw), type=File)
+        value = text_files.read_json(raw, "the file")
+        file = msgspec.convert(value, File)
         for text in (*file.revealed_seeds, *file.commitments):
             bytes.fromhex(text or "")
         for text in filter(None, (file.committed_at, file.first_enrolment)):
             dates.parse_day(text[:10])
     except (msgspec.DecodeError, RecursionError, ValueError) as error:
         raise BAD_FILE(f"not a randomisation file: {error}") from None
+    if file.block is not None and file.blocks not in ((), (file.block,)):
+        raise BAD_FILE("`block` and `blocks` give different block sizes")
     lengths = file.blocks or (file.block,)
     share = sum(file.shares)
     if not share or any(not one or one < 0 or one % share for one in lengths) or min(file.shares) < 1:
@@ -139,4 +143,7 @@ def _read(raw: bytes) -> File:
         raise BAD_FILE(f"at most {PLACES_MAX} places")
     if len(file.revealed_seeds) > len(file.commitments):
         raise BAD_FILE("there are more seeds than commitments")
+    for name in value:
+        if name not in (*File.__struct_fields__, "how"):
+            strict.skipped(name)
     return file

@@ -44,7 +44,7 @@ def convert(path: Path) -> dict[str, Any] | None:
     shown = ("change", "by", "at", "reason")
     return {
         "values": [
-            {"subject": one.subject, "what": one.what, "value": one.value}
+            {"subject": one.subject, "what": one.what, "value": one.text}
             | {name: text for name in shown if (text := getattr(one, name))}
             for one in odm.in_time_order(read(path))
         ]

@@ -76,7 +76,7 @@ async def _take(
     if who is None:
         raise UNKNOWN(f"subject {item.subject!r} is not a participant in {book.path}")
     before, value = book.standing.get((who, item.what)), _value(item)
-    if value == ("" if before is None else before.value):
+    if _is_stored_as(item, "" if before is None else before.value):
         return None
     if before is None:
         reason = item.reason if item.change == "Update" else ""
@@ -85,7 +85,10 @@ async def _take(
         )
     at_ms, current_ms = odm.time_ms(item.at), _changed_ms(before)
     if at_ms is not None and current_ms is not None and at_ms < current_ms:
-        if any((one.participant, one.what, one.value) == (who, item.what, value) for one in book.entries):
+        if any(
+            (one.participant, one.what) == (who, item.what) and _is_stored_as(item, one.value)
+            for one in book.entries
+        ):
             return None
         raise OLDER_RECORD(
             f"it is of {item.at}, and entry {before.number} is of {dates.format_instant(current_ms)}"
@@ -120,7 +123,9 @@ def _was_taken(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
     """
     for place, entry in enumerate(trail):
         is_same = bool(item.at) and entry.by == _by(item)
-        if entry.value == _value(item) and (is_same or (not is_last and item.reason in ("", entry.reason))):
+        if _is_stored_as(item, entry.value) and (
+            is_same or (not is_last and item.reason in ("", entry.reason))
+        ):
             for _ in range(place + 1):
                 trail.popleft()
             return True
@@ -141,7 +146,12 @@ def _parts(book: SiteLog, who: bytes | None, item: Item) -> Iterator[Item]:
 
 
 def _value(item: Item) -> str:
-    return "" if item.change == "Remove" else item.value
+    return "" if item.change == "Remove" else item.text
+
+
+def _is_stored_as(item: Item, stored: str) -> bool:
+    """Return whether a stored value is the item's. Earlier releases stored values without their units."""
+    return stored == _value(item) or (item.change != "Remove" and stored == item.value)
 
 
 def _by(item: Item) -> str:

@@ -25,6 +25,7 @@ from consilium.client import Session, private_data
 PLACES: Final = Decimal("0.01")
 _THOUSANDS: Final = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")
 """Matches numbers such as 8,500, which may be 8.5 or 8500. They get no mean unless other values disambiguate them."""
+_WITH_UNIT: Final = re.compile(r"[+-]?[\d.,]+ (?!\d)(\S+)")
 
 
 class Summary(NamedTuple):
@@ -37,10 +38,11 @@ class Summary(NamedTuple):
 
 
 class Row(NamedTuple):
-    """The summaries of one data item, by arm."""
+    """The summaries of one data item, by arm. `unit` is set if all its values are numbers with that unit."""
 
     what: str
     arms: dict[int, Summary]
+    unit: str = ""
 
 
 def summaries(values: Sequence[tuple[str, int, str]]) -> list[Row]:
@@ -49,9 +51,21 @@ def summaries(values: Sequence[tuple[str, int, str]]) -> list[Row]:
     for what, arm, value in values:
         if what != OWN_CONSENT and value.strip():  # a removed value is empty
             found[what][arm].append(value)
-    return [
-        Row(what, {arm: _summary(each) for arm, each in sorted(some.items())}) for what, some in found.items()
-    ]
+    return [_row(what, some) for what, some in found.items()]
+
+
+def _row(what: str, arms: dict[int, list[str]]) -> Row:
+    """Summarise one item. If its values do not all have the same unit, no arm gets a mean."""
+    units = {
+        found[1] if (found := _WITH_UNIT.fullmatch(one)) else "" for each in arms.values() for one in each
+    }
+    if len(units) > 1:
+        return Row(what, {arm: Summary(len(each), None, None, None) for arm, each in sorted(arms.items())})
+    (unit,) = units
+    found_arms = {
+        arm: _summary([one.removesuffix(unit) for one in each]) for arm, each in sorted(arms.items())
+    }
+    return Row(what, found_arms, unit)
 
 
 async def look(session: Session, trial: bytes) -> list[Row]:

@@ -8,7 +8,7 @@ from itertools import permutations
 import pytest
 
 from consilium.applications.trials.formats import odm, readers, redcap, spreadsheet
-from consilium.applications.trials.operations import data_entry, data_import
+from consilium.applications.trials.operations import data_entry, data_import, results
 from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.applications.trials.tests.test_odm import exported
@@ -164,8 +164,32 @@ def test_units_and_unread_elements_are_reported():
     noted = '<ItemData ItemOID="A" Value="1" Status="invalid"><Annotation><Comment>x</Comment></Annotation></ItemData>'
     with strict.collect() as notes:
         found = odm.read(exported(weight.format(80, "kg"), weight.format(176, "lb"), noted))
-    assert [one.value for one in found.items] == ["80 kg", "176 lb", "1"]
+    assert [one.text for one in found.items] == ["80 kg", "176 lb", "1"]
     assert notes.lines[:2] == ["Not read: ItemData/Status", "Not read: ItemData/Annotation"]
+
+
+def weighed(value, unit):
+    return exported(f'<ItemData ItemOID="W" Value="{value}" MeasurementUnitOID="{unit}"/>')
+
+
+async def test_a_unit_is_stored_so_that_another_file_cannot_change_it(site):
+    assert await take(site, weighed(80, "kg")) == ["new"]
+    assert await take(site, weighed(80, "kg")) == ["known"]
+    assert await take(site, weighed(80, "lb")) == ["trials.no_reason"]
+    assert [one.value for one in site[1].entries] == ["80 kg"]
+
+
+async def test_a_value_that_an_earlier_release_imported_without_its_unit_is_known(site):
+    assert await take(site, exported('<ItemData ItemOID="W" Value="80"/>')) == ["new"]
+    assert await take(site, weighed(80, "kg")) == ["known"]
+
+
+@pytest.mark.parametrize(
+    ("other", "means"), [("70 kg", [81, 70]), ("154 lb", [None, None]), ("154", [None, None])]
+)
+def test_an_item_has_means_only_if_all_its_values_have_one_unit(other, means):
+    (row,) = results.summaries([("W", 0, "80 kg"), ("W", 0, "82 kg"), ("W", 1, other)])
+    assert ([one.mean for one in row.arms.values()], row.unit) == (means, "kg" if means[0] else "")
 
 
 def test_no_meaningful_field_is_ignored():

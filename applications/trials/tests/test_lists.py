@@ -77,6 +77,7 @@ def test_published_lists_are_drawn_again(test_data: Path, name: str, told: str) 
         ({"shares": [0, 1]}, "multiple"),
         ({"blocks": [5]}, "multiple"),
         ({"blocks": [-4]}, "multiple"),
+        ({"block": 4}, "different block sizes"),
         ({"commitments": []}, "more seeds"),
         ({"revealed_seeds": ["zz"]}, "not a randomisation file"),
         ({"lists": 7}, "not a randomisation file"),
