@@ -509,17 +509,19 @@ async def supply(
     dispenses: Sequence[Dispense] = (),
     amount: Decimal | None = None,
     *,
+    tables: terminology.Tables | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> SlipStatus:
     """Record an emergency supply that was made offline, as a pharmacy with the full slip.
 
-    It is always accepted, and any excess over the remaining quantity is recorded.
+    Any quantity is accepted, and an excess is recorded. The patient and the product must match the prescription.
 
     Args:
         slip: The full slip, or its status.
         dispenses: The MedicationDispense records, from which the quantity is derived.
         amount: The quantity, overriding `dispenses`.
+        tables: The institution's drug tables, which identify substitutes.
         others: Additional nodes for the prescription's private data.
         keep: Saves the operation before submission, so that `finish` can resume it.
 
@@ -537,6 +539,7 @@ async def supply(
     else:
         with reading():
             checks.require_dispenses(text, before, dispenses)
+            dispense_checks.require_patient_and_product(text, dispenses, tables or terminology.Tables())
             given = amount or checks.amount_of(text, before, dispenses, time_ms, is_emergency=True)
     note = _with_entry(session, found, "supply", amounts.require_amount(given), dispenses, time_ms)
     sealed = _sealed(found, note)

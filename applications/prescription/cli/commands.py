@@ -469,6 +469,7 @@ async def supply(
     The supply is accepted even if it exceeds the remaining quantity. The excess is recorded and shown.
     """
     here = counter(session, chosen, report, slips)
+    given = given._replace(tables=await terminology_of(chosen, session))
     return await here.give(slip, lambda found, keep: given.by(client.supply, here, found, keep, at_ms=at))
 
 

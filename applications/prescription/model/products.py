@@ -8,14 +8,13 @@ Source: HL7 Terminology, the code system v3-substanceAdminSubstitution.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from fractions import Fraction
 from typing import Final
 
 from consilium.applications.prescription.errors import SUBSTITUTION_FORBIDDEN
+from consilium.applications.prescription.model import drug_names
 from consilium.formats import terminology
 
 
@@ -38,14 +37,9 @@ SUBSTITUTION_CODES: Final = {
 
 _ALLOWED: Final = {
     Substitution.NONE: "no substitution",
-    Substitution.GENERIC: "only a generic with the same ingredients and strength",
+    Substitution.GENERIC: "only a generic with the same ingredients, strength and form",
 }
-_STRENGTH: Final = re.compile(
-    r"([0-9]{1,9}(?:[.,][0-9]{1,6})?) ?(mg|g|mcg|ug|μg|micrograms?)\b(?: ?/ ?([1-9][0-9]{0,5})? ?(ml)\b)?"
-)
-_MILLIGRAMS: Final = {"mg": Fraction(1), "g": Fraction(1_000)}
-_WORD: Final = re.compile(r"[^\W\d_]{3,}")
-_SALTS: Final = frozenset({"calcium", "hcl", "hydrochlorid", "potassium", "sodium"})
+_SOLID_FORMS: Final = frozenset({"capsule", "tablet"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +57,16 @@ class Product:
         drug = tables.drug(parsed)
         return cls(name or (drug.name if drug else ""), parsed, drug)
 
+    @property
+    def strengths(self) -> set[drug_names.Strength]:
+        """The strengths that the drug table gives, or else those in the name."""
+        return drug_names.strengths((self.drug and self.drug.strength) or self.name)
+
+    @property
+    def form(self) -> str:
+        """The text that states the dosage form: the name and the drug table's entry."""
+        return f"{self.name} {self.drug.form}" if self.drug else self.name
+
     def __str__(self) -> str:
         return self.name or ", ".join(one.code for one in self.codes)
 
@@ -73,7 +77,7 @@ def require_permitted(
     allowed: Substitution,
     declared: Substitution | None,
     *,
-    compare_names: bool,
+    has_brands: bool,
 ) -> bool:
     """Check a dispensed product. Return whether it could be verified, or else is the pharmacist's responsibility.
 
@@ -82,17 +86,20 @@ def require_permitted(
         given: The dispensed product.
         allowed: The widest substitution that the prescription allows.
         declared: The substitution that the pharmacy declares, if any.
-        compare_names: False if pharmacies commonly dispense brands without declaring a substitution.
+        has_brands: Whether pharmacies commonly dispense brands without declaring a substitution.
 
     Raises:
         Refused: `prescription.substitution_forbidden`.
     """
     is_same_code = _is_same(_product_codes(ordered), _product_codes(given))
-    if is_same_code:
+    # A code may name only the ingredient, so a shared code does not outweigh another strength.
+    if is_same_code and not _strengths_differ(ordered, given, is_lenient=True):
         return True
-    is_equivalent = _is_equivalent(ordered, given, compare_names)
-    has_other_name = bool(ordered.name and given.name) and not _names_agree(ordered, given)
-    is_suspect = is_equivalent is False or (is_equivalent is None and compare_names and has_other_name)
+    is_equivalent = _is_equivalent(ordered, given, is_lenient=has_brands)
+    has_other_name = bool(ordered.name and given.name) and not drug_names.agree(ordered.name, given.name)
+    has_same_strength = not ordered.strengths.isdisjoint(given.strengths)
+    may_be_brand = has_brands and has_same_strength
+    is_suspect = is_equivalent is False or (is_equivalent is None and has_other_name and not may_be_brand)
     needed = declared or Substitution.NONE
     if needed is Substitution.EQUIVALENT and not is_suspect:
         needed = Substitution.GENERIC
@@ -114,21 +121,48 @@ def require_permitted(
             f"{given} instead of {ordered}, and the dispense declares no substitution. If the product is a permitted "
             "substitute, give its kind in MedicationDispense.substitution.type"
         )
-    return bool(is_equivalent) or (bool(given.name) and not has_other_name)
+    is_same_substance = bool(is_equivalent) or (bool(given.name) and not has_other_name)
+    return is_same_substance and (has_same_strength or not ordered.strengths)
 
 
-def _is_equivalent(ordered: Product, given: Product, compare_names: bool) -> bool | None:
-    """Return whether two products have the same substances and strength, or None if that is unknown."""
-    strengths = [
-        _strengths((one.drug and one.drug.strength) or (one.name if compare_names else ""))
-        for one in (ordered, given)
-    ]
-    if all(strengths) and strengths[0] != strengths[1]:
+def _is_equivalent(ordered: Product, given: Product, *, is_lenient: bool) -> bool | None:
+    """Return False if two products differ in substance, strength or form, and None if their substances are unknown.
+
+    If `is_lenient`, one name may state further strengths, such as that of a salt, and capsules count as tablets.
+    """
+    if _strengths_differ(ordered, given, is_lenient) or _forms_differ(ordered, given, is_lenient):
         return False
     ingredients = [_ingredients(one) for one in (ordered, given)]
     if all(ingredients):
         return ingredients[0] == ingredients[1]
+    wanted, named = drug_names.substances(ordered.name), drug_names.substances(given.name)
+    if wanted and not named <= wanted:
+        return False
     return _is_same(_substance_codes(ordered), _substance_codes(given))
+
+
+def _strengths_differ(ordered: Product, given: Product, is_lenient: bool) -> bool:
+    ones, others = ordered.strengths, given.strengths
+    masses = [{one for one in some if one[1].startswith("mg/")} for some in (ones, others)]
+    if all(masses):
+        ones, others = masses
+    elif {unit for _, unit in ones}.isdisjoint(unit for _, unit in others):
+        return False
+    return not (ones <= others or others <= ones) if is_lenient else ones != others
+
+
+def _forms_differ(ordered: Product, given: Product, is_lenient: bool) -> bool:
+    ones, others = drug_names.forms(ordered.form), drug_names.forms(given.form)
+    if is_lenient and not ones.isdisjoint(_SOLID_FORMS):
+        ones |= _SOLID_FORMS
+    if not (ones and others):
+        return False
+    if not (ones <= others or others <= ones):
+        return True
+    # A brand name often implies a modified release without stating it.
+    is_comparable = drug_names.start_alike(ordered.name, given.name)
+    is_slow = [drug_names.is_modified_release(one.form) for one in (ordered, given)]
+    return is_comparable and is_slow[0] != is_slow[1]
 
 
 def _is_same(ones: Sequence[terminology.Code], others: Sequence[terminology.Code]) -> bool | None:
@@ -152,27 +186,3 @@ def _substance_codes(product: Product) -> list[terminology.Code]:
 def _ingredients(product: Product) -> set[str]:
     listed = product.drug.ingredients if product.drug else ()
     return {str(terminology.Code.parse(one)) if "|" in one else one.strip().casefold() for one in listed}
-
-
-def _strengths(name: str) -> set[tuple[Fraction, str]]:
-    """Return the strengths in a name, in milligrams or milligrams per millilitre."""
-    return {
-        (
-            Fraction(value.replace(",", ".")) * _MILLIGRAMS.get(unit, Fraction(1, 1_000)) / int(volume or 1),
-            per,
-        )
-        for value, unit, volume, per in _STRENGTH.findall(name.casefold())
-    }
-
-
-def _names_agree(ordered: Product, given: Product) -> bool:
-    """Return whether the dispensed product's name has the words that precede the strength in the ordered one."""
-    before_strength = re.split(r"[0-9,(]", ordered.name, maxsplit=1)[0]
-    words = _words(before_strength) or _words(ordered.name)
-    if before_strength == ordered.name:
-        words = words[:1]
-    return set(words[:1]) | (set(words) - _SALTS) <= set(_words(given.name))
-
-
-def _words(name: str) -> list[str]:
-    return [one.removesuffix("e") for one in _WORD.findall(name.casefold())]

@@ -29,6 +29,13 @@ def require_matching(text: Text, dispenses: Sequence[Dispense], tables: terminol
     rules if the pharmacy's drug table lists a schedule that forbids the prescription.
     """
     _require_schedule(text.prescription, tables)
+    require_patient_and_product(text, dispenses, tables)
+
+
+def require_patient_and_product(
+    text: Text, dispenses: Sequence[Dispense], tables: terminology.Tables
+) -> None:
+    """Raise Refused `prescription.other_patient` or `prescription.substitution_forbidden` for a wrong dispense."""
     for dispense in dispenses:
         _require_patient(text.prescription, dispense)
         name = display.dispensed_name(dispense, dispense.resource)
@@ -69,9 +76,9 @@ def _require_product(
     allowed = Substitution.NONE
     if text.limits.may_substitute:
         allowed = max(fhir.allowed_substitution(prescription), Substitution.GENERIC)
-    # In these systems a pharmacy dispenses brands as a matter of course, so another name proves nothing.
+    # In these systems a pharmacy dispenses brands as a matter of course, so another name alone proves nothing.
     has_brands = rules.by_substance or any(code.system == terminology.PZN for code in given.codes)
-    if not products.require_permitted(ordered, given, allowed, declared, compare_names=not has_brands):
+    if not products.require_permitted(ordered, given, allowed, declared, has_brands=has_brands):
         strict.note(
             f"No drug table confirms that {given} is equivalent to {ordered}. The pharmacist must check it."
         )

@@ -24,6 +24,8 @@ from consilium.ledger.errors import Refused
 files = commands.files
 RXNORM = "http://www.nlm.nih.gov/research/umls/rxnorm"
 US = {"profile": ["http://hl7.org/fhir/us/core/StructureDefinition/us-core-medicationrequest"]}
+PZN, SNOMED = "http://fhir.de/CodeSystem/ifa/pzn", "http://snomed.info/sct"
+PROFILES = {SNOMED: {"profile": ["https://fhir.nhs.uk/StructureDefinition/NHSDigital-MedicationRequest"]}}
 FORBIDDEN = "substitution_forbidden"
 # The codes are invented.
 DRUGS = (
@@ -103,7 +105,7 @@ def verdict(ordered, dispensed, tables=None):
         (None, BRAND, None, FORBIDDEN, "ok"),
         ("G", GENERIC, "G", "ok", "ok"),
         ("G", ATORVASTATIN, "TE", FORBIDDEN, FORBIDDEN),
-        ("G", ATORVASTATIN, "G", "ok", FORBIDDEN),
+        ("G", ATORVASTATIN, "G", FORBIDDEN, FORBIDDEN),
         ("TE", ATORVASTATIN, "TG", "ok", "ok"),
         ("E", ATORVASTATIN, "TE", "ok", "ok"),
         ("TE", ATORVASTATIN, None, FORBIDDEN, FORBIDDEN),
@@ -112,6 +114,49 @@ def verdict(ordered, dispensed, tables=None):
 def test_the_product_must_be_a_permitted_substitute(allowed, medication, declared, without_table, with_table):
     verdicts = [verdict(order(allowed), given(medication, declared), tables) for tables in (None, TABLES)]
     assert verdicts == [without_table, with_table]
+
+
+@pytest.mark.parametrize("system", [RXNORM, PZN, SNOMED])
+@pytest.mark.parametrize(
+    ("ordered", "dispensed", "expected"),
+    [
+        ("Amlodipine 5mg tablets", "Warfarin 5mg tablets", FORBIDDEN),
+        ("Omeprazole 20 mg", "Esomeprazole 20 mg", FORBIDDEN),
+        ("Lisinopril 10 mg", "Lisinopril and hydrochlorothiazide", FORBIDDEN),
+        ("Ramipril 5 mg, Tabletten", "Ramilich 10 mg, TAB", FORBIDDEN),
+        ("Lorazepam .5 mg", "Lorazepam 5 mg", FORBIDDEN),
+        ("Hydrocodone/APAP 5/325 mg", "Hydrocodone/APAP 10/325 mg", FORBIDDEN),
+        ("Heparin 1,000 units/ml", "Heparin 5,000 units/ml", FORBIDDEN),
+        ("Hydrocortisone 1% cream", "Hydrocortisone 2.5% cream", FORBIDDEN),
+        ("Morphine 10mg modified-release tablets", "Morphine 10mg tablets", FORBIDDEN),
+        ("Methotrexate 10 mg tablets", "Methotrexate 10 mg injection", FORBIDDEN),
+        ("Ofloxacin 0.3% eye drops", "Ofloxacin 0.3% ear drops", FORBIDDEN),
+        ("Zocor 20 mg tablets", "Simvastatin 20 MG Oral Tablet", "ok"),
+        ("Metformin 1,000 mg tablets", "Metformin HCl 1 g Tab", "ok"),
+        ("Amoxicillin 875 mg, Clavulansäure 125 mg, Tabl", "Amoxiclav 875/125 mg, FTA", "ok"),
+        ("Amoxycillin 250 mg/5 ml syrup", "Amoxicillin 50 MG/ML Oral Suspension", "ok"),
+        ("Hydrocortisone 1% cream 30 g", "Hydrocortisone 10 MG/ML Topical Cream", "ok"),
+        ("Morphine 10mg modified-release tablets", "MST Continus 10mg tablets", "ok"),
+        ("Metformin ER 500 mg tablets", "24 HR metformin 500 MG Extended Release Oral Tablet", "ok"),
+    ],
+)
+def test_a_declared_generic_must_not_contradict_the_order(system, ordered, dispensed, expected):
+    resource = order(
+        medicationCodeableConcept=product("11111111", ordered, system), meta=PROFILES.get(system)
+    )
+    assert verdict(resource, given(product("22222222", dispensed, system), "G")) == expected
+
+
+@pytest.mark.parametrize("system", [PZN, SNOMED])
+@pytest.mark.parametrize(("brand", "expected"), [("Simbrand 20mg tablets", "ok"), ("Herbal set", FORBIDDEN)])
+def test_an_undeclared_brand_must_state_the_ordered_strength(system, brand, expected):
+    simvastatin = product("11111111", "Simvastatin 20mg tablets", system)
+    resource = order(medicationCodeableConcept=simvastatin, meta=PROFILES.get(system))
+    assert verdict(resource, given(product("22222222", brand, system))) == expected
+
+
+def test_a_shared_code_does_not_hide_another_strength():
+    assert verdict(order(), given(product("1", "Simvastatin 80 MG Oral Tablet"))) == FORBIDDEN
 
 
 def test_a_substitute_that_cannot_be_verified_is_reported():
@@ -193,7 +238,8 @@ async def test_the_prescriber_sees_the_substitute_and_everyone_sees_patient_and_
     assert shown.splitlines()[1:] == ["Patient: Ada Example", "Dosage: One at night"]
 
 
-def test_the_command_refuses_another_product_and_another_order():
+@pytest.mark.parametrize("command", ["fill", "supply"])
+def test_the_command_refuses_another_product_and_another_order(command):
     node = commands.node(lambda here: issued(here, order()))
     other_order = [{"identifier": {"system": f"{RX}/prescription", "value": "rx2"}}]
     for resource, code in (
@@ -202,4 +248,4 @@ def test_the_command_refuses_another_product_and_another_order():
     ):
         Path("given.json").write_bytes(raw(resource))
         arguments = ("--slip", commands.SLIP.code, "--dispense", "given.json", *commands.LINDEN)
-        assert node.run(app, "fill", *arguments, status=1)["error"]["code"] == f"prescription.{code}"
+        assert node.run(app, command, *arguments, status=1)["error"]["code"] == f"prescription.{code}"

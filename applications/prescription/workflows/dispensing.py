@@ -82,8 +82,6 @@ class DispenseInput(NamedTuple):
                 )
         if self.notes:
             dispenses = [typed_orders.with_packs(dispenses[0], self.notes), *dispenses[1:]]
-        if act is client.supply:
-            return await act(here.session, found, dispenses, keep=keep)
         return await act(here.session, found, dispenses, tables=self.tables, keep=keep)
 
     async def from_packs(
