@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from consilium.applications.claims.formats.fhir_lines import billed_items
+from consilium.applications.claims.formats.fhir_patients import names_of
 from consilium.applications.claims.formats.fhir_resource import Resource, resource_in, words
 from consilium.applications.claims.model.documents import Bill, Names
 from consilium.applications.claims.model.services import LineDetail, instant
@@ -53,10 +54,19 @@ def _performers(resource: Resource, item: Member) -> Iterator[str]:
         if NOT_PERFORMING.isdisjoint(words(one["role"])) and (one["sequence"].whole() in linked or not linked)
     ]
     provider = resource.said["provider"]
-    if not team and any(name.startswith("Practitioner") for name in resource.referred(provider)):
+    if not team and _may_be_practitioner(resource, provider):
         team = [provider]
     for one in team:
-        yield from _preferred(resource.referred(one)) or filter(None, [one["display"].text()])
+        yield from _preferred(resource.referred(one)) or names_of(resource, one)[:1]
+
+
+def _may_be_practitioner(resource: Resource, reference: Member) -> bool:
+    """Return whether a Reference names a practitioner, or has a national provider number and no type."""
+    names, target = resource.referred(reference), resource.followed(reference)
+    kinds = [*names, reference["type"].text(), "" if target is None else target.found.kind]
+    if any(kind.startswith("Organization") for kind in kinds):
+        return False
+    return any(kind.startswith("Practitioner") or any(system in kind for system in NPI) for kind in kinds)
 
 
 def _preferred(names: Names) -> list[str]:

@@ -49,11 +49,17 @@ def is_same_patient(bill: Bill, cover: Cover) -> bool | None:
 def patient_in(resource: Resource, element: str) -> NamedPatient:
     """Read the patient that an element refers to, with the Patient resource if the file has it."""
     reference = resource.said[element]
-    names, birth_date = [reference["display"].text()], ""
-    if (target := resource.followed(reference)) is not None:
+    target = resource.followed(reference)
+    birth_date = "" if target is None else target.said["birthDate"].text()
+    return NamedPatient(resource.referred(reference), names_of(resource, reference), birth_date)
+
+
+def names_of(resource: Resource, reference: Member) -> tuple[str, ...]:
+    """Return a Reference's display, and the names in the person's resource if the file has it."""
+    names = [reference["display"].text()]
+    if (target := resource.followed(reference)) is not None and target.found.kind != "Organization":
         names += map(_full_name, target.said["name"])
-        birth_date = target.said["birthDate"].text()
-    return NamedPatient(resource.referred(reference), tuple(filter(None, names)), birth_date)
+    return tuple(filter(None, names))
 
 
 def _read(said: Bill | Cover) -> NamedPatient:

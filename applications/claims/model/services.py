@@ -35,8 +35,9 @@ _SYSTEMS: Final = {
 """The spellings of each code system. CPT and CDT codes are part of HCPCS."""
 _SCHEME: Final = re.compile(r"^(?:urn:oid:|https?://(?:www\.)?)")
 _OFFSET: Final = re.compile(r"T[0-9:.]+(?:Z|[+-][0-9]{2}:[0-9]{2})\Z")
-_HCPCS: Final = re.compile(r"(?:HC:)?([A-Z][0-9]{4}|[0-9]{4}[0-9A-Z])((?:[-: ]+[A-Z0-9]{2})*)")
+_HCPCS: Final = re.compile(r"(?:HC:)?([A-Z][0-9]{4}|[0-9]{4}[0-9A-Z])((?:[-:, ]*[A-Z0-9]{2})*)")
 _NDC: Final = re.compile(r"([0-9]{4,5})-([0-9]{3,4})-([0-9]{1,2})")
+_NDC_PRINTED_DIGITS: Final = 10
 _PUNCTUATION: Final = re.compile(r"[\W_]+")
 
 
@@ -49,7 +50,10 @@ class LineDetail(codec.Wire, frozen=True):
 
 
 class BilledService(NamedTuple):
-    """A line in normalised form. Each code is a pair of system and code."""
+    """A line in normalised form. Each code is a pair of system and code.
+
+    `contents` has the line's drug codes and the codes of its details, which tell apart services with one general code.
+    """
 
     codes: tuple[tuple[str, str], ...]
     modifiers: tuple[str, ...]
@@ -58,14 +62,19 @@ class BilledService(NamedTuple):
     first_day: date
     last_day: date
     start: datetime | None
+    contents: tuple[str, ...] = ()
 
     def exact_keys(self) -> list[tuple[object, ...]]:
-        """Return the keys that an exact duplicate shares with this service: by first day, and by instant."""
-        times = [self.first_day.isoformat()]
+        """Return the keys that an exact duplicate shares with this service: by first day, and by instant.
+
+        A declared repeat can occur several times a day, so only its instant counts if it has one.
+        """
+        is_timed_repeat = self.start is not None and not REPEATS.isdisjoint(self.modifiers)
+        times = [] if is_timed_repeat else [self.first_day.isoformat()]
         if self.start is not None:
             times.append(self.start.astimezone(UTC).isoformat(timespec="minutes"))
         return [
-            (*code, self.modifiers, self.sites, self.performers, time)
+            (*code, self.modifiers, self.sites, self.performers, time, *self.contents)
             for code in self.codes
             for time in times
         ]
@@ -78,9 +87,8 @@ class BilledService(NamedTuple):
         """
         sides = [one for one in SIDES if one in self.modifiers] or SIDES
         is_repeat = not REPEATS.isdisjoint(self.modifiers)
-        return [
-            (code, side, is_repeat) for code in sorted({code for _, code in self.codes}) for side in sides
-        ]
+        codes = sorted({form for code in self.codes for form in _forms(*code)})
+        return [(code, side, is_repeat) for code in codes for side in sides]
 
     def resembles(self, other: BilledService) -> bool:
         """Return whether two services share a code and may have been given on the same day."""
@@ -104,6 +112,8 @@ def service_of(line: Line, detail: LineDetail) -> BilledService | None:
         return None
     codes = [_code(name) for name in specific_codes(line)]
     modifiers = {*_values(line.modifiers), *(one for _, _, appended in codes for one in appended)}
+    contents = {code for system, code, _ in codes if system == "ndc" and len(codes) > 1}
+    contents |= {_code(name)[1] for part in line.details for name in specific_codes(part)}
     return BilledService(
         codes=tuple(sorted({(system, code) for system, code, _ in codes})),
         modifiers=tuple(sorted(modifiers)),
@@ -112,6 +122,7 @@ def service_of(line: Line, detail: LineDetail) -> BilledService | None:
         first_day=min(days),
         last_day=max(days),
         start=instant(detail.start),
+        contents=tuple(sorted(contents)),
     )
 
 
@@ -140,12 +151,21 @@ def _code(name: str) -> tuple[str, str, list[str]]:
         code.strip().upper(),
     )
     system = next((known for known, pattern in _SYSTEMS.items() if pattern.search(written)), written)
-    if system in ("", "hcpcs") and (found := _HCPCS.fullmatch(code)):
-        return "hcpcs", found[1], _PUNCTUATION.sub(" ", found[2]).split()
+    found = _HCPCS.fullmatch(code)
+    # Without a system, a longer code is not a HCPCS code unless a separator precedes its modifiers.
+    if found and (system == "hcpcs" or (not system and not found[2][:1].isalnum())):
+        return "hcpcs", found[1], re.findall("[A-Z0-9]{2}", found[2])
     if system == "ndc" and (found := _NDC.fullmatch(code)):
         return system, f"{found[1]:0>5}{found[2]:0>4}{found[3]:0>2}", []
     plain = _PUNCTUATION.sub("", code)
     return system, plain.zfill(4) if system == "revenue" else plain, []
+
+
+def _forms(system: str, code: str) -> list[str]:
+    """Return the codes that a code may stand for. An NDC of ten digits omits a zero in one of its three segments."""
+    if system == "ndc" and len(code) == _NDC_PRINTED_DIGITS:
+        return [f"{code[:at]}0{code[at:]}" for at in (0, 5, 9)]
+    return [code]
 
 
 def _values(names: Names) -> tuple[str, ...]:

@@ -17,7 +17,7 @@ from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.private_data import BillText, DetailedBillText
 from consilium.applications.claims.model.service_marks import ServiceMarks
 from consilium.applications.claims.store import KnownClaim
-from consilium.applications.claims.tests.resources import Json, coded, party, raw
+from consilium.applications.claims.tests.resources import Json, coded, money, party, raw
 from consilium.applications.claims.tests.town import (
     CLINIC,
     OTHER,
@@ -73,6 +73,24 @@ def with_revenue(code: str) -> Json:
     return visit(productOrService={"coding": [*coded(code, HCPCS)["coding"], REVENUE]})
 
 
+def drug(ndc: str) -> Json:
+    return visit(productOrService={"coding": [*coded("J3490", HCPCS)["coding"], *coded(ndc, NDC)["coding"]]})
+
+
+def panel(code: str) -> Json:
+    return line("PANEL", "urn:local", detail=[{"productOrService": coded(code, HCPCS), "net": money(120)}])
+
+
+def repeat(hour: int) -> Json:
+    return line("84132", HCPCS, "91", servicedDate=None, servicedPeriod={"start": f"{day()}T{hour}:00:00Z"})
+
+
+def contained_doctor(family: str) -> Json:
+    doctor = {"resourceType": "Practitioner", "id": "doctor", "name": [{"family": family}]}
+    return {"provider": {"reference": "#doctor"}, "contained": [doctor]}
+
+
+NDC = "http://hl7.org/fhir/sid/ndc"
 EVENING = period(f"{day(3)}T22:15:00-06:00", f"{day(3)}T22:45:00-06:00")
 PAIRS: dict[str, tuple[Json, Json, str]] = {
     "an OID": (billed("1", line()), billed("2", line(system=OID)), "refused"),
@@ -117,6 +135,40 @@ PAIRS: dict[str, tuple[Json, Json, str]] = {
         billed("2", line(), **team("22", "referring")),
         "refused",
     ),
+    "another billing doctor": (
+        billed("1", line(), provider=team("11")["careTeam"][0]["provider"]),
+        billed("2", line(), provider=team("22")["careTeam"][0]["provider"]),
+        "review",
+    ),
+    "another contained doctor": (
+        billed("1", line(), **contained_doctor("Lee")),
+        billed("2", line(), **contained_doctor("Kim")),
+        "review",
+    ),
+    "a modifier without a separator": (billed("1", line()), billed("2", line("G0402GA")), "review"),
+    "long codes without a system": (
+        billed("1", line("1234567", "")),
+        billed("2", line("1234568", "")),
+        "separate",
+    ),
+    "an NDC of ten digits": (
+        billed("1", line("1234-5678-90", NDC)),
+        billed("2", line("1234567890", NDC)),
+        "review",
+    ),
+    "another unclassified drug": (
+        billed("1", drug("11111111111")),
+        billed("2", drug("22222222222")),
+        "review",
+    ),
+    "the same unclassified drug": (
+        billed("1", drug("11111111111")),
+        billed("2", drug("11111-1111-11")),
+        "refused",
+    ),
+    "other details": (billed("1", panel("84132")), billed("2", panel("84295")), "review"),
+    "a later repeat": (billed("1", repeat(10)), billed("2", repeat(16)), "review"),
+    "the same repeat": (billed("1", repeat(10)), billed("2", repeat(10)), "refused"),
     "one department": (billed("1", with_revenue("G0402")), billed("2", with_revenue("G0403")), "separate"),
 }
 
@@ -231,6 +283,22 @@ async def test_a_day_in_another_zone_goes_to_review(there: Town) -> None:
     await there.care.tick()
     await there.send(billed("2", period(f"{day(2)}T04:15:00Z", f"{day(2)}T04:45:00Z")))
     assert sorted((await outcomes(there)).values()) == ["granted", "pended"]
+
+
+async def test_an_appeal_goes_to_review_if_the_service_was_billed_again(there: Town) -> None:
+    first, payer = await there.send(billed("1", line(servicedDate=day(3)))), there.payer()
+    (came,) = (await there.news(PLAN)).came
+    approval = parsers.reply(came, None, TODAY)
+    await payer.answer(
+        replace(approval, outcome="denied", lines=(), paid=0, allowed=0, payment=0, reasons=("|No notes",)),
+        came,
+    )
+    await there.care.tick()
+    await there.send(billed("2", period(f"{day(2)}T04:15:00Z", f"{day(2)}T04:45:00Z")))
+    assert await outcomes(there) == {"2": "granted"}
+    await there.clinic.appeal(first, "The notes are attached.")
+    with pytest.raises(Refused, match="suspected_duplicate"):
+        await payer.answer(approval, came)
 
 
 async def test_marks_of_version_1_still_count(there: Town, monkeypatch: pytest.MonkeyPatch) -> None:

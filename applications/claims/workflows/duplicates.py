@@ -95,7 +95,7 @@ async def similar_claims(
     """Return the patient's earlier active claims to the same payer that may bill one of this claim's services.
 
     This finds what marks cannot: claims from before the vote, times in another zone, and another provider's claim
-    for the same performer.
+    for the same performer. For a denied claim on appeal, later claims count too.
     """
     services = _services(claim.text)
 
@@ -115,11 +115,11 @@ async def similar_claims(
     if not found:
         return []
     ids, order = [one.id for one in found], (state.submitted_ms, claim.id)
-    active = await client.still_active(session, ids)
+    active, is_revived = await client.still_active(session, ids), state.state == "denied"
     return [
         one
         for one, other in zip(found, await client.look(session, ids), strict=True)
-        if one.id in active and (other is None or (other.submitted_ms, one.id) < order)
+        if one.id in active and (is_revived or other is None or (other.submitted_ms, one.id) < order)
     ]
 
 
