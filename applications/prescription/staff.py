@@ -171,7 +171,7 @@ async def _shown(here: DispensingPoint, slip: View) -> Shown:
     return Shown(
         slip=slip.code,
         number=found.number,
-        seen=seen,
+        seen=await here.with_refill_warnings(slip, seen),
         how="" if found.text is None else display.directions_of(found.text.prescription),
         is_whole=isinstance(slip, slips.Slip),
         is_held=found.state.pharmacy == own,

@@ -22,7 +22,8 @@ SLIPS: Final = SCHEMA.table(
 )
 PREFIXES: Final = SCHEMA.table(
     "prefixes",
-    sa.Column("prefix", sa.LargeBinary, primary_key=True),  # a keyed hash of the first group of a local name
+    # A keyed hash of the first group of a local name, or of the patient's name if the slip has a refill date.
+    sa.Column("prefix", sa.LargeBinary, primary_key=True),
     sa.Column("key", sa.LargeBinary, primary_key=True, index=True),
     patient_column(nullable=True),
 )

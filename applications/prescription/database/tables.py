@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consilium.appkit import utc_now
 from consilium.applications.prescription.database.schema import PREFIXES, SLIPS
 from consilium.applications.prescription.formats.slip_files import Kept, Saved, local_names
+from consilium.applications.prescription.model import refills
 from consilium.applications.prescription.model.slip import Slip, View
 from consilium.database import DatabaseTransaction, PatientRef
 
@@ -79,6 +80,10 @@ class SlipTables:
         query = SLIPS.select().where(SLIPS.c.holder == self._holder(pharmacy))
         return [self._unpack(row).kept for row in self._transaction.execute(query).all()]
 
+    def filled_for(self, patient: str) -> list[Kept]:
+        """Return the slips that have had a refill date and this `refills.patient_key`."""
+        return [row.kept for row in self._indexed(self._filled_for(patient))]
+
     def of_patient(self, patient: bytes) -> list[tuple[bytes, Kept]]:
         """Return the slips that name a patient's id on the ledger, each with its key in the table."""
         return [(row.key, self._unpack(row).kept) for row in self._transaction.rows_of(SLIPS, patient)]
@@ -95,6 +100,8 @@ class SlipTables:
         values = {"holder": holder and self._holder(holder), "slip": self._transaction.pack(patient, row)}
         self._transaction.upsert(SLIPS, {**owned, **values})
         prefixes = {self._prefix(name) for name in row.names}
+        if row.kept.seen is not None and row.kept.seen.refill_ms:
+            prefixes.add(self._filled_for(refills.patient_key(row.kept.seen)))
         self._transaction.upsert(PREFIXES, [{**owned, "prefix": prefix} for prefix in prefixes])
 
     def _row(self, slip: View) -> tuple[_Row | None, PatientRef | None]:
@@ -103,7 +110,10 @@ class SlipTables:
 
     def _near(self, letters: str) -> list[_Row]:
         """Return the slips that have a local name with the same first group."""
-        keys = sa.select(PREFIXES.c.key).where(PREFIXES.c.prefix == self._prefix(letters))
+        return self._indexed(self._prefix(letters))
+
+    def _indexed(self, lookup: bytes) -> list[_Row]:
+        keys = sa.select(PREFIXES.c.key).where(PREFIXES.c.prefix == lookup)
         rows = self._transaction.execute(SLIPS.select().where(SLIPS.c.key.in_(keys))).all()
         return [self._unpack(row) for row in rows]
 
@@ -119,6 +129,9 @@ class SlipTables:
 
     def _prefix(self, name: str) -> bytes:
         return self._database.lookup("prescription.prefix", name.partition("-")[0])
+
+    def _filled_for(self, patient: str) -> bytes:
+        return self._database.lookup("prescription.filled_for", patient)
 
     def _holder(self, pharmacy: str) -> bytes:
         return self._database.lookup("prescription.holder", pharmacy)

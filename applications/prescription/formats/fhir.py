@@ -400,7 +400,10 @@ def allowed_substitution(prescription: Prescription) -> Substitution:
 def supply_days(prescription: Prescription) -> int:
     """Return the number of days that one fill is expected to last, or 0 if the prescriber does not say."""
     requests = requests_of(prescription)
-    return days_of(requests[0]["dispenseRequest"]["expectedSupplyDuration"]) if requests else 0
+    try:
+        return days_of(requests[0]["dispenseRequest"]["expectedSupplyDuration"]) if requests else 0
+    except Refused:  # An earlier release issued the prescription without reading this element.
+        return 0
 
 
 def _allowed(substitution: Member) -> Substitution:

@@ -93,6 +93,10 @@ class SlipFiles:
         """Return the slips that a pharmacy has claimed."""
         return [kept for _, kept in self.each() if kept.holder == pharmacy]
 
+    def filled_for(self, patient: str) -> list[Kept]:
+        """Return the slips that have a refill date. A folder has no index of patients."""
+        return [kept for _, kept in self.each() if kept.seen is not None and kept.seen.refill_ms]
+
     def _place(self, slip: View) -> Path:
         """Return the path of a slip's file. A file that holds only the view may be named after the paper's code."""
         known = self._found.get(slip.view)

@@ -55,6 +55,9 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The prescriber's notes, including the reason for issuing a suspected duplicate."""
     substitutes: tuple[Word, ...] = ()
     """The names of the dispensed products, if any of them differs from `medicine`."""
+    filled_ms: int = 0
+    refill_ms: int = 0
+    """The times of the last fill and of its refill. Both are 0 unless the prescription says how long a fill lasts."""
 
     @property
     def is_open(self) -> bool:

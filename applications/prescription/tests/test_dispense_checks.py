@@ -6,22 +6,25 @@ from pathlib import Path
 
 import pytest
 
+from consilium.appkit import Report
 from consilium.applications.prescription import client
 from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.formats import fhir, orders
-from consilium.applications.prescription.model import checks
+from consilium.applications.prescription.model import checks, slip as slips
 from consilium.applications.prescription.model.document import Note, Text
 from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.applications.prescription.operations import dispense_checks
-from consilium.applications.prescription.tests import test_commands as commands
+from consilium.applications.prescription.tests import test_commands as commands, test_slip_store
 from consilium.applications.prescription.tests.test_client import town
 from consilium.applications.prescription.tests.test_fhir import RX, dispense, raw, request
 from consilium.applications.prescription.workflows import status_text
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
+from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.formats import strict
 from consilium.formats.terminology import Drug, DrugTable, Tables
 from consilium.ledger.errors import Refused
 
-files = commands.files
+files, location = commands.files, test_slip_store.location
 RXNORM = "http://www.nlm.nih.gov/research/umls/rxnorm"
 US = {"profile": ["http://hl7.org/fhir/us/core/StructureDefinition/us-core-medicationrequest"]}
 PZN, SNOMED = "http://fhir.de/CodeSystem/ifa/pzn", "http://snomed.info/sct"
@@ -226,6 +229,35 @@ async def test_an_early_refill_is_refused_with_the_supply_duration(days, due):
             await client.fill(here.linden, slip, second)
         await here.days(days - 2)
         assert (await client.fill(here.linden, slip, second)).given == 40
+
+
+async def test_an_early_refill_on_another_prescription_is_shown(location, monkeypatch):
+    supply = {
+        "quantity": {"value": 20, "unit": "capsule"},
+        "expectedSupplyDuration": {"value": 8, "code": "d"},
+    }
+
+    async def notes(number, patient, medication=SIMVASTATIN):
+        monkeypatch.setattr(slips, "new", lambda: slips.Slip(bytes([number]) * 16))
+        identifier = [{"system": f"{RX}/prescription", "value": f"order {number}"}]
+        changes = {"identifier": identifier, "medicationCodeableConcept": medication}
+        found = await issued(here, order(subject={"display": patient}, dispenseRequest=supply, **changes))
+        return found.slip, (await point.show(found.slip.code, whole=False))[1].value.get("notes", ())
+
+    async with town() as here:
+        point = DispensingPoint(here.linden, SlipStore(location), Report(as_json=True))
+        first, before = await notes(1, "Ada Example")
+        filled = await point.answer(await client.fill(here.linden, first, fhir.read_dispenses(raw(given()))))
+        assert not before
+        assert not filled.value.get("notes")
+        _, (warning,) = await notes(2, "EXAMPLE, Ada", GENERIC)
+        assert warning.endswith(
+            "on another prescription on 2023-11-14, and no refill is due before 2023-11-20."
+        )
+        assert not (await notes(3, "Carl Example"))[1]
+        assert not (await notes(4, "Ada Example", ATORVASTATIN))[1]
+        await here.days(7)
+        assert not (await notes(5, "Ada Example"))[1]
 
 
 async def test_the_prescriber_sees_the_substitute_and_everyone_sees_patient_and_directions():

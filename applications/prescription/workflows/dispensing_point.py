@@ -191,7 +191,16 @@ class DispensingPoint:
     async def answer(self, found: SlipStatus, *, whole: bool = False) -> Answer:
         """Save a slip's current state and describe it."""
         name, seen = await self.save(found, whole=whole)
+        seen = await self.with_refill_warnings(found.slip, seen)
         return Answer(value(name, seen), status_text.describe_status(seen))
+
+    async def with_refill_warnings(self, slip: View, seen: Seen) -> Seen:
+        """Add a note for each of the patient's other saved slips whose last fill is not yet due for a refill."""
+        try:
+            warnings = await self.slips.early_refills(slip, seen)
+        except Refused as refusal:  # The operation has committed, so another slip's file must not fail it.
+            warnings = (f"The other saved slips were not checked for an early refill: {refusal.words}",)
+        return msgspec.structs.replace(seen, notes=(*seen.notes, *warnings))
 
     async def save(self, found: SlipStatus, *, whole: bool = False) -> tuple[str, Seen]:
         """Save a slip's current state, and return its local name and its summary for lists."""

@@ -25,7 +25,7 @@ from consilium.applications.prescription.formats.slip_files import (
     local_names,
     read_saved,
 )
-from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model import refills, slip as slips
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
@@ -66,6 +66,9 @@ class SlipRecords(Protocol):
     def held_by(self, pharmacy: str) -> list[Kept]:
         """Return the slips that the pharmacy with this hexadecimal id has claimed."""
 
+    def filled_for(self, patient: str) -> list[Kept]:
+        """Return at least the slips that have a refill date and this `refills.patient_key`."""
+
 
 class SlipStore:
     """The saved slips in an open database or at a location. A location outside a node's folder is a folder of files.
@@ -105,6 +108,15 @@ class SlipStore:
     async def held_by(self, pharmacy: bytes) -> list[Kept]:
         """Return the slips that a pharmacy had claimed when they were last seen."""
         return await self._run(lambda records: records.held_by(pharmacy.hex()))
+
+    async def early_refills(self, slip: View, seen: Seen) -> tuple[str, ...]:
+        """Return a warning for each other saved slip that still supplies this medication to the same patient."""
+        if not (patient := refills.patient_key(seen)):
+            return ()
+        found = await self._run(lambda records: records.filled_for(patient))
+        return refills.warnings(
+            seen, [one.seen for one in found if one.seen and one.slip().view != slip.view]
+        )
 
     async def seen(self, slip: View) -> Seen | None:
         """Return a slip's last saved summary, or None."""

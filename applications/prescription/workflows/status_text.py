@@ -12,8 +12,8 @@ import msgspec
 from consilium.appkit import when
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import SlipStatus
-from consilium.applications.prescription.formats import display
-from consilium.applications.prescription.model import amounts, checks
+from consilium.applications.prescription.formats import display, fhir
+from consilium.applications.prescription.model import amounts, checks, refills
 from consilium.applications.prescription.model.document import REASON_PREFIX, Note
 from consilium.applications.prescription.model.last_seen import Seen, State
 
@@ -65,8 +65,12 @@ def seen(
     )
     dispensed = display.dispensed_products(prescription, found.note or Note())
     reasons = [one for one in text.limits.rules if one.startswith(REASON_PREFIX)]
+    portion_days = text.limits.every_days or fhir.supply_days(prescription) * fhir.REFILL_PERCENT // 100
+    filled_ms, refill_ms = refills.last_fill(text.limits, found.note or Note(), portion_days)
     return msgspec.structs.replace(
         about,
+        filled_ms=filled_ms,
+        refill_ms=refill_ms,
         medicine=prescription.medicine,
         request=prescription.request,
         products=prescription.products,
@@ -94,6 +98,7 @@ _SAID: Final = (
     "directions",
     "doctor",
     "every_days",
+    "filled_ms",
     "last_day",
     "medicine",
     "notes",
@@ -101,6 +106,7 @@ _SAID: Final = (
     "portion",
     "product",
     "products",
+    "refill_ms",
     "request",
     "substitutes",
     "total",
