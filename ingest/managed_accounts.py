@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from consilium.client.wallet import Wallet, require_passphrase
+from consilium.client.wallet.weak_passphrases import is_common, require_uncommon
 from consilium.contracts.people import identity
 from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets, StoredWallet
@@ -39,12 +40,22 @@ class ManagedAccounts:
 
     @classmethod
     def open(cls, store: ManagedWallets, folder: Path, passphrase: str | None) -> ManagedAccounts:
-        """Open the accounts for `records import`. The folder's own passphrase counts as none."""
+        """Open the accounts for `records import`. The folder's own passphrase counts as none.
+
+        A common passphrase is refused, unless earlier wallets may need it.
+        """
         if passphrase is not None:
             require_passphrase(passphrase, f"wallets in {folder}")
         if store.database.config is not None:
             wallet_folder.create_folder(store.database.config)
         is_private = passphrase is not None and passphrase != wallet_folder.folder_passphrase(folder)
+        if (
+            passphrase
+            and is_private
+            and is_common(passphrase)
+            and not any(one.is_sealed for one in store.all())
+        ):
+            require_uncommon(passphrase, f"wallets in {folder}")
         return cls(store, folder, passphrase if is_private else None)
 
     def patient(self, key: PatientKey) -> Wallet:

@@ -33,6 +33,7 @@ from consilium.client.operations.records.records import author_of
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.weak_passphrases import require_uncommon
 from consilium.database import open_database, wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.classification.institution_table import table_of
@@ -73,6 +74,8 @@ def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) ->
         return ManagedAccounts.open(ManagedWallets(database), folder, passphrase)
     if (other := wallet_folder.institution_of(folder)) is not None:
         return ManagedAccounts.open(open_managed_wallets(other, inputs.passphrase), folder, passphrase)
+    if passphrase is not None and not any(folder.glob("*.wallet")):
+        require_uncommon(passphrase, f"wallets in {folder}")
     return FolderAccounts.open(folder, passphrase)
 
 

@@ -11,35 +11,40 @@ from typing import Final
 from consilium.ledger.errors import Refused
 
 WORDS: Final = [
-    *("admin", "administrator", "baseball", "basketball", "changeit", "changeme", "chocolate"),
-    *("computer", "consilium", "default", "doctor", "dragon", "football", "geheim"),
-    *("hallo", "hospital", "ichliebedich", "iloveyou", "internet", "jennifer", "kennwort"),
-    *("krankenhaus", "letmein", "login", "master", "michelle", "monkey", "mypassword"),
-    *("passphrase", "password", "passwort", "patient", "princess", "qwerty", "qwertz"),
-    *("secret", "starwars", "sunshine", "superman", "test", "trustno", "welcome"),
-    *("whatever", "willkommen"),
+    *("admin", "administrator", "alexander", "april", "august", "autumn", "baseball"),
+    *("basketball", "butterfly", "changeit", "changeme", "charlie", "chocolate", "clinic"),
+    *("computer", "consilium", "december", "default", "doctor", "dragon", "february", "football"),
+    *("freedom", "geheim", "guest", "hallo", "health", "hello", "helloworld", "herbst", "hospital"),
+    *("hunter", "ichliebedich", "iloveyou", "internet", "january", "jennifer", "jordan", "july"),
+    *("june", "kennwort", "krankenhaus", "letmein", "liverpool", "login", "march", "master", "may"),
+    *("michael", "michelle", "monkey", "mypassword", "november", "nurse", "october", "pass"),
+    *("passphrase", "password", "passwort", "patient", "pharmacy", "princess", "qwerty", "qwertz"),
+    *("root", "samantha", "secret", "september", "shadow", "sommer", "spring", "starwars", "summer"),
+    *("sunshine", "superman", "test", "trustno", "user", "wallet", "welcome", "whatever"),
+    *("willkommen", "winter"),
 ]
 RUNS: Final = [
-    "01234567890",
-    "abcdefghijklmnopqrstuvwxyz",
-    "qwertyuiopasdfghjklzxcvbnm",
-    "qwertzuiopasdfghjklyxcvbnm",
-    "1q2w3e4r5t6y",
-    "1qaz2wsx3edc",
-    "abcd123456",
+    *("01234567890", "abcdefghijklmnopqrstuvwxyz", "qwertyuiopasdfghjklzxcvbnm"),
+    *("qwertzuiopasdfghjklyxcvbnm", "1q2w3e4r5t6y", "1qaz2wsx3edc", "abcd123456"),
+    *("q1w2e3r4t5y6", "zaq12wsx", "1qazxsw2", "qazwsxedc", "qweasdzxc", "a1b2c3d4e5"),
+    *("1122334455", "147258369", "aa123456"),
 ]
 _LOOKALIKES: Final = str.maketrans("0134@5$", "oieaass")
 
 
 def is_common(passphrase: str) -> bool:
-    """Return whether a passphrase is a common word with decoration, a run of keys, or a short repeated pattern."""
-    text = re.sub(r"[\s!?.,#*_-]", "", passphrase.lower())
+    """Return whether a passphrase is a common word with decoration, one or two runs of keys, or a repeated pattern."""
+    text = re.sub(r"[\s!?.,#*_+=%&-]", "", passphrase.lower())
     word = re.sub(r"\A[0-9]+|[0-9@$]+\Z", "", text).translate(_LOOKALIKES)
     return (
         any(word in (one, one * 2) for one in WORDS)
-        or any(text in one or text in one[::-1] for one in RUNS)
+        or any(_is_run(text[:at]) and _is_run(text[at:]) for at in range(len(text) + 1))
         or re.fullmatch(r"(.{1,4})\1+", text) is not None
     )
+
+
+def _is_run(text: str) -> bool:
+    return any(text in one or text in one[::-1] for one in RUNS)
 
 
 def require_uncommon(passphrase: str, what: str) -> None:

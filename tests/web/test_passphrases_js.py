@@ -15,6 +15,7 @@ COMMON = [
     "aaaaaaaa",
 ]
 COMMON += ["abcabcabc", "iloveyou", "Passwort2026", "testtest", "1q2w3e4r"]
+COMMON += ["abc12345", "1234qwer", "123456789a", "12344321", "q1w2e3r4", "Summer2026!", "Password+1"]
 UNCOMMON = [
     "a sentence of several words",
     "my password is a long one",

@@ -12,13 +12,13 @@ from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import open_wallet, open_wallet_to_change
 from consilium.appkit.cli.patient_lists import patients_in
 from consilium.cli.main import app
-from consilium.cli.records.import_run import account_at
+from consilium.cli.records.import_run import account_at, accounts_in
 from consilium.client.crypto.sharing import make_compartment
 from consilium.client.wallet import KeptCompartment, Wallet, file as wallet_file, load, save
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.layout import node_config, wallet_path
 from consilium.database import open_database
-from consilium.database.managed_wallets import ManagedWallets, StoredWallet
+from consilium.database.managed_wallets import KEY_DIGITS, ManagedWallets, StoredWallet
 from consilium.ingest.intake import FolderAccounts
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
@@ -165,6 +165,19 @@ def test_a_private_passphrase_keeps_protecting_a_wallet(database, folder, tmp_pa
             ManagedAccounts(store, folder).patient(key)
     store.change_passphrase(ada.identity, lambda: PRIVATE, "another passphrase")
     assert ManagedAccounts(store, folder, "another passphrase").patient(ADA).root == ada.root
+
+
+def test_an_import_refuses_a_common_passphrase_unless_a_wallet_may_need_it(database, folder, tmp_path):
+    store = ManagedWallets(database)
+    with pytest.raises(Refused, match=r"wallet\.weak_passphrase"):
+        accounts_in(tmp_path / "own", IntakeJournal(database), "password")
+    with pytest.raises(Refused, match=r"wallet\.weak_passphrase"):
+        ManagedAccounts.open(store, folder, "password")
+    ada = Wallet.create("patient", "patient")
+    store.add(
+        StoredWallet(ada.identity, ADA[:KEY_DIGITS], ada.sealed("password", LOCAL_COST), is_sealed=True)
+    )
+    assert ManagedAccounts.open(store, folder, "password").patient(ADA).root == ada.root
 
 
 def test_a_folder_that_is_configured_outside_the_node_leads_to_its_database(database, folder, tmp_path):
