@@ -54,6 +54,8 @@ class Application:
         converter: The module whose `convert(path)` returns what the application reads from a file, as JSON values, or
             None if the file is in none of its formats. `consilium convert` calls it.
         portal: The folder with the application's portal pages.
+        public_events: The kinds of event that anyone may list at the portal listener, even under an institution. They
+            must reveal nothing about a patient.
         demo: The module that `consilium demo <name>` runs.
     """
 
@@ -70,6 +72,7 @@ class Application:
     staff_actions: str | None = None
     converter: str | None = None
     portal: str | None = None
+    public_events: tuple[str, ...] = ()
     demo: str | None = None
 
     def __post_init__(self) -> None:

@@ -199,6 +199,11 @@ def staff_actions() -> StaffActionsByApplication:
     }
 
 
+def public_events() -> frozenset[str]:
+    """Return the kinds of event that the applications let anyone list at the portal listener."""
+    return frozenset(kind for one in installed().values() for kind in one.manifest.public_events)
+
+
 def converters() -> dict[str, Callable[[Path], Any]]:
     """Return the function with which each application shows what it reads from a file."""
     return {

@@ -15,6 +15,7 @@ APPLICATION = Application(
     "details that volunteers did not deposit. Entries always stay in the audit trail under the trial's pseudonym.",
     hooks="hooks",
     portal="portal",
+    public_events=("trials.invited",),
     demo="demo",
     converter="formats.readers",
 )

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
+from consilium.appkit import plugins
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.people import identity, licences, representation
@@ -29,6 +30,7 @@ STAFF_PREFIXES: Final = (keys.REVIEWS, keys.OPENINGS, keys.UNFOUNDED, keys.GLASS
 PART_ALIGNMENT_BYTES: Final = 8
 
 _TOKEN: Final = Tag("consilium/portal-token/1")
+_CREDENTIAL_KINDS: Final = frozenset({"credential.issued", "credential.revoked"})
 _SHARED_KINDS: Final = frozenset(one for one in default_registry().events if not one.startswith("erasure."))
 
 
@@ -82,6 +84,10 @@ def may_read_events(
     """Return whether the caller may read the events that these filters select."""
     if subject is not None and _kind(state, subject) is None and kinds and _SHARED_KINDS.isdisjoint(kinds):
         return True  # The subject is a random id, such as that of a prescription or an erasure.
+    if _kind(state, subject) == identity.INSTITUTION and kinds and plugins.public_events().issuperset(kinds):
+        return True
+    if _kind(state, subject) == identity.PRACTITIONER and kinds and _CREDENTIAL_KINDS.issuperset(kinds):
+        return True  # The co-signer of an emergency looks up their licence without logging in.
     caller = _caller(state, credentials)
     return _is_staff(state, caller, credentials) or (
         subject is not None and _acts_for(state, caller, subject, credentials)

@@ -92,6 +92,20 @@ def test_an_anonymous_caller_reads_what_is_public_or_has_a_random_id(world):
     assert access.may_read_events(anonymous, w.some("prescription"), ["prescription.changed"], state)
 
 
+def test_the_co_signer_of_an_emergency_finds_their_licence_without_a_token(world):
+    anonymous, state, issued = credentials(world, None), world.state, "credential.issued"
+    assert access.may_read_events(anonymous, DORA.id, [issued], state)
+    assert not access.may_read_events(anonymous, DORA.id, [issued, accounting.DECIDED.name], state)
+    for subject in (None, PETRA.id, SOUTH.id):
+        assert not access.may_read_events(anonymous, subject, [issued], state)
+
+
+def test_a_patient_finds_an_institutions_trial_invitations_without_a_token(world):
+    anonymous, state = credentials(world, None), world.state
+    assert access.may_read_events(anonymous, SOUTH.id, ["trials.invited"], state)
+    assert not access.may_read_events(anonymous, SOUTH.id, ["trials.invited", "claims.filed"], state)
+
+
 def token(chain=CHAIN, time_ms=NOW_MS, signer=PETRA):
     signature = signer.key.sign(access.token_digest(chain, PETRA.key.public, time_ms))
     return f"{PETRA.key.public.hex()}.{time_ms}.{signature.hex()}"
