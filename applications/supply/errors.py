@@ -101,6 +101,11 @@ NO_SERIAL: Final = Refusal(
     "Scan the DataMatrix instead of the linear barcode. Packs without a serial number cannot be "
     "distinguished from copies.",
 )
+NO_CONTENTS: Final = Refusal(
+    "supply.no_contents",
+    "The supplier's events do not say what a shipped case or pallet contains.",
+    "Capture all files of the delivery in one command, or ask the supplier for its packing events.",
+)
 NOT_AS_PRINTED: Final = Refusal(
     "supply.not_as_printed",
     "The details on the pack differ from those that its manufacturer recorded.",
@@ -185,6 +190,7 @@ REFUSALS: Final = declared(
     KEYBOARD_LAYOUT,
     LOST_SEPARATOR,
     NESTING_CYCLE,
+    NO_CONTENTS,
     NO_NOTE,
     NO_SERIAL,
     NOT_AS_PRINTED,

@@ -916,6 +916,7 @@ export default {
   "supply.made_already": ["The lot's size differs from what the sender expected, the lot would exceed the size limit, or it belongs to another manufacturer.", "Check the lot: an earlier attempt may already have commissioned these packs. If the lot is full, use a new lot."],
   "supply.more_than_there": ["The quantity exceeds what this institution holds of the lot, or what is in transit.", "Recount the packs, and compare with `consilium supply stock`."],
   "supply.nesting_cycle": ["A case would be packed inside itself.", "Check the labels: two of them have probably been mixed up."],
+  "supply.no_contents": ["The supplier's events do not say what a shipped case or pallet contains.", "Capture all files of the delivery in one command, or ask the supplier for its packing events."],
   "supply.no_key": ["The code does not identify a product, pack, case or location. A serial or lot number alone is not unique.", "Scan the code that includes the product number (GTIN)."],
   "supply.no_note": ["No pack receipts were found.", "Give the files or folders with the receipts from your pharmacy. Each receipt starts with consilium:pack/…."],
   "supply.no_serial": ["The code has no serial number, so it does not identify a single pack.", "Scan the DataMatrix instead of the linear barcode. Packs without a serial number cannot be distinguished from copies."],

@@ -36,7 +36,6 @@ from consilium.applications.supply.cli.context import (
     record,
 )
 from consilium.applications.supply.errors import TOO_PRECISE
-from consilium.applications.supply.formats import documents
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.model import gs1_keys, pack_receipts as noted
 from consilium.applications.supply.model.events import (
@@ -60,7 +59,7 @@ from consilium.applications.supply.workflows import (
 )
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.typed_events import ScannedGoods, manual_event
-from consilium.client import SECRET_MODE, Session, free_path, read_given, write_json, write_new
+from consilium.client import SECRET_MODE, Session, free_path, write_json, write_new
 from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
@@ -208,10 +207,8 @@ async def capture_(
     """
     captured: dict[Path, list[capture.Outcome]] = {}
     async with opened(session, chosen, book) as known:
-        for path in files:
-            raw = read_given(path, documents.DOCUMENT_BYTES_MAX)
-            with documents.naming(path):
-                captured[path] = await capture.capture(session, known, raw, by_count=by_count)
+        async for path, outcomes in capture.Recorder(session, known).capture_files(files, by_count=by_count):
+            captured[path] = outcomes
             done = output.captured(captured)
             report.stands(done.value, lambda console, shown=done.shown: console.print(shown))  # type: ignore[misc]
     return output.captured(captured)

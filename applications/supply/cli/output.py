@@ -14,6 +14,7 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import ErrorDeclaration, SupplierShipment
+from consilium.applications.supply.model.expiry import doubtful_day
 from consilium.applications.supply.model.measures import Step, described
 from consilium.applications.supply.model.pack_receipts import PackReceipt
 from consilium.applications.supply.store.records import Lot, State
@@ -105,6 +106,8 @@ def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
         rows.append(("lot", found.number))
     if found.last_day is not None:
         rows.append(("expiry", found.last_day))
+    elif found.known and not found.known.outside and (doubtful := doubtful_day(found.known.until_ms)):
+        rows.append(("expiry", f"unknown; {doubtful} is probably the placeholder of an earlier release"))
     if found.known is not None:
         made = "brought in by" if found.known.outside else "made by"
         rows.append((made, found.known.maker.hex()))

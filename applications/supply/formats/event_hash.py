@@ -32,6 +32,7 @@ from consilium.applications.supply.model.vocabulary import (
 )
 
 _NUMBER: Final = re.compile(r"([+-]?)0*([0-9]+)(?:\.([0-9]*?)0*)?")
+_WHOLE: Final = re.compile(rf"-?[1-9][0-9]{{0,{sys.float_info.max_10_exp - 1}}}")
 _APART: Final = frozenset({"errorDeclaration", "eventID", "recordTime", "type"})
 
 _FIRST: Final = (
@@ -132,14 +133,26 @@ _MEASUREMENTS: Final = frozenset({("sensorReport", "type"), ("sensorReport", "ex
 
 def event_hash(event: Mapping[str, Any]) -> str:
     """Return an event's hash as a CBV event id (`ni:` URI)."""
-    return f"ni:///sha-256;{hashlib.sha256(hashed_text(event).encode()).hexdigest()}?ver=CBV2.0"
+    return _uri(hashed_text(event))
+
+
+def legacy_hash(event: Mapping[str, Any]) -> str:
+    """Return the hash under which an earlier release recorded an event. It hashed sensor reports as written."""
+    return _uri(_joined(event, []))
 
 
 def hashed_text(event: Mapping[str, Any]) -> str:
     """Return the canonical pre-hash string of an event."""
     sensors, rules = _split_rules(event.get("sensorElementList", []))
-    fields = {**event, "sensorElementList": sensors}
-    first = "".join(_text("", name, fields[name]) for name in _FIRST if name in fields)
+    return _joined({**event, "sensorElementList": sensors}, rules)
+
+
+def _uri(text: str) -> str:
+    return f"ni:///sha-256;{hashlib.sha256(text.encode()).hexdigest()}?ver=CBV2.0"
+
+
+def _joined(event: Mapping[str, Any], rules: list[Any]) -> str:
+    first = "".join(_text("", name, event[name]) for name in _FIRST if name in event)
     others = [
         _text("", name.removeprefix("{}"), event[name])
         for name in event
@@ -150,7 +163,7 @@ def hashed_text(event: Mapping[str, Any]) -> str:
 
 
 def _split_rules(sensors: Any) -> tuple[Any, list[Any]]:
-    """Separate sensor elements from their reports' `bizRules`, which are hashed among the extensions."""
+    """Normalise sensor elements, and separate their reports' `bizRules`, which are hashed among the extensions."""
     if not isinstance(sensors, list):
         return sensors, []
     kept, rules = [], []
@@ -159,9 +172,25 @@ def _split_rules(sensors: Any) -> tuple[Any, list[Any]]:
         if not isinstance(reports, list) or not all(isinstance(one, dict) for one in reports):
             kept.append(element)
             continue
-        kept.append(element | {"sensorReport": [one | {"bizRules": ""} for one in reports]})
+        kept.append(element | {"sensorReport": [_report(one) for one in reports]})
         rules.append({"sensorReport": [{"bizRules": one.get("bizRules", "")} for one in reports]})
     return kept, rules
+
+
+def _report(report: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: _reported(name, value) for name, value in report.items() if name != "bizRules"}
+
+
+def _reported(name: str, value: Any) -> Any:
+    """Expand a sensor report's component, and round its whole numbers to double precision."""
+    if isinstance(value, list):
+        return [_reported(name, one) for one in value]
+    if isinstance(value, dict):
+        return value
+    text = _value("sensorReport", name, value)
+    if name == "component" and text.startswith("cbv:"):
+        return SITE + text.removeprefix("cbv:")
+    return int(float(text)) if _WHOLE.fullmatch(text) else value
 
 
 def _text(around: str, name: str, value: Any) -> str:
@@ -196,12 +225,8 @@ def _value(around: str, name: str, value: Any) -> str:
         return vocabulary.address(vocabulary.word(text) or text)
     if (around, name) in _MEASUREMENTS:
         return measurement(text)
-    if (around, name) == ("sensorReport", "component") and text.startswith("cbv:"):
-        return SITE + text.removeprefix("cbv:")
     number = _NUMBER.fullmatch(text)
     if number is not None:
         sign, whole, part = number.groups("")
-        if around == "sensorReport" and not part and len(whole) <= sys.float_info.max_10_exp:
-            whole = str(int(float(whole)))
         return ("-" if sign == "-" else "") + whole + (f".{part}" if part else "")
     return link_of(text) or text

@@ -16,7 +16,7 @@ import msgspec
 
 from consilium.applications.supply.formats import labels
 from consilium.applications.supply.formats.epcis_json import Json, Parsed
-from consilium.applications.supply.formats.event_hash import event_hash
+from consilium.applications.supply.formats.event_hash import event_hash, legacy_hash
 from consilium.applications.supply.formats.event_members import EventReader, gln_at, key_at
 from consilium.applications.supply.formats.problems import Faults, said
 from consilium.applications.supply.model.events import (
@@ -114,8 +114,10 @@ def events_of(document: Parsed, faults: Faults) -> list[Event | ErrorDeclaration
     unread: dict[str, None] = {}
     for number, (place, event) in enumerate(document.events):
         digest = event_hash({name: value for name, value in event.items() if name not in unhashed})
+        may_differ = "sensorElementList" in event or not unhashed.isdisjoint(event)
+        legacy = legacy_hash(event) if may_differ else ""
         written = EventReader(strict.track(event), place, faults, allows_repeats=document.is_xml)
-        if (found := _event(written, number, digest, known)) is not None:
+        if (found := _event(written, number, digest, legacy, known)) is not None:
             events.append(found)
             unread |= {f"{event['type']}.{path}": None for path in strict.unread(written.event)}
     if not faults.found:
@@ -125,7 +127,7 @@ def events_of(document: Parsed, faults: Faults) -> list[Event | ErrorDeclaration
 
 
 def _event(
-    written: EventReader, number: int, digest: str, known: labels.MasterData
+    written: EventReader, number: int, digest: str, legacy: str, known: labels.MasterData
 ) -> Event | ErrorDeclaration | None:
     """Parse and classify one event. Return None if its type is invalid."""
     event = written.event
@@ -136,7 +138,7 @@ def _event(
     for name in event:
         if not name.startswith("{") and name not in FIELDS.get(kind, event):
             written.fault(name[:80], f"this field is not allowed in {kind}")
-    told = _told(written, number, digest)
+    told = _told(written, number, digest) | {"legacy_hash": legacy}
     match kind:
         case "ObjectEvent":
             found = _object(written, told)

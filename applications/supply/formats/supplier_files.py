@@ -7,6 +7,7 @@ so they are combined into the contents of each shipment.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import compress, islice
 from typing import Any
 
 import msgspec
@@ -43,6 +44,29 @@ def is_inbound(event: Event | ErrorDeclaration, members: Members, me: bytes) -> 
     )
 
 
+def _is_history(event: Event | ErrorDeclaration, members: Members) -> bool:
+    """Return whether an event can be a supplier's, and so describe a shipment in another file."""
+    event = event.event if isinstance(event, ErrorDeclaration) else event
+    if not event.place:
+        return isinstance(event, Commissioning)
+    return members.get(event.place) is None
+
+
+def combined_files(
+    files: Sequence[Sequence[Event | ErrorDeclaration]], members: Members, me: bytes
+) -> list[Sequence[Event | ErrorDeclaration]]:
+    """Combine the files that come from suppliers as if they were one, and return the events of each file."""
+    is_foreign = [
+        any(is_inbound(one, members, me) for one in file) or all(_is_history(one, members) for one in file)
+        for file in files
+    ]
+    events = iter(combined([one for file in compress(files, is_foreign) for one in file], members, me))
+    return [
+        list(islice(events, len(file))) if foreign else file
+        for file, foreign in zip(files, is_foreign, strict=True)
+    ]
+
+
 def combined(
     events: Sequence[Event | ErrorDeclaration], members: Members, me: bytes
 ) -> list[Event | ErrorDeclaration]:
@@ -60,6 +84,7 @@ def combined(
 
     history, shipments = _History(), {}
     earlier = [one for one in events if not isinstance(one, ErrorDeclaration) and is_earlier(one)]
+    earlier = list({one.id: one for one in earlier}.values())  # A supplier's files can repeat events.
     for one in sorted(earlier, key=lambda one: (one.time_ms, isinstance(one, Shipping))):
         if isinstance(one, Shipping) and is_inbound(one, members, me):
             shipments[one.id] = history.shipment(one, one.sender or one.place)

@@ -47,6 +47,8 @@ class Common(msgspec.Struct, frozen=True, kw_only=True):
     """The sender's event id, or else the event hash."""
     hash: str
     """The CBV 2.0 event hash, which is the same for every notation of the event."""
+    legacy_hash: str = ""
+    """The hash that an earlier release calculated, if it can differ from `hash`."""
     time_ms: int
     """The event time in milliseconds since 1970."""
     place: str = ""

@@ -4,11 +4,12 @@ The ledger needs an end for every lot, so that it can remove the lot. The time o
 
 | `until_ms`                  | meaning                                                                      |
 | --------------------------- | ---------------------------------------------------------------------------- |
-| midnight                    | The expiry date is the day before. An outside lot has no known expiry date.  |
-| 1 ms before midnight        | An outside lot expires on that day.                                          |
+| midnight                    | The expiry date is the day before, unless that is a placeholder.             |
+| 1 ms before midnight        | The lot expires on that day, and midnight would look like a placeholder.     |
 | 1 ms after midnight         | No expiry date was stated, and the end is only the limit of retention.       |
 
-Outside lots differ because earlier releases gave each of them a placeholder at midnight.
+An earlier release gave a placeholder, ten years ahead, to each outside lot and each lot without an expiry date. It did
+not mark them. A date in `PLACEHOLDER_YEAR` therefore counts as one, unless it is a month's end like most expiry dates.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from consilium.contracts.api import DAY_MS
 
 RETENTION_MS: Final = 10 * 366 * DAY_MS
 """How long the ledger keeps a lot that has no expiry date."""
+PLACEHOLDER_YEAR: Final = 2037
 _UNSTATED_MS: Final = 1
 _EPOCH: Final = date(1970, 1, 1)
 
@@ -33,11 +35,25 @@ def end_of(last_day: date | None, now_ms: int, *, is_outside: bool) -> int:
     """Return the ledger's end for a new lot."""
     if last_day is None:
         return (now_ms + RETENTION_MS) // DAY_MS * DAY_MS + _UNSTATED_MS
-    return max(0, midnight_after(last_day) - is_outside)
+    return max(0, midnight_after(last_day) - (is_outside or _may_be_placeholder(last_day)))
 
 
 def last_day_of(until_ms: int, *, is_outside: bool) -> date | None:
     """Return a lot's expiry date, or None if none was stated."""
     if until_ms % DAY_MS == _UNSTATED_MS or (is_outside and not until_ms % DAY_MS):
         return None
+    return None if doubtful_day(until_ms) else _day_before(until_ms)
+
+
+def doubtful_day(until_ms: int) -> date | None:
+    """Return the date that an earlier release recorded if it is probably a placeholder, and otherwise None."""
+    day = _day_before(until_ms)
+    return day if not until_ms % DAY_MS and _may_be_placeholder(day) else None
+
+
+def _day_before(until_ms: int) -> date:
     return _EPOCH + timedelta(days=(until_ms - 1) // DAY_MS)
+
+
+def _may_be_placeholder(day: date) -> bool:
+    return day.year == PLACEHOLDER_YEAR and (day + timedelta(days=1)).day != 1

@@ -183,7 +183,7 @@ def test_every_field_changes_the_events_or_is_reported_or_harmless():
     def meaning(value):  # Every field changes the hash, which would hide that it has no effect.
         found = [(one, getattr(one, "event", one)) for one in read(json.dumps(value).encode())]
         return [
-            (getattr(one, "declared_ms", 0), msgspec.structs.replace(inner, id="", hash=""))
+            (getattr(one, "declared_ms", 0), msgspec.structs.replace(inner, id="", hash="", legacy_hash=""))
             for one, inner in found
         ]
 

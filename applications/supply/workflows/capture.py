@@ -16,9 +16,10 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from datetime import date
 from itertools import islice
+from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
@@ -64,6 +65,7 @@ from consilium.client import (
     deliver,
     letter_digest,
     private_data,
+    read_given,
     registry,
     rehearse,
     slices,
@@ -73,6 +75,8 @@ from consilium.ledger.api import Operation, Refused, open_transaction
 
 TOGETHER_MAX: Final = 512
 """The maximum number of events in one transaction. Most of their operations are merged."""
+GOODS_TOGETHER_MAX: Final = 1_000_000
+"""The number of goods after which the files that were read so far are recorded, to limit memory."""
 TOO_MUCH: Final = ("codec.oversized", "transaction.too_heavy")
 ALONE: Final = (ErrorDeclaration, Hold, Recall, Transformation, VoidShipping)
 """Events that get their own transaction, because they undo other events or change what is allowed."""
@@ -91,6 +95,25 @@ class Outcome(NamedTuple):
     event: Event | ErrorDeclaration
     refusal: Refused | None = None
     is_known: bool = False
+
+
+class _Document(NamedTuple):
+    events: Sequence[Event | ErrorDeclaration]
+    digest: bytes
+
+    @property
+    def size(self) -> int:
+        """The number of events and of the goods that they name."""
+        events = (one.event if isinstance(one, ErrorDeclaration) else one for one in self.events)
+        return sum(1 + len(one.items) + len(one.amounts) + len(one.contents) for one in events)
+
+
+def _parse(raw: bytes, by_count: bool) -> _Document:
+    events = [
+        msgspec.structs.replace(event, by_count=by_count) if isinstance(event, Commissioning) else event
+        for event in documents.read(raw)
+    ]
+    return _Document(events, hashlib.sha256(raw).digest())
 
 
 async def capture(
@@ -126,13 +149,37 @@ class Recorder:
 
     async def capture(self, document: bytes, *, by_count: bool = False) -> list[Outcome]:
         """Record the events of an EPCIS document. Raises the same errors as the module's `capture`."""
-        events = [
-            msgspec.structs.replace(event, by_count=by_count) if isinstance(event, Commissioning) else event
-            for event in await asyncio.to_thread(documents.read, document)
-        ]
-        events = await self._with_suppliers(events)
-        digest = hashlib.sha256(document).digest()
-        outcomes = await self.record([ReportedEvent(event, digest) for event in events])
+        (parsed,) = await self._with_suppliers([await asyncio.to_thread(_parse, document, by_count)])
+        return await self._record_document(parsed)
+
+    async def capture_files(
+        self, paths: Iterable[Path], *, by_count: bool = False
+    ) -> AsyncIterator[tuple[Path, list[Outcome]]]:
+        """Record files in order, and yield the outcomes of each. A supplier's delivery may span several files.
+
+        If a file is invalid, those before it are recorded. Raises the errors of `capture`, with the file's name.
+        """
+        waiting = deque(paths)
+        while waiting:
+            group: list[tuple[Path, _Document]] = []
+            refusal, size = None, 0
+            try:
+                while waiting and size < GOODS_TOGETHER_MAX:
+                    path = waiting.popleft()
+                    raw = await asyncio.to_thread(read_given, path, documents.DOCUMENT_BYTES_MAX)
+                    with documents.naming(path):
+                        group.append((path, await asyncio.to_thread(_parse, raw, by_count)))
+                    size += group[-1][1].size
+            except Refused as invalid:
+                refusal = invalid
+            combined = await self._with_suppliers([one for _, one in group])
+            for (path, _), document in zip(group, combined, strict=True):
+                yield path, await self._record_document(document)
+            if refusal is not None:
+                raise refusal
+
+    async def _record_document(self, document: _Document) -> list[Outcome]:
+        outcomes = await self.record([ReportedEvent(event, document.digest) for event in document.events])
         today = dates.day_of(self.session.clock_ms)
         for one in outcomes:
             if one.refusal is None and not one.is_known and not isinstance(one.event, ErrorDeclaration):
@@ -141,11 +188,17 @@ class Recorder:
                 strict.note(
                     f"If the GLN {one.event.receiver} is yours or a member's, map it with `consilium supply introduce`."
                 )
+            elif one.refusal and one.refusal.code == contract.NOT_ACCREDITED.code:
+                strict.note(
+                    "If a supplier outside the network commissioned these goods, capture this file in one command "
+                    "with the file that ships them to you."
+                )
         return outcomes
 
-    async def _with_suppliers(self, events: list[Event | ErrorDeclaration]) -> list[Event | ErrorDeclaration]:
+    async def _with_suppliers(self, files: list[_Document]) -> list[_Document]:
         """Recognise the shipments that suppliers outside the network address to this institution."""
         members: dict[str, bytes | None] = {}
+        me, events = self.session.identity, [one for file in files for one in file.events]
 
         async def look_up(glns: Iterable[str]) -> None:
             for gln in set(glns) - members.keys() - {""}:
@@ -155,10 +208,13 @@ class Recorder:
         await look_up(one.place for one in shipments)
         shipments = [one for one in shipments if members.get(one.place) is None]
         await look_up(gln for one in shipments for gln in (one.sender, one.receiver))
-        if not any(supplier_files.is_inbound(one, members, self.session.identity) for one in shipments):
-            return events
+        if not any(supplier_files.is_inbound(one, members, me) for one in shipments):
+            return files
         await look_up((one.event if isinstance(one, ErrorDeclaration) else one).place for one in events)
-        return await asyncio.to_thread(supplier_files.combined, events, members, self.session.identity)
+        combined = await asyncio.to_thread(
+            supplier_files.combined_files, [file.events for file in files], members, me
+        )
+        return [file._replace(events=own) for file, own in zip(files, combined, strict=True)]
 
     async def record(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
         """Record events in order. Raises the same errors as `capture`."""

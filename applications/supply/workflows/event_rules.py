@@ -220,15 +220,27 @@ def _as_told(store: Inventory, act: Act) -> Act:
     return act._replace(places=PackSelection(numbered, counted))
 
 
+def _recorded(store: Inventory, event: Event) -> RecordedEvent | None:
+    """Return the record with an event's id, or None. Raises Refused `supply.id_conflict` if its content differs."""
+    for name in _hashes(event) if event.id == event.hash else [event.id]:
+        if (known := store.events.get(name)) is not None:
+            if known.hash not in _hashes(event):
+                raise ID_CONFLICT(event.id)
+            return known
+    return None
+
+
+def _hashes(event: Event) -> list[str]:
+    return [one for one in (event.hash, event.legacy_hash) if one]
+
+
 def _is_known(store: Inventory, event: Event, document: bytes) -> bool:
     """Return whether an event is already recorded. Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
-    known = store.events.get(event.id)
+    known = _recorded(store, event)
     if known is None and event.id == event.hash:
-        known = next(iter(store.events.where(hash=event.hash)), None)
+        known = next((one for digest in _hashes(event) for one in store.events.where(hash=digest)), None)
     if known is None:
         return False
-    if known.hash != event.hash:
-        raise ID_CONFLICT(event.id)
     if known.document == document and known.number != event.number:
         raise REPEATED_EVENT(f"it repeats event {known.number}")
     return True
@@ -273,6 +285,7 @@ def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
             )
         case SupplierShipment():
             _require_outside(supplier_shipments.packs_of(event), facts)
+            supplier_shipments.require_contents(event)
             supplier_shipments.announce(store, event, facts.time_ms)
             return EventEffects()
         case Observation():
@@ -739,11 +752,10 @@ def _recall(store: Inventory, event: Recall, facts: Facts) -> list[Act]:
 
 def _take_back(store: Inventory, event: Event, facts: Facts) -> EventEffects:
     """Undo an event, provided that no later event depends on it."""
-    known = store.events.get(event.id)
+    known = _recorded(store, event)
     if known is None:
         raise NOT_THE_AUTHOR(event.id)
-    if known.hash != event.hash:
-        raise ID_CONFLICT(event.id)
+    event = msgspec.structs.replace(event, id=known.id)  # The event's notes are stored under the recorded id.
     if known.is_void:
         return EventEffects(is_known=True)
     store.events.put(known._replace(is_void=True))

@@ -58,11 +58,12 @@ def convert_to_counted(store: Inventory, lot: Lot, prefix: str) -> tuple[list[Ac
 
 
 def whole_lot(store: Inventory, lot: bytes) -> list[Lot]:
-    """Return all ledger lots that share this lot's printed number and expiry, whatever their tracking mode."""
+    """Return all ledger lots that share this lot's printed number, unless they state another expiry date."""
     known = store.lots.get(lot)
     if known is None:
         return []
-    same = lots_of(store, known.gtin, known.lot, until_ms=known.until_ms) if known.lot else []
+    numbered = lots_of(store, known.gtin, known.lot) if known.lot else []
+    same = [one for one in numbered if known.last_day is None or one.last_day in (None, known.last_day)]
     return [known, *(one for one in same if one.id != lot)]
 
 

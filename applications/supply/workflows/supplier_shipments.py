@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
-from consilium.applications.supply.errors import SERIAL_TAKEN
+from consilium.applications.supply.errors import NO_CONTENTS, SERIAL_TAKEN
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, SupplierShipment
 from consilium.applications.supply.store import stock, tally
@@ -50,6 +50,14 @@ def announce(store: Inventory, event: SupplierShipment, time_ms: int) -> None:
                 raise contract.TOLD_OTHERWISE(f"the supplier states no quantity for {goods.of}")
             lot, steps = new_lots.lot_for(store, label, goods, "never", "outside", time_ms)
             tally.add(store, PackQuantity(lot.id, "coming", one.inside, shipment, steps))
+
+
+def require_contents(event: SupplierShipment) -> None:
+    """Raise Refused `supply.no_contents` if nothing says what a shipped case or pallet contains."""
+    filled = {one.inside for one in event.packed}
+    for one in event.packed:
+        if isinstance(one.goods, gs1_keys.Case) and not one.inside and str(one.goods) not in filled:
+            raise NO_CONTENTS(str(one.goods))
 
 
 def packs_of(event: SupplierShipment) -> list[gs1_keys.Pack]:
