@@ -22,12 +22,15 @@ MISSING: Final = frozenset(
     ("", "-", "--", "---", "?", "err", "error", "k.a.", "n.v.", "n/a", "na", "nan", "none", "null", "–", "—")
 )
 """Cell contents that mean the sensor had no value. So do spreadsheet errors, which start with #."""
-OFF_SCALE: Final = {
-    **dict.fromkeys(("hi", "high", "hoch", "haut", "élevé", "alto", "alta", "hoog", "hög", "högt"), ">"),
-    **dict.fromkeys(
-        ("lo", "low", "niedrig", "tief", "bas", "bajo", "baja", "basso", "laag", "låg", "lågt"), "<"
-    ),
-}
+_HIGH: Final = (
+    "hi high hoch haut haute élevé élevée alto alta elevado hoog hög högt høj højt høy høyt korkea "
+    "wysoki wysokie vysoká magas yüksek"
+)
+_LOW: Final = (
+    "lo low niedrig tief bas basse faible bajo baja baixo baixa basso bassa laag låg lågt lav lavt matala "
+    "niski niskie nízká alacsony düşük"
+)
+OFF_SCALE: Final = {**dict.fromkeys(_HIGH.split(), ">"), **dict.fromkeys(_LOW.split(), "<")}
 """The words that meters display for values outside their range."""
 
 _PLAIN: Final = re.compile(r"[0-9]{1,12}(?:\.[0-9]{1,9})?")

@@ -19,10 +19,16 @@ from consilium.applications.devices.model.units import UNITS, ucum
 
 HEADING_WORDS: Final = {
     measurements.GLUCOSE: "glucose glukose glucosa glicemia glycémie blutzucker bz bg cgm sg sgv sugar",
-    measurements.SYSTOLIC: "systolic systolisch systolique sistolica sys syst sbp sistólica systole 最高血圧",
-    measurements.DIASTOLIC: "diastolic diastolisch diastolique diastolica dia diast dbp diastólica diastole 最低血圧",
+    measurements.SYSTOLIC: (
+        "systolic systolisch systolique sistolica sys syst sbp sistólica systole 最高血圧 "
+        "bovendruk systoliskt systolisk systolinen yläpaine skurczowe sistolik систолическое 收缩压 收縮壓"
+    ),
+    measurements.DIASTOLIC: (
+        "diastolic diastolisch diastolique diastolica dia diast dbp diastólica diastole 最低血圧 "
+        "onderdruk diastoliskt diastolisk diastolinen alapaine rozkurczowe diyastolik диастолическое 舒张压 舒張壓"
+    ),
     measurements.MEAN_PRESSURE: "map mad",
-    measurements.PULSE: "pulse puls pouls pulso hr bpm heartrate herzfrequenz hf hartslag 脈拍",
+    measurements.PULSE: "pulse puls pouls pulso hr bpm heartrate herzfrequenz hf hartslag 脈拍 pulssi tętno пульс 脉搏",
     measurements.OXYGEN: "spo2 sao2 o2 oxygen sauerstoff sauerstoffsättigung saturation",
     measurements.TEMPERATURE: "temperature temperatur temp température temperatura fever fieber 体温",
     measurements.WEIGHT: "weight gewicht poids peso 体重",
@@ -39,6 +45,7 @@ HEADING_WORDS: Final = {
 PAIRS: Final = {
     frozenset(("heart", "rate")): measurements.PULSE,
     frozenset(("fréquence", "cardiaque")): measurements.PULSE,
+    frozenset(("rythme", "cardiaque")): measurements.PULSE,
     frozenset(("frecuencia", "cardíaca")): measurements.PULSE,
     frozenset(("frequenza", "cardiaca")): measurements.PULSE,
     frozenset(("mean", "arterial")): measurements.MEAN_PRESSURE,

@@ -26,7 +26,7 @@ _HOURS: Final = re.compile(r"[+-]?(?:1[0-4]|0?[0-9])(?:\.(?:0|5|75))?")
 def is_clock(cell: str) -> bool:
     """Return whether a cell contains only a time of day."""
     try:
-        typed_dates.parse_clock(cell.strip())
+        _clock(cell)
     except ValueError:
         return False
     return ":" in cell
@@ -106,4 +106,9 @@ def _parts(cell: str) -> tuple[str, str]:
 
 
 def _together(day: date, clock: str) -> date | datetime:
-    return datetime.combine(day, typed_dates.parse_clock(clock)) if clock else day
+    return datetime.combine(day, _clock(clock)) if clock else day
+
+
+def _clock(text: str) -> time:
+    """Parse a time of day. Phones put a narrow space before PM, and Spanish has a space in `p. m.`."""
+    return typed_dates.parse_clock(" ".join(text.split()).replace(". m", ".m"))

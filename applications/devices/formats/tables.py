@@ -142,6 +142,8 @@ def _value_columns(table: Table, used: set[int | None]) -> list[Column]:
         if place not in used and name
     ]
     columns = [one for one in named if one.kind or one.is_both]
+    if columns:
+        _require_pressures(table, named)
     if not columns:
         columns = [one for one in named if _has_numbers(table, one)]
         if unnamed := next((one.name for one in columns if names_no_measurement(one.name)), None):
@@ -154,6 +156,20 @@ def _value_columns(table: Table, used: set[int | None]) -> list[Column]:
         raise BAD_TABLE("no column has values: name one such as glucose_mg_dl")
     report_columns(table.names, table.rows, used | {one.place for one in columns})
     return columns
+
+
+def _require_pressures(table: Table, named: Sequence[Column]) -> None:
+    """Refuse a cuff's table if only its pulse would be read, because a dangerous pressure would raise no alert."""
+    if any(one.is_both or one.kind in (measurements.SYSTOLIC, measurements.DIASTOLIC) for one in named):
+        return
+    unknown = [
+        one.name for one in named if not one.kind and one.unit == "mm[Hg]" and _has_numbers(table, one)
+    ]
+    if len(unknown) > 1:
+        raise BAD_TABLE(
+            f"columns {unknown[0]!r} and {unknown[1]!r} are not recognised: "
+            "if they are blood pressures, rename them to Systolic (mmHg) and Diastolic (mmHg)"
+        )
 
 
 def _row_units(table: Table, unit_at: int | None, column: Column, columns: Sequence[Column]) -> list[str]:
@@ -193,6 +209,8 @@ def _time_columns(table: Table) -> tuple[int, int | None]:
     named = [
         place for place in clocks if is_called(table.names[place], TIMES)
     ]  # A duration looks like a time.
+    if not clocks and (place := place_of(table.names, TIMES)) != day_at and ":" in cell_at(row, place):
+        return day_at, place  # The caller refuses this time, so that the reading does not move to midnight.
     return day_at, next(iter(named or clocks), None)
 
 

@@ -23,6 +23,8 @@ HEADINGS: Final = {
     "raw_hr_hr.csv": "Heart rate (bpm)",
     "raw_tracker_hr.csv": "Heart rate (bpm)",
     "raw_spo2_auto_spo2.csv": "SpO2 (%)",
+    "manual_spo2.csv": "SpO2 (%)",
+    "body_temperature.csv": "Temperature",
     "aggregates_steps.csv": "Steps",
 }
 """The measurement of each file whose header does not name one."""
@@ -38,6 +40,8 @@ def read_withings(sheet: Table, zone: tzinfo, device: Names, file_name: str) -> 
     if header == ["date", "heart rate", "systolic", "diastolic", "comments"]:
         return _pressures(table_of(sheet.separator, sheet.rows, sheet.day_first), zone, device)
     heading = HEADINGS.get(file_name.casefold())
+    if heading == "Temperature" and header[-1].startswith("value ("):
+        heading, header[-1] = f"{heading}{names[-1][len('value') :]}", "value"
     if heading is None or header not in (["start", "duration", "value"], ["date", "value"]):
         return None
     require_named(names, rows)

@@ -197,12 +197,21 @@ def check_threshold(
 ) -> None:
     """Create an alert if the reading at `at`, which crosses the threshold, completes enough consecutive readings."""
     after_ms = _looked_until(transaction, person, plan, limit.text)
-    if after_ms is None or at.moment_ms <= after_ms:
+    if after_ms is None:
         return
+    before_ms = END.moment_ms
+    if at.moment_ms <= after_ms:  # A late reading can belong to an episode before the last alert.
+        c = tables.ALERTS.c
+        is_same_rule = c.rule == _rule_hash(transaction, person, plan, limit.text)
+        earlier = [one.alert for one in _select(transaction, c.patient == person, is_same_rule)]
+        after_ms = max((one.last_ms for one in earlier if one.first_ms <= at.moment_ms), default=0)
+        before_ms = min((one.first_ms for one in earlier if one.first_ms > at.moment_ms), default=before_ms)
+        if at.moment_ms <= after_ms:
+            return
     met = [at.moment_ms]
     for later in (False, True):
         for one_ms in _in_a_row(transaction, person, limit, at, after_ms, later=later):
-            if len(met) >= limit.row:
+            if len(met) >= limit.row or one_ms >= before_ms:
                 break
             met.append(one_ms)
     if len(met) >= limit.row:
