@@ -162,7 +162,8 @@ class Recorder:
         waiting = deque(paths)
         while waiting:
             group: list[tuple[Path, _Document]] = []
-            refusal, size = None, 0
+            refusal: Refused | None = None
+            size = 0
             try:
                 while waiting and size < GOODS_TOGETHER_MAX:
                     path = waiting.popleft()
