@@ -162,7 +162,8 @@ async def link(
 ) -> Answer:
     """Link a participant to their account, so that their export, accounting and erasure reach this trial.
 
-    The link stays in the site's database.
+    The link stays in the site's database. If they have already enrolled with a national identifier, also register it
+    with `consilium patients register`, so that their erasure destroys the enrolment's link to it.
     """
     async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
@@ -197,6 +198,7 @@ async def enrol(
         variant(
             options.Patient,
             "With a national identifier: the person's account, whose erasure then destroys the link to it.",
+            show_default="the account from `consent` or `link`",
         ),
     ] = None,
     book_file: BookOption = None,
@@ -211,6 +213,7 @@ async def enrol(
     async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
+        patient = await accounts.account_for_enrolment(session, book, participant, patient)
     async with parsers.tagging(
         session, number, [find(one) for one in custodian or ()], partial=partial, patient=patient
     ) as tag:

@@ -8,7 +8,8 @@ from consilium.applications.trials import client
 from consilium.applications.trials.contract.participants import TAGS
 from consilium.applications.trials.contract.trial import Apart
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.operations import national_identifiers as identifiers
+from consilium.applications.trials.operations import accounts, national_identifiers as identifiers
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.client.operations.identity import enrolment_tags, patients
 from consilium.client.rpc import enrolment_tags as rpc
 from consilium.formats.national_identifiers import official_number
@@ -182,6 +183,22 @@ async def test_an_erasure_reaches_a_link_that_the_directory_did_not_know_at_enro
     study.forget_nonces()
     assert await study.look_up(SOUTH, trial) is None
     assert await study.look_up(SOUTH, trial, BEN) is not None
+
+
+async def test_an_enrolment_and_the_sites_log_name_the_same_account(study, tmp_path):
+    petra, linked, unlinked = study.care.petra.identity, bytes(16), bytes([1]) * 16
+    async with SiteLog(tmp_path / "site.book") as book:
+        await book.know(Person(participant=linked, name="P01", patient=petra))
+        await book.know(Person(participant=unlinked, name="P02"))
+
+        def account(participant, named=None):
+            return accounts.account_for_enrolment(study.three.sessions[NORTH], book, participant, named)
+
+        assert (await account(linked), await account(unlinked)) == (petra, None)
+        assert await code_of(account(linked, bytes([2]) * 16)) == "cli.bad_value"
+        assert await account(unlinked, petra) == book.people[unlinked].patient == petra
+        study.three.validators.remove(study.care.north.identity)
+        assert await account(linked) is None
 
 
 async def test_a_link_can_name_only_a_patients_account(study):

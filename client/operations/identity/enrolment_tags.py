@@ -172,6 +172,12 @@ async def institution_of(session: Session) -> bytes:
     return session.identity if known.kind == identity.INSTITUTION else known.sponsor or session.identity
 
 
+async def can_name_accounts(session: Session) -> bool:
+    """Return whether the session's institution runs a validator, and so may pass a `patient` to `obtain`."""
+    own = await institution_of(session)
+    return any(one.institution == own for one in await patients.all_members(session))
+
+
 async def _as_person(
     session: Session, method: rpc.PersonMethod, scope: Scope, asker: Asker, members: Sequence[Member]
 ) -> TagReport:
