@@ -206,8 +206,10 @@ async def earn(
     own, each = [await queries.written(session, currency, units) for units in (done.own, done.each)]
     value = {"order": order.hex(), "own": own, "each": each, "vouchers": len(done.vouchers)}
     told = f"; {len(done.vouchers)} vouchers of {each} are in {vouchers}" if done.vouchers else ""
-    if done.vouchers and not set(pooled_with or ()) - {order}:
-        told += ". Each reveals this order and its disease, unless you replace it with `consilium accounts exchange`"
+    if done.vouchers:
+        is_pooled = bool(set(pooled_with or ()) - {order})
+        origin = "that its holder was in one of these orders" if is_pooled else "this order and its disease"
+        told += f". Each reveals {origin}. Replace them with `consilium accounts exchange` before you hand them out"
     return Answer(value, f"{own} for this institution{told}")
 
 

@@ -130,6 +130,12 @@ def kept(found: Sequence[str]) -> Answer:
     return Answer({"codes": list(found)}, Group(*parts))
 
 
+PRIVACY_WARNING = (
+    "Anyone who accepts a reward voucher can look up your programme and what earned your rewards. Before you spend "
+    "one, ask your clinic whether it can exchange it for vouchers that hide this (`consilium accounts exchange`)."
+)
+
+
 def reward(one: NewReward) -> Answer:
     """Format an earned voucher with its code."""
     budget = one.programme.budget
@@ -144,9 +150,8 @@ def reward(one: NewReward) -> Answer:
     }
     begun = "You have already earned this" if one.done is None else "You earned"
     places = "" if budget is None else f"\nShow it at {naming.current().readable(_named(budget.places))}."
-    return Answer(
-        answer, Group(qr.shown(one.link), f"{begun}: {written(one.amount, budget)}\n\n  {one.code}\n{places}")
-    )
+    told = f"{begun}: {written(one.amount, budget)}\n\n  {one.code}\n{places}"
+    return Answer(answer, Group(qr.shown(one.link), told, PRIVACY_WARNING))
 
 
 def earned(found: Sequence[Reward], known: contract.Membership, there: ProgrammeDetails) -> Answer:
@@ -183,7 +188,9 @@ def earned(found: Sequence[Reward], known: contract.Membership, there: Programme
     }
     told = f"This year: {written(known.total, budget)} of {written(there.rules.year_max, budget)}"
     columns = ("voucher", "left", "last day", "earned", "by", "amount")
-    return Answer(answer, Group(table(there.rules.name, columns, rows), told) if rows else told)
+    return Answer(
+        answer, Group(table(there.rules.name, columns, rows), told, PRIVACY_WARNING) if rows else told
+    )
 
 
 def _day(time_ms: int) -> str:

@@ -107,7 +107,7 @@ class Earnings extends Page {
       <cs-refusal .error=${this.problem}></cs-refusal>
       <div role="status">${this.earned ? html`<section class="handing"><div><h2>${t("earnings.done")}</h2>
         <p>${t("earnings.spend", { places: this.places })}</p><p class="code">${this.earned}</p></div>${qr(`consilium:voucher/${this.earned}`, t("earnings.voucher"))}</section>` : nothing}</div>
-      ${this.rewards.length ? html`<h2>${t("earnings.all")}</h2><ul>${this.rewards.map((one) => html`<li>${sum(one.amount)}:
+      ${this.rewards.length ? html`<h2>${t("earnings.all")}</h2><p>${t("earnings.privacy")}</p><ul>${this.rewards.map((one) => html`<li>${sum(one.amount)}:
         ${one.left ? html`${t("earnings.left", { sum: sum(one.left), until: day(one.untilMs - 1) })} <span class="code">${one.code}</span>` : t("earnings.spent")}</li>`)}</ul>` : nothing}
       ${this.#own(this.member.code)}`;
   }

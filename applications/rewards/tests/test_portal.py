@@ -70,6 +70,7 @@ async def test_somebody_earns_on_their_phone(consilium_cluster: Any, visitor: Vi
     await page.get_by_role("button", name="Earn a voucher").click()
     await page.get_by_role("heading", name="You earned a voucher").wait_for()
     await page.get_by_text("This year you earned US$5.00 of at most US$100.00").wait_for()
+    await page.get_by_text("ask your clinic whether it can exchange it").wait_for()
     await visitor.look("earnings")
     (reward,) = [one async for one in client.earned(clinic, codes.read_member(own))]
     assert reward.code in await page.locator("main").inner_text()

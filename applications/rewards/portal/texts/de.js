@@ -24,6 +24,7 @@ export default {
   "earnings.spend": "Er ist Geld bei: {places}. Zeigen Sie dort diesen Code.",
   "earnings.voucher": "Der Gutschein, für die Kamera an der Kasse",
   "earnings.all": "Alle Ihre Gutscheine",
+  "earnings.privacy": "Ein Geschäft, das einen dieser Gutscheine annimmt, kann Ihr Programm und den Anlass Ihrer Prämien nachschlagen. Fragen Sie vorher Ihre Praxis, ob sie ihn gegen Gutscheine tauschen kann, die das verbergen.",
   "earnings.left": "{sum} übrig, bis {until}.",
   "earnings.spent": "ausgegeben oder abgelaufen",
 

@@ -24,6 +24,7 @@ export default {
   "earnings.spend": "You can spend it at: {places}. Show this code there.",
   "earnings.voucher": "The voucher, for a counter's camera",
   "earnings.all": "All your vouchers",
+  "earnings.privacy": "A shop that accepts one of these vouchers can look up your programme and what earned your rewards. Before you spend one, ask your clinic whether it can exchange it for vouchers that hide this.",
   "earnings.left": "{sum} left, until {until}.",
   "earnings.spent": "spent or expired",
 
