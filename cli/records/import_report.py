@@ -62,11 +62,18 @@ def read_export(report: Report, folder: Path, genesis: Path) -> Iterator[InputFi
         raise Refused("bundle.empty", f"{folder} has no record to import")
     with closing(Spool()) as spool, open_package(folder) as files:
         found = patient_export.read_export(folder, files, index, spool)
-        found.outcomes[0].remarks.add(
-            *(Problem("export.incomplete", "", f"the export lacks {one}") for one in index.omissions),
+        # A file's list of warnings is bounded, so those about the whole export come first.
+        first, remarks, lost = found.outcomes[0], Problems(), patient_export.lost_restrictions(files)
+        remarks.add(
+            *([] if lost is None else [lost]),
             *patient_export.not_imported(files, index),
+            *(Problem("export.incomplete", "", f"the export lacks {one}") for one in index.omissions),
         )
+        remarks.join(first.remarks)
+        first.remarks = remarks
         yield found
+    if lost is not None:
+        report.note(f"WARNING: {lost.reason}")
 
 
 def accepted(

@@ -103,6 +103,45 @@ def not_imported(files: PackageFiles, index: Index) -> Iterator[Problem]:
     yield from (Problem("export.not_imported", "", f"not imported: {one}") for one in parts)
 
 
+def lost_restrictions(files: PackageFiles) -> Problem | None:
+    """Return a warning if the export has denials or preferences, none of which an import applies. This blocks."""
+    names, found = set(files.names()), []
+    if layout.CONSENTS_FILE in names:
+        try:
+            consents = msgspec.json.decode(
+                files.read(layout.CONSENTS_FILE, FILE_BYTES_MAX), type=list[_Consent]
+            )
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            found.append("any denials in its unreadable list of consents")
+        else:
+            if count := sum(one.restricts for one in consents):
+                found.append(f"denials ({count})")
+    if layout.ACCOUNT_FILE in names:
+        preferences = json.loads(files.read(layout.ACCOUNT_FILE, FILE_BYTES_MAX))["preferences"]
+        found += [f"the preference {name}" for name, is_set in preferences.items() if is_set]
+    if not found:
+        return None
+    reason = (
+        f"The patient's restrictions DO NOT APPLY on this network: {', '.join(found)}. People whom the patient "
+        "had blocked may be able to read the imported records. Ask the patient to set these restrictions again now."
+    )
+    return Problem("export.not_imported", "", reason)
+
+
+class _Consent(msgspec.Struct):
+    """The fields of an exported consent that show whether it denies anything."""
+
+    status: str
+    effect: str
+    provisions: object = 1
+
+    @property
+    def restricts(self) -> bool:
+        """Whether it is a denial that has not ended. A permit's nested provisions are exceptions, and so deny."""
+        count = len(self.provisions) if isinstance(self.provisions, list) else self.provisions
+        return self.status in ("active", "pending") and (self.effect == "deny" or count != 1)
+
+
 def _length(files: PackageFiles, name: str) -> int | str:
     """Count the items of a list that only the signature covers, so that it may contain anything."""
     try:

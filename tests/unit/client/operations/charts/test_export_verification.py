@@ -8,10 +8,12 @@ import zipfile
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
+from consilium.cli.records import import_report
 from consilium.client.continuations import counterpart
 from consilium.client.crypto import stream
 from consilium.client.crypto.envelope import HeaderFields
@@ -26,12 +28,12 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.writing.corrections import VERSIONS_MAX
-from consilium.ingest.readers.patient_export import not_imported
+from consilium.ingest.readers.patient_export import lost_restrictions, not_imported
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.testkit.memory import rpc
 from consilium.testkit.memory.chain import ChainHarness
-from consilium.testkit.memory.network import code_of, network, staff
+from consilium.testkit.memory.network import code_of, later, network, staff
 
 HEADER = HeaderFields("Observation", "", "application/fhir+json", "urn:uuid:1")
 
@@ -378,12 +380,27 @@ async def test_preferences_and_representatives_are_exported_proved_and_reported_
         "representatives (1)",
         "the accounting of requests",
     ]
+    warning = lost_restrictions(Folder(package.folder)).reason
+    assert "DO NOT APPLY on this network: denials (1), the preference emergency_deny." in warning
     package.edit(layout.ACCOUNT_FILE, lambda value: value.update(representatives=[]))
     package.repair(care.petra)
     assert package.faults() == "data/account.json: it differs from the ledger"
 
     refused = export.create(delegate, tmp_path / "delegate", patient=care.petra.identity)
     assert await code_of(refused) == "consent.not_the_patient"
+
+
+async def test_an_import_warns_first_and_last_of_denials_but_not_of_permits(care, tmp_path, monkeypatch):
+    await write(care, care.petra.identity, observation(b"1"))
+    monkeypatch.setattr(import_report.ceremony, "read_genesis", lambda path: care.harness.genesis)
+    for effect, expected in (("permit", False), ("deny", True)):
+        await consent.grant(
+            care.patient, care.south.identity, ["TREAT"], not_after_ms=later(care), effect=effect
+        )
+        package, notes = await exported(care, tmp_path / effect), []
+        with import_report.read_export(SimpleNamespace(note=notes.append), package.folder, Path()) as found:
+            first = found.outcomes[0].remarks.listed[0].reason
+        assert ["DO NOT APPLY" in text for text in (first, notes[-1])] == [expected, expected]
 
 
 async def test_a_guardian_exports_the_general_category_and_names_no_sensitive_record(care, tmp_path):
