@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -41,6 +42,8 @@ from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
 from consilium.node.membership.genesis import ceremony
 
 PROOF_FILE: Final = "accounting.proof.json"
+OFF_CHAIN_FILE: Final = "accounting.off-chain.json"
+OFF_CHAIN_FIELDS: Final = ("own_readings", "disclosures", "research_uses")
 SHOWN: Final = (
     "number",
     "time",
@@ -203,30 +206,41 @@ async def show_accounting(
 
     The patient, a representative or an auditor with a credential may request it. The request itself becomes an
     entry. The patient also sees which staff of this node's institution read the institution's own records, and
-    the claims, prescriptions, datasets and queries that each member's applications have disclosed.
+    the claims, prescriptions, datasets and queries that each member's applications have disclosed. The others
+    see each member's research uses.
     """
     whose, wallet = patient or session.identity, session.wallet
     own = await records.class_map_from(session, wallet) if whose == wallet.identity else None
     found = await disclosures.consult(session, whose, credential, own)
     readings = await _readings(session, report) if whose == session.identity else {}
     disclosed, disclosed_rows = (
-        await application_disclosures.collect(session, report) if whose == session.identity else ({}, None)
+        await application_disclosures.collect(session, report)
+        if whose == session.identity or found.consultation is None
+        else await application_disclosures.collect_research(session, report, whose, found.consultation)
     )
+    rows = [one for one in (readings.pop("rows", None), disclosed_rows) if one]
+    off_chain = {**readings, **disclosed}
+    count = sum(len(off_chain.get(name) or ()) for name in OFF_CHAIN_FIELDS)
     out, receipts = kept
     if out is not None:
         report.stands(_value(found, None), partial(_show, found))
         _write_all(out, found)
+        _write(out / OFF_CHAIN_FILE, json.dumps(off_chain, indent=1).encode())
         report.stands(_value(found, out), partial(_show, found))
         for transaction in dict.fromkeys(line.transaction for line in found.lines) if receipts else ():
             raw = await session.rpc.verdict_receipt(transaction)
             _write(out / accounting_export.receipt_file(transaction), raw)
+    if count and (out is not None or form is not None):
+        where = (
+            "Run the command without --format to see them" if out is None else f"See {out / OFF_CHAIN_FILE}"
+        )
+        report.note(f"The CSV and FHIR forms omit the entries that are not on the ledger ({count}). {where}.")
     if form is None and not report.as_json:
         people = {str(row["person"]) for row in accounting_export.rows(found)}
         people |= {one["reader"] for one in readings.get("own_readings") or ()}
         await load_display_names(session, whose, [bytes.fromhex(one) for one in people if one])
     shown = _table(found) if form is None else Verbatim(_rendered(found, form).decode())
-    rows = [one for one in (readings.pop("rows", None), disclosed_rows) if one]
-    value = {**_value(found, out), **readings, **disclosed}
+    value = {**_value(found, out), **off_chain}
     return Answer(value, Group(shown, *rows) if rows and form is None else shown)
 
 

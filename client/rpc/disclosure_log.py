@@ -20,9 +20,11 @@ LEAF_VERSION: Final = 2
 """The version that distinguishes a disclosure's leaf from a local read in the same log."""
 PATIENTS_PER_CALL_MAX: Final = 256
 """The number of ids that fit into a relayed call."""
+TIME_MS_MAX: Final = 2**47
+"""A bound on a reported time, so that it can be shown as a date."""
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z][a-z0-9_]{0,31}\Z")]
-Part = Literal["data", "disclosures", "conditions"]
+Part = Literal["data", "disclosures", "conditions", "research"]
 
 _ENTRY: Final = Tag("consilium/disclosure/1")
 _LEAF: Final = Tag("consilium/disclosure-leaf/1")
@@ -94,6 +96,17 @@ class ProvedDisclosure(codec.Wire, frozen=True):
     proof: InclusionProof | None = None
 
 
+class ResearchUse(msgspec.Struct, frozen=True):
+    """A research use as an auditor or a representative sees it, without the order or inquiry that reveals a disease.
+
+    A representative gets no `recipient` (an id in hexadecimal), and only the start of the UTC day as `logged_ms`.
+    `logged_ms` is None if the node has lost the entry's leaf.
+    """
+
+    logged_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)] | None
+    recipient: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")] | None
+
+
 class DataItem(msgspec.Struct, frozen=True):
     """Something that an application stores about a patient. `value` contains only JSON's types."""
 
@@ -134,6 +147,7 @@ class PageValue(msgspec.Struct, frozen=True):
 
     Each string is a `DataItem` in JSON or an encoded `ProvedDisclosure`, so that browsers can decode it too.
     The part `conditions` has one consent's encrypted conditions, or nothing if the node does not store them.
+    The part `research` has `ResearchUse` values in JSON.
     """
 
     sealed: bytes

@@ -113,7 +113,7 @@ class NodeApi(Protocol):
         after: int,
         ephemeral: bytes,
         signed: Signed,
-        consent: bytes | None = None,
+        selector: bytes | None = None,
     ) -> PageValue:
         """Answer a patient's request. Raises Refused `readings.not_yours`, and as `PatientDataService.page`."""
         ...

@@ -40,6 +40,7 @@ class DataParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     signature: Hex64
     after: Annotated[int, msgspec.Meta(ge=0, le=ITEMS_MAX)] = 0
     consent: Hex16 | None = None
+    consultation: Hex32 | None = None
 
 
 class DepositParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -68,9 +69,10 @@ async def log(context: Context, params: LogParams) -> Any:
 
 
 async def data(context: Context, params: DataParams) -> Any:
-    consent = None if params.consent is None else bytes(params.consent)
+    chosen = params.consultation if params.part == "research" else params.consent
+    selector = None if chosen is None else bytes(chosen)
     return await context.api.patient_data(
-        bytes(params.patient), params.part, params.after, bytes(params.ephemeral), _signed(params), consent
+        bytes(params.patient), params.part, params.after, bytes(params.ephemeral), _signed(params), selector
     )
 
 

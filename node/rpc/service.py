@@ -157,11 +157,11 @@ class Service:
         after: int,
         ephemeral: bytes,
         signed: Signed,
-        consent: bytes | None = None,
+        selector: bytes | None = None,
     ) -> PageValue:
         """See `NodeApi.patient_data`."""
         page = self._require_patient_data().page
-        return await self._patient_data_calls.run(page, patient, part, after, ephemeral, signed, consent)
+        return await self._patient_data_calls.run(page, patient, part, after, ephemeral, signed, selector)
 
     async def deposit(self, sealed: bytes, signed: Signed) -> bool:
         """See `NodeApi.deposit`."""

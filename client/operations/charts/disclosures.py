@@ -91,6 +91,7 @@ class Accounting:
     `time_ms`.
 
     `categories` gives each compartment's sensitivity category as far as the exporter knows it.
+    `consultation` is the transaction that requested it, or None if it was read from a file.
     """
 
     chain_id: bytes
@@ -100,6 +101,7 @@ class Accounting:
     time_ms: int
     receipt: bytes
     categories: Mapping[bytes, str] = field(default_factory=dict)
+    consultation: bytes | None = field(default=None, compare=False)
 
     @property
     def lines(self) -> tuple[Line, ...]:
@@ -190,7 +192,9 @@ async def consult(
     entries = entries[: head.lines]
     check_chain(entries, head, patient)
     categories = await _categories(session, entries, class_map)
-    return Accounting(session.chain_id, patient, tuple(entries), head, time_ms, receipt, categories)
+    return Accounting(
+        session.chain_id, patient, tuple(entries), head, time_ms, receipt, categories, committed.id
+    )
 
 
 def check_chain(entries: Sequence[Entry], head: AccountingHead, patient: bytes) -> None:

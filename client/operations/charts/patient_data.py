@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Generic, TypeVar, cast
 
 import msgspec
@@ -26,6 +27,7 @@ from consilium.client.rpc.disclosure_log import (
     PageValue,
     Part,
     ProvedDisclosure,
+    ResearchUse,
     data_request_digest,
     log_request_digest,
 )
@@ -37,11 +39,14 @@ from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.ledger import codec
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 NO_LOG: Final = "readings.not_yours"
 """The error of a node that has no institution's wallet, and therefore no log and no database."""
 PAGES_MAX: Final = 256
 """The number of pages after which a patient stops asking one institution, which bounds the memory that it can cost."""
+CATCH_UP: Final = Retry(first_s=0.05, max_s=0.5, within_s=5.0)
+"""How long a member's node may take to commit the block with a request for an accounting."""
 
 _T = TypeVar("_T")
 
@@ -163,6 +168,19 @@ async def disclosures_of(session: Session) -> Collected[Disclosed]:
     return Collected(verified, collected.errors)
 
 
+async def research_uses_of(session: Session, patient: bytes, consultation: bytes) -> Collected[ResearchUse]:
+    """Ask every member, as an auditor or a representative, when it used a patient's data for research.
+
+    Args:
+        patient: The patient's id.
+        consultation: The transaction in which the session requested the accounting (`Accounting.consultation`).
+
+    Returns:
+        The uses that each institution reports. They have no proof, because a proof would reveal the order or inquiry.
+    """
+    return await _collect(session, "research", ResearchUse, consultation, patient)
+
+
 async def data_of(session: Session) -> Collected[DataItem]:
     """Ask every member what its applications store about the session's patient.
 
@@ -203,14 +221,16 @@ async def conditions_of(session: Session, consent: bytes) -> Sequence[Condition]
 
 
 async def _collect(
-    session: Session, part: Part, kind: type[_T], consent: bytes | None = None
+    session: Session, part: Part, kind: type[_T], selector: bytes | None = None, patient: bytes | None = None
 ) -> Collected[_T]:
     nodes = await institutions.discover(session.rpc)
     collected = Collected[_T]({}, {})
 
     async def ask(institution: bytes) -> list[_T] | Refused:
+        node, whose = nodes[institution], patient or session.identity
+        fetch = partial(_fetch, session, node, institution, whose, part, kind, selector)
         try:
-            return await _fetch(session, nodes[institution], institution, part, kind, consent)
+            return await CATCH_UP.call(fetch, "accounting.unknown")
         except Refused as refusal:
             return [] if refusal.code == NO_LOG else refusal
 
@@ -223,23 +243,29 @@ async def _collect(
 
 
 async def _fetch(
-    session: Session, node: RpcClient, institution: bytes, part: Part, kind: type[_T], consent: bytes | None
+    session: Session,
+    node: RpcClient,
+    institution: bytes,
+    patient: bytes,
+    part: Part,
+    kind: type[_T],
+    selector: bytes | None,
 ) -> list[_T]:
     ephemeral, signing = boxes.new_box_key(), session.wallet.signing
-    decode = msgspec.json.decode if part == "data" else msgspec.msgpack.decode
+    decode = msgspec.json.decode if part in ("data", "research") else msgspec.msgpack.decode
     found: list[_T] = []
     for _ in range(PAGES_MAX):
         asked_ms = session.clock_ms
         digest = data_request_digest(
             chain_id=session.chain_id,
             institution=institution,
-            patient=session.identity,
+            patient=patient,
             part=part,
             asked_ms=asked_ms,
             ephemeral=ephemeral.public,
         )
         params = {
-            "patient": session.identity.hex(),
+            "patient": patient.hex(),
             "part": part,
             "after": len(found),
             "key": signing.public.hex(),
@@ -247,8 +273,8 @@ async def _fetch(
             "ephemeral": ephemeral.public.hex(),
             "signature": signing.sign(digest).hex(),
         }
-        if consent is not None:
-            params["consent"] = consent.hex()
+        if selector is not None:
+            params["consultation" if part == "research" else "consent"] = selector.hex()
         page = await node.ask("patients.data", params, PageValue)
         try:
             items = msgspec.msgpack.decode(boxes.open_sealed(ephemeral, page.sealed), type=list[bytes])

@@ -21,12 +21,15 @@ from consilium.client.rpc.disclosure_log import (
     PageValue,
     Part,
     ProvedDisclosure,
+    ResearchUse,
     data_request_digest,
     json_value,
     log_request_digest,
 )
-from consilium.contracts.access import readings
+from consilium.contracts.access import access, accounting, readings
 from consilium.contracts.access.consent import CONSENTS
+from consilium.contracts.access.disclosures import CONSULTATIONS, Consultation, consultation_problem
+from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.contracts.people.representation import require_patient
 from consilium.contracts.records.tombstones import patient_erased
@@ -44,6 +47,7 @@ PAGE_BYTES: Final = 1024 * 1024
 """A page ends with the item that reaches this size."""
 DISCLOSURES_PER_PAGE_MAX: Final = 64
 """Each proof reads a whole batch of the log."""
+RESEARCH: Final = "HRESCH"
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,13 +106,14 @@ class PatientDataService:
         after: int,
         ephemeral: bytes,
         signed: Signed,
-        consent: bytes | None = None,
+        selector: bytes | None = None,
     ) -> PageValue:
         """Return the items that follow the first `after`, for the patient who signed the request.
 
-        `consent` selects the consent for the part `conditions`.
+        For the part `conditions`, `selector` is the consent's id. For the part `research`, it is the transaction of a
+        `disclosure.consult` operation, whose sender signs the request in place of the patient.
 
-        Raises Refused `readings.*`, `identity.*`, `database.*`, `sealing.*`.
+        Raises Refused `readings.*`, `identity.*`, `database.*`, `sealing.*`, `accounting.*`, `access.window_closed`.
         """
         digest = data_request_digest(
             chain_id=self._chain_id,
@@ -118,9 +123,14 @@ class PatientDataService:
             asked_ms=signed.asked_ms,
             ephemeral=ephemeral,
         )
-        self._reads.require_signed(patient, signed.key, signed.asked_ms, digest, signed.signature)
+        asked = self._consultation(patient, selector, signed.key) if part == "research" else None
+        signer = patient if asked is None else asked.reader
+        self._reads.require_signed(signer, signed.key, signed.asked_ms, digest, signed.signature)
+        if asked is not None:
+            items, more = _page_of(map(msgspec.json.encode, self._research_uses(asked)[after:]), None)
+            return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), more)
         if part == "conditions":
-            items = self._conditions(patient, consent)
+            items = self._conditions(patient, selector)
             return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), False)
         from consilium.node.services.patient_index import directory, tag_table
 
@@ -135,6 +145,38 @@ class PatientDataService:
                 proved = self._disclosures(transaction, patient, after)
                 items, more = _page_of(map(codec.encode, proved), DISCLOSURES_PER_PAGE_MAX)
         return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), more)
+
+    def _consultation(self, patient: bytes, transaction: bytes | None, key: bytes) -> Consultation:
+        """Return the ledger's decision that this key may currently read the patient's accounting."""
+        state = self._state()
+        asked = transaction and CONSULTATIONS.get(state, transaction, access.operation_bytes(0))
+        if not asked:
+            raise Refused("accounting.unknown", (transaction or b"").hex())
+        if (asked.patient, asked.key) != (patient, key):
+            raise Refused("accounting.denied", "the request was for another patient, or from another key")
+        # The block's time may be slightly ahead of this node's clock.
+        if (problem := consultation_problem(state, asked, max(self._clock(), asked.time_ms))) is not None:
+            raise Refused(problem)
+        return asked
+
+    def _research_uses(self, asked: Consultation) -> list[ResearchUse]:
+        from consilium.node.services.patient_data import tables
+
+        database = self._database()
+        database.prepare(tables.SCHEMA)
+        with database.read() as transaction:
+            entries = list(tables.entries_of(transaction, asked.patient))
+        uses = []
+        for entry, sequence in entries:
+            if entry.disclosure.purpose != RESEARCH:
+                continue
+            leaf = self._leaf(entry, sequence)
+            time_ms = None if leaf is None else leaf.entry.read_ms
+            if asked.basis == accounting.REPRESENTATIVE:
+                uses.append(ResearchUse(None if time_ms is None else time_ms - time_ms % DAY_MS, None))
+            else:
+                uses.append(ResearchUse(time_ms, entry.disclosure.recipient.hex()))
+        return uses
 
     def _conditions(self, patient: bytes, consent: bytes | None) -> list[bytes]:
         held = None if consent is None else CONSENTS.get(self._state(), consent)
@@ -215,15 +257,24 @@ class PatientDataService:
     def _proved(self, entry: DisclosureEntry, sequence: int) -> ProvedDisclosure:
         """Add an entry's leaf and proof, unless a restore of the node's stores has lost them."""
         unproven = ProvedDisclosure(entry.disclosure, entry)
+        if (logged := self._leaf(entry, sequence)) is None:
+            return unproven
         try:
-            logged = self._reads.log.line(sequence)
-            if not isinstance(logged, LoggedDisclosure) or logged.entry.entry != entry.digest:
-                return unproven
             return ProvedDisclosure(entry.disclosure, entry, logged, *self._reads.proof_of(sequence))
         except Refused as refusal:
             if refusal.code != "readings.bad_log":
                 raise
             return unproven
+
+    def _leaf(self, entry: DisclosureEntry, sequence: int) -> LoggedDisclosure | None:
+        """Return an entry's leaf, or None if a restore of the node's stores has lost it."""
+        try:
+            logged = self._reads.log.line(sequence)
+        except Refused as refusal:
+            if refusal.code != "readings.bad_log":
+                raise
+            return None
+        return logged if isinstance(logged, LoggedDisclosure) and logged.entry.entry == entry.digest else None
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:

@@ -16,17 +16,21 @@ from consilium.client.rpc.disclosure_log import (
     DataItem,
     Disclosure,
     ProvedDisclosure,
+    ResearchUse,
     data_request_digest,
     log_request_digest,
 )
 from consilium.contracts.access.consent import CONSENTS, Consent, Provision
+from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS, ConsultAccounting
+from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.codec import encode
 from consilium.ledger.errors import Refused
 from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.services.patient_data import service
 from consilium.node.services.patient_data.service import PatientDataService, Signed
 from consilium.storage.kv import MemoryKV
-from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, ContractHarness
+from consilium.testkit.contracts import DAN, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness, some
+from tests.unit.contracts import care
 from tests.unit.node.custody.local_reads.test_committer import Hospital, with_rules
 
 CHAIN = bytes(32)
@@ -61,14 +65,15 @@ class Node(Hospital):
         signature = signer.key.sign(log_request_digest(CHAIN, disclosure, patients, self.clock_ms))
         return self.service.log(disclosure, patients, Signed(signer.key.public, self.clock_ms, signature))
 
-    def ask(self, part, patient=PETRA, signer=None):
+    def ask(self, part, patient=PETRA, signer=None, selector=None):
         key, signer, found, more = boxes.new_box_key(), signer or patient, [], True
         named = {"patient": patient.id, "part": part, "asked_ms": self.clock_ms, "ephemeral": key.public}
         signature = signer.key.sign(data_request_digest(chain_id=CHAIN, institution=SOUTH.id, **named))
         while more:
             signed = Signed(signer.key.public, self.clock_ms, signature)
-            page = self.service.page(patient.id, part, len(found), key.public, signed)
-            codec, kind = (msgspec.json, DataItem) if part == "data" else (msgspec.msgpack, ProvedDisclosure)
+            page = self.service.page(patient.id, part, len(found), key.public, signed, selector)
+            kind = {"data": DataItem, "research": ResearchUse}.get(part, ProvedDisclosure)
+            codec = msgspec.msgpack if kind is ProvedDisclosure else msgspec.json
             items = msgspec.msgpack.decode(boxes.open_sealed(key, page.sealed), type=list[bytes])
             found += [codec.decode(one, type=kind) for one in items]
             more = page.more
@@ -112,6 +117,44 @@ def test_only_the_institution_logs_and_only_the_patient_asks(node):
         with pytest.raises(Refused, match=r"identity\."):
             node.ask("data", signer=signer)
     assert node.ask("disclosures") == []
+
+
+def consult(node, reader, credential=None):
+    transaction = node.world.sign(reader, ConsultAccounting(PETRA.id, credential))
+    node.world.block([transaction])
+    node.clock_ms = node.world.time_ms
+    return transaction.id
+
+
+def test_an_auditor_and_a_guardian_see_research_uses_but_not_the_order(node):
+    used_ms = node.clock_ms
+    node.disclose(sale(1), [PETRA.id])
+    node.disclose(Disclosure("claims", b"claim", NORTH.id, "HPAYMT"), [PETRA.id])
+    care.with_guardians(node.world, PAUL)
+    node.world.ok(WEST, care.licensing(node.world, DAN, "audit", "auditor"))
+    by_auditor, by_guardian = consult(node, DAN, some("credential/audit")), consult(node, PAUL)
+    assert node.ask("research", signer=DAN, selector=by_auditor) == [ResearchUse(used_ms, NORTH.id.hex())]
+    day_ms = used_ms // DAY_MS * DAY_MS
+    assert node.ask("research", signer=PAUL, selector=by_guardian) == [ResearchUse(day_ms, None)]
+    with pytest.raises(Refused, match=r"identity\."):
+        node.ask("disclosures", signer=PAUL, selector=by_guardian)
+
+
+def test_research_uses_need_the_readers_own_current_consultation_for_that_patient(node):
+    denied = consult(node, PAUL)
+    care.with_guardians(node.world, PAUL)
+    allowed = consult(node, PAUL)
+
+    def code(patient, signer, selector):
+        with pytest.raises(Refused) as refused:
+            node.ask("research", patient, signer, selector)
+        return refused.value.code
+
+    assert code(PETRA, PAUL, None) == code(PETRA, PAUL, bytes(32)) == "accounting.unknown"
+    for request in ((PETRA, PAUL, denied), (PETRA, DAN, allowed), (PAUL, PAUL, allowed)):
+        assert code(*request) == "accounting.denied"
+    node.clock_ms += CONSULTATION_WINDOW_MS
+    assert code(PETRA, PAUL, allowed) == "access.window_closed"
 
 
 def test_the_hooks_report_only_the_patients_data_and_no_code(node, monkeypatch):
