@@ -63,7 +63,7 @@ from consilium.client import (
     carried,
     carry,
     deposits,
-    is_erased,
+    erased_patients,
     letter_digest,
     log_disclosure,
     new_id,
@@ -524,6 +524,9 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
         await private_data.leave(session, (), data.DATA_LETTER, place, kept.sealed)
     number, entered = site.batches, site.entries
     await _require_of(session, which, book, entered)
+    # A participant may have been linked after their entries were sent. Logging is idempotent.
+    sent = book.accounts_of(one.participant for one in book.entries[:entered])
+    await _log_batch(session, which, readers, sent)
     while entered < len(book.entries):
         number += 1
         batch = book.batches.get(number)
@@ -859,7 +862,8 @@ async def _log_batch(
     session: Session, which: bytes, readers: Sequence[bytes], patients: Sequence[bytes]
 ) -> None:
     """Log that the linked patients' trial data goes to these readers. An erased patient has no log."""
-    logged = [one for one in patients if not await is_erased(session, one)]
+    erased = await erased_patients(session, patients) if patients else []
+    logged = [one for one in patients if one not in erased]
     for reader in readers if logged else ():
         if reader != session.identity:
             await log_disclosure(session, Disclosure("trials", which, reader, "CLINTRCH"), logged)

@@ -137,11 +137,7 @@ async def consent(
         elif patient is not None:
             await accounts.link(session, book, who, patient)
         done = await client.consent(session, act)
-    if await accounts.declare_retention(session):
-        report.note(
-            f"Erasure certificates now state that your site keeps trial data for {accounts.RETENTION_YEARS} years. "
-            "Change this with `consilium erasure retain trials`."
-        )
+    await _declare_retention(session, report)
     value = {"participant": who.hex(), "form": form, "code": own.code, **committed(done)}
     told = (
         f"{name} has consented to form {form}, with the id {who.hex()}. Their private participant code: "
@@ -150,11 +146,20 @@ async def consent(
     return Answer(value, told)
 
 
+async def _declare_retention(session: Session, report: Report) -> None:
+    if await accounts.declare_retention(session):
+        report.note(
+            f"Erasure certificates now state that your site keeps trial data for {accounts.RETENTION_YEARS} years. "
+            "Change this with `consilium erasure retain trials`."
+        )
+
+
 @app.command("link", epilog=example("consilium trials link 9f3e… P01 --patient 5b0c… --node demo/node-1"))
 @signed(by=anybody)
 async def link(
     session: Session,
     chosen: Node,
+    report: Report,
     trial: TrialArgument,
     who: PersonArgument,
     patient: options.Patient,
@@ -168,6 +173,7 @@ async def link(
     async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
         await accounts.link(session, book, participant, patient)
+    await _declare_retention(session, report)  # The consent may predate retention rules.
     return Answer(
         {"participant": participant.hex(), "patient": patient.hex()}, f"{who} is linked to {patient.hex()}"
     )

@@ -122,6 +122,25 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
         assert (await queries.course(care.south, made)).reports == 1
 
 
+async def test_the_accounting_lists_entries_that_were_sent_before_the_participant_was_linked(
+    tmp_path, monkeypatch
+) -> None:
+    logged = []
+
+    async def log_disclosure(session, disclosure, patients):
+        logged.append((disclosure.recipient, patients))
+
+    monkeypatch.setattr(client, "log_disclosure", log_disclosure)  # The site runs no validator here.
+    async with running() as (care, made):
+        own, petra = await enrolled(care, made), care.petra.identity
+        async with SiteLog(tmp_path / "south.book") as book:
+            await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
+            await client.record(care.south, made, book)
+            await book.know(Person(participant=own.participant, name="P01", patient=petra))
+            assert await client.record(care.south, made, book) == []
+        assert logged == [(care.north.identity, [petra]), (care.west.identity, [petra])]
+
+
 async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
