@@ -200,7 +200,15 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "corrections": ("can_correct", "correct"),
     "credentials": ("issue", "licence_of"),
     "deposits": ("DELETED", "Deposit", "pointer", "resolve", "store"),
-    "enrolment_tags": ("Scope", "TagReport", "institution_of", "lookups", "obtain", "unlink"),
+    "enrolment_tags": (
+        "Scope",
+        "TagReport",
+        "can_name_accounts",
+        "institution_of",
+        "lookups",
+        "obtain",
+        "unlink",
+    ),
     "group": (
         "hash_to_point",
         "hash_to_scalar",
