@@ -149,8 +149,9 @@ class PatientDataService:
     def _consultation(self, patient: bytes, transaction: bytes | None, key: bytes) -> Consultation:
         """Return the ledger's decision that this key may currently read the patient's accounting."""
         state = self._state()
-        asked = transaction and CONSULTATIONS.get(state, transaction, access.operation_bytes(0))
-        if not asked:
+        first = access.operation_bytes(0)
+        asked = None if transaction is None else CONSULTATIONS.get(state, transaction, first)
+        if asked is None:
             raise Refused("accounting.unknown", (transaction or b"").hex())
         if (asked.patient, asked.key) != (patient, key):
             raise Refused("accounting.denied", "the request was for another patient, or from another key")
