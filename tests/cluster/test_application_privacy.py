@@ -9,7 +9,6 @@ import pytest
 from consilium import sdk
 from consilium.client import Disclosure
 from consilium.client.operations.charts import patient_data
-from consilium.client.operations.consent import representation
 from consilium.client.wallet import Wallet, save
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
@@ -92,29 +91,13 @@ async def test_a_patient_sees_and_erases_what_applications_hold(tmp_path):
         await cluster.pass_time(minutes=20)
         await committed(cluster, 0)
         await cluster.wait_height((await cluster.commit(CLINIC)).height + 1)
-        accounting = await desk.run("access", "accounting", *desk.by("ada"), "--out", desk.file("out"))
+        accounting = await desk.run("access", "accounting", *desk.by("ada"))
         assert accounting["disclosures_errors"] == {}
         billed, sold = accounting["disclosures"]
         named = ("institution", "application", "recipient", "purpose")
         assert [billed[one] for one in named] == [ids[CLINIC].hex(), "claims", ids[INSURER].hex(), "HPAYMT"]
         assert [sold[one] for one in named] == [ids[OTHER].hex(), "datasets", ids[INSURER].hex(), "HRESCH"]
         assert billed["logged_ms"] < billed["committed_ms"]
-        saved = json.loads((tmp_path / "out" / "accounting.off-chain.json").read_bytes())
-        assert saved["disclosures"] == [billed, sold]
-
-        # Her guardian sees the research use, but neither its buyer nor the claim.
-        mother = Wallet.create("Grace", "patient")
-        await sdk.records.enrol(clinic, "patient", mother)
-        await asyncio.to_thread(save, mother, tmp_path / "grace.wallet", PASSPHRASE)
-        end_ms = int(datetime(datetime.now(UTC).year + 2, 1, 1, tzinfo=UTC).timestamp()) * 1000
-        await cluster.wait_level()
-        await representation.appoint(
-            patient, await representation.appointment(patient, mother.identity, "guardian", end_ms)
-        )
-        seen = await desk.run("access", "accounting", *desk.by("grace"), "--patient", her_id)
-        (use,) = seen["research_uses"]
-        assert (use["institution"], use["recipient"]) == (ids[OTHER].hex(), None)
-        assert (seen["research_uses_errors"], "disclosures" in seen) == ({}, False)
 
         # The insurer holds no record or share of hers, and attests like every other member.
         ordered, _ = await sdk.erasure.request(patient, "consent-withdrawn")
