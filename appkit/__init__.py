@@ -10,7 +10,7 @@ from consilium.appkit import errors  # noqa: F401 (declares the package's error 
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.appkit import demo_actors, plugins, staff_actions
+    from consilium.appkit import demo_actors, plugins, sensitive_terms, staff_actions
     from consilium.appkit.active_items import Standing, standing as active_items_of
     from consilium.appkit.cli import (
         completion,
@@ -224,6 +224,7 @@ __all__ = [
     "reported",
     "require_known",
     "say",
+    "sensitive_terms",
     "sheet",
     "signed",
     "staff_actions",
@@ -250,6 +251,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "output": ("table",),
     "plugins": ("all_offered", "offered"),
     "qr": ("PICTURES", "draw", "inline", "shown"),
+    "sensitive_terms": ("is_sensitive", "report"),
     "staff_actions": ("Act",),
     "tag_reports": ("lookups", "unlinked"),
 }

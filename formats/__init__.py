@@ -198,6 +198,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "UCUM",
         "ValueSet",
         "analyte_of",
+        "applies_to",
         "convert",
         "facts_of",
         "latest",

@@ -23,7 +23,7 @@ from consilium.applications.questions.contract import EXACT, NOISY, Way
 from consilium.applications.questions.errors import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Design
-from consilium.applications.questions.model.matching import unknown_counts
+from consilium.applications.questions.model.matching import report_sensitive_terms, unknown_counts
 from consilium.applications.questions.model.rows import Row, columns
 from consilium.applications.questions.operations import engine, results
 from consilium.applications.questions.operations.counting_process import Alike, Cell, Counted
@@ -104,7 +104,7 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
     Raises:
         Refused: `questions.bad_questions` if the content is invalid, and as `documents.publish`.
     """
-    design.read_file(content, about)
+    await asyncio.to_thread(report_sensitive_terms, design.read_file(content, about))
     content = text_files.decode(content).encode()  # publish UTF-8 whatever the source encoding
     found = await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0

@@ -16,6 +16,7 @@ from consilium.formats.terminology.resources import (
     medication_of,
 )
 from consilium.formats.terminology.tables import Drug, DrugTable, Tables, ValueSet
+from consilium.formats.terminology.term_syntax import applies_to
 from consilium.formats.terminology.terms import Fact, Matcher, may_be_related
 from consilium.formats.terminology.truth import Truth
 from consilium.formats.terminology.units import convert, ucum
@@ -47,6 +48,7 @@ __all__ = [
     "Truth",
     "ValueSet",
     "analyte_of",
+    "applies_to",
     "convert",
     "facts_of",
     "latest",

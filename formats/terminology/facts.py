@@ -54,9 +54,13 @@ def _medication(resource: Resource, references: References, tables: Tables, cert
     codes = [code for concept in (product, *ingredients) for code in tables.drug_codes(concept.codes)]
     names = [name for concept in (product, *ingredients) for name in concept.names]
     listed = () if (drug := tables.drug(product.codes)) is None else drug.ingredients
-    names += [one for one in (drug.name if drug else "", *listed) if one and "|" not in one]
+    listed_names = [one for one in listed if "|" not in one]
+    listed_codes = [Code.parse(one) for one in listed if "|" in one]
+    names += filter(None, (drug.name if drug else "", *listed_names))
     concept = Concept(tuple(dict.fromkeys(codes)), tuple(dict.fromkeys(names)))
-    return Fact(concept, certainty, True, is_resolved, has_ingredients=bool(ingredients or listed))
+    if listed:
+        ingredients = (Concept(tuple(listed_codes), tuple(listed_names)),)
+    return Fact(concept, certainty, True, is_resolved, ingredients)
 
 
 def latest(chart: Sequence[Resource], term: str, matcher: Matcher) -> list[Measurement] | None:

@@ -21,6 +21,7 @@ OPERATORS: Final[dict[str, Callable[[Decimal, Decimal], bool]]] = {
     ">": operator.gt,
 }
 _COMPARATORS: Final = ("", "<", "<=", ">=", ">")
+_NO_UNIT: Final = frozenset({"", "1", "{score}"})
 _EXPONENT_MAX: Final = 100
 
 
@@ -58,9 +59,9 @@ class Quantity(NamedTuple):
         """Return whether the real value satisfies `relation`, a key of OPERATORS, with a limit.
 
         The result is unknown if the units cannot be converted, or if the comparator allows both answers. A limit
-        without a unit can be compared only with a quantity without a unit.
+        without a unit can be compared only with a score or a quantity without a unit.
         """
-        mine = self.to(unit, analyte) if unit or self.unit else self
+        mine = self.to(unit, analyte) if {unit, self.unit} - _NO_UNIT else self
         if mine is None:
             return Truth.UNKNOWN
         holds, bound = OPERATORS[relation], Decimal(str(limit))

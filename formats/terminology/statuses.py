@@ -12,7 +12,13 @@ from typing import Any, Final
 from consilium.formats import dates
 from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
+from consilium.formats.terminology.quantities import Quantity
 from consilium.formats.terminology.truth import Truth
+
+REFILL_GAP_DAYS: Final = 90
+"""For this long after a dispensed supply has run out, the patient may still be taking the medication."""
+LOOKBACK_DAYS: Final = 365
+"""For this long after an administration, or a dispense of unknown duration, the treatment may be continuing."""
 
 _NEVER: Final = frozenset(
     {"entered-in-error", "refuted", "not-done", "not-taken", "cancelled", "declined", "draft", "proposal"}
@@ -29,6 +35,8 @@ _ENDED: Final = frozenset({"stopped", "ended", "revoked", "inactive", "resolved"
 _PAUSED: Final = frozenset({"on-hold", "remission"})
 _EVENTS: Final = ("MedicationAdministration", "MedicationDispense")
 """For these, `completed` says that the medication was given, and not that the treatment is over."""
+_EVENT_TIMES: Final = ("whenHandedOver", "whenPrepared", "effectiveDateTime", "occurenceDateTime")
+"""FHIR R5 spells `occurence` this way in MedicationAdministration."""
 _OTHER_WORDS: Final = {"410605003": "confirmed", "410594000": "refuted", "413322009": "resolved"}
 """SNOMED CT codes that some systems send instead of FHIR's."""
 
@@ -49,23 +57,57 @@ def occurred(resource: Resource) -> Truth:
 
 
 def is_current(resource: Resource, today: date) -> Truth:
-    """Return whether a diagnosis or medication applies today. One that states no end applies."""
+    """Return whether a diagnosis or medication applies today. A diagnosis or order without an end applies."""
     words = _words(resource.get("status")) | _words(resource.get("clinicalStatus"))
     is_event = resource.get("resourceType") in _EVENTS
     if words & _ENDED or ("completed" in words and not is_event):
         return Truth.NO
     if words & _PAUSED:
         return occurred(resource) & Truth.UNKNOWN
+    if is_event:
+        is_recent = _is_recent(resource, today)
+        is_contradicted = is_recent is Truth.NO and "in-progress" in words
+        return occurred(resource) & (Truth.UNKNOWN if is_contradicted else is_recent)
     has_ended = Truth.any(_has_ended(resource, today))
     if has_ended is Truth.YES and words & {"active", "recurrence", "relapse"}:
         has_ended = Truth.UNKNOWN  # The status contradicts the date.
     return occurred(resource) & ~has_ended
 
 
+def _is_recent(event: Resource, today: date) -> Truth:
+    """Return whether a dispense or an administration shows that the patient is on the medication today."""
+    period = next(iter(values.parts(event.get("effectivePeriod") or event.get("occurencePeriod"))), {})
+    time = next((event[name] for name in _EVENT_TIMES if event.get(name)), None)
+    try:
+        first = dates.parse(values.text(time or period.get("start") or period.get("end")))
+        last = dates.parse(values.text(period["end"])) if period.get("end") else first
+    except ValueError:
+        return Truth.UNKNOWN
+    if first.last_day > today:
+        return Truth.UNKNOWN
+    supply_days = _supply_days(event)
+    if (today - last.start.date()).days < (supply_days or 1):
+        return Truth.YES
+    limit_days = supply_days + REFILL_GAP_DAYS if supply_days else LOOKBACK_DAYS
+    return Truth.NO if (today - last.last_day).days > limit_days else Truth.UNKNOWN
+
+
+def _supply_days(dispense: Resource) -> float:
+    """Return the days that a dispense lasts, or 0 if it does not say."""
+    supply = Quantity.of(dispense.get("daysSupply"))
+    if supply is not None and supply.unit:
+        supply = supply.to("d")
+    return 0 if supply is None or supply.comparator else max(float(supply.value), 0)
+
+
 def _has_ended(resource: Resource, today: date) -> Iterator[Truth]:
     periods = values.parts(resource.get("abatementPeriod"))
     if resource.get("resourceType") == "MedicationStatement":
         periods += values.parts(resource.get("effectivePeriod"))
+    dosages = values.parts(resource.get("dosageInstruction") or resource.get("dosage"))
+    courses = [_bounds(dosage) for dosage in dosages]
+    if courses and all(course.get("end") for course in courses):
+        periods.append(max(courses, key=lambda course: str(course["end"])))
     for end in filter(None, (resource.get("abatementDateTime"), *(period.get("end") for period in periods))):
         try:
             span = dates.parse(str(end))
@@ -81,6 +123,14 @@ def _has_ended(resource: Resource, today: date) -> Iterator[Truth]:
             )
     if any(resource.get(f"abatement{kind}") for kind in ("Age", "Range", "String", "Boolean")):
         yield Truth.YES
+
+
+def _bounds(dosage: Resource) -> Resource:
+    """Return the period in which a dosage applies, or an empty one."""
+    found = [dosage]
+    for name in ("timing", "repeat", "boundsPeriod"):
+        found = [part for one in found for part in values.parts(one.get(name))]
+    return found[0] if found else {}
 
 
 def _words(status: Any) -> set[str]:

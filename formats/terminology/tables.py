@@ -114,12 +114,21 @@ class Tables:
 
     def is_ingredient(self, codes: Iterable[Code]) -> bool:
         """Return whether a drug table lists one of these codes as an ingredient."""
-        return not self._ingredients.isdisjoint(codes)
+        return any(code in self._products for code in codes)
+
+    def products_of(self, codes: Iterable[Code]) -> list[Drug]:
+        """Return the drugs that have one of these codes as an ingredient."""
+        return [drug for code in codes for drug in self._products.get(code, ())]
 
     @cached_property
-    def _ingredients(self) -> set[Code]:
-        listed = {one for drugs in self._drugs.values() for drug in drugs for one in drug.ingredients}
-        return {Code.parse(one) for one in listed if "|" in one}
+    def _products(self) -> dict[Code, list[Drug]]:
+        index: dict[Code, list[Drug]] = {}
+        for drugs in self._drugs.values():
+            for drug in drugs:
+                for one in drug.ingredients:
+                    if "|" in one:
+                        index.setdefault(Code.parse(one), []).append(drug)
+        return index
 
     @cached_property
     def _drugs(self) -> dict[Code, list[Drug]]:

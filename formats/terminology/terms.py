@@ -1,44 +1,37 @@
 """Match the terms of a query or a criterion against a patient's facts, with a result of yes, no or unknown.
 
-A term is `SYSTEM|CODE`, a code without its system, a name, or `valueset:NAME`.
+A term is `SYSTEM|CODE`, a code without its system, a range of codes, a name, or `valueset:NAME`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 from consilium.formats import strict
 from consilium.formats.fhir import code_systems
-from consilium.formats.fhir.code_systems import ATC, ICD_10, RXNORM, SNOMED
-from consilium.formats.terminology.codes import GTIN, PZN, Code, Concept, match
+from consilium.formats.fhir.code_systems import ATC, RXNORM, SNOMED
+from consilium.formats.terminology.codes import Code, Concept, match
 from consilium.formats.terminology.tables import Tables
+from consilium.formats.terminology.term_syntax import (
+    FORMS,
+    alternatives,
+    codes_of,
+    qualified,
+    systems_of,
+    value_set_name,
+)
 from consilium.formats.terminology.truth import Truth
 
-VALUE_SET: Final = "valueset:"
 _CACHED_MATCHES: Final = 200_000
-_CACHED_TERMS: Final = 4_096
-_FORMS: Final = {
-    system: re.compile(form, re.IGNORECASE)
-    for system, form in {
-        ICD_10: r"[A-Z][0-9][0-9A-Z]?(\.?[0-9A-Z]{1,4})?",
-        code_systems.ICD_9: r"([0-9]{3}|V[0-9]{2}|E[0-9]{3})(\.?[0-9]{1,2})?",
-        ATC: r"[A-Z][0-9]{2}([A-Z]([A-Z]([0-9]{2})?)?)?",
-        # The second and third digits from the right of a concept's identifier are 00 or 10.
-        SNOMED: r"[1-9][0-9]{2,14}[01]0[0-9]",
-        RXNORM: r"[0-9]{1,7}",
-        code_systems.LOINC: r"[0-9]{1,6}-[0-9]",
-        code_systems.NDC: r"[0-9]{4,5}-[0-9]{3,4}(-[0-9]{1,2})?|[0-9]{11}",
-        code_systems.HCPCS: r"[A-Z0-9][0-9]{3}[0-9FTU]",
-        code_systems.CVX: r"[0-9]{1,3}",
-        GTIN: r"[0-9]{12,14}",
-        PZN: r"[0-9]{8}",
-    }.items()
-}
 _NAMES_INGREDIENTS: Final = (ATC, RXNORM, SNOMED)
 """The systems whose displays name a medication's ingredients."""
+_HAS_INGREDIENT_CODES: Final = (RXNORM, SNOMED)
+"""The systems in which the form of a code does not show whether it is an ingredient or a product."""
+_BEGINS_WITH_CODE: Final = re.compile(r"[A-Z][0-9]{2}\b|[0-9]{5}", re.IGNORECASE)
+"""Detects a term, such as `J45 J46`, that was meant as codes and cannot be read as codes."""
 _WORD: Final = re.compile(r"[^\W_]+")
 _SEMANTIC_TAG: Final = re.compile(r" \((disorder|finding|procedure|product|substance)\)$")
 
@@ -49,19 +42,19 @@ class Fact(NamedTuple):
     Attributes:
         certainty: Yes, or unknown if the resource is unconfirmed or has a modifier that is not understood.
         is_complete: False if a reference to a part of it led nowhere.
-        has_ingredients: Whether the chart or a drug table lists the medication's ingredients.
+        ingredients: The medication's ingredients, if the chart or a drug table lists them.
     """
 
     concept: Concept
     certainty: Truth = Truth.YES
     is_medication: bool = False
     is_complete: bool = True
-    has_ingredients: bool = False
+    ingredients: tuple[Concept, ...] = ()
 
     @classmethod
     def of_text(cls, text: str) -> Fact:
         """Build a fact from a cell of a table, which holds a code without its system or a name."""
-        return cls(Concept((Code("", text),)) if _systems_of(text) else Concept((), (text,)))
+        return cls(Concept((Code("", text),)) if systems_of(text) else Concept((), (text,)))
 
 
 class Matcher:
@@ -78,69 +71,100 @@ class Matcher:
 
     def missing_value_sets(self, terms: Iterable[str]) -> list[str]:
         """Return the names of the value sets that the terms use and that are not loaded."""
-        names = dict.fromkeys(filter(None, map(_value_set_name, terms)))
+        names = dict.fromkeys(filter(None, map(value_set_name, terms)))
         return [name for name in names if self.tables.value_set(name) is None]
 
     def report_gaps(self, terms: Iterable[str]) -> None:
-        """Tell the user about each value set that the terms use and that is not loaded."""
+        """Tell the user about the terms that cannot be evaluated, or that may match less than intended."""
+        terms = tuple(terms)
         for name in self.missing_value_sets(terms):
             strict.note(
                 f"The value set {name} is not loaded, so its conditions are unknown: see `terminology load`."
             )
+        codes = [codes_of(term) for term in terms if not value_set_name(term)]
+        if any(code.system == SNOMED for one in codes for code in one):
+            strict.note("A SNOMED CT code does not match its descendants. To include them, use a value set.")
+        if not all(codes):
+            strict.note("A name matches only the same words, and no synonym, brand or class. Prefer codes.")
+
+    def concept_of(self, term: str, kinds: Collection[str] = ()) -> Concept:
+        """Return the codes and names that a term covers in resources of these types, as far as the tables say."""
+        if name := value_set_name(term.strip()):
+            value_set = self.tables.value_set(name)
+            pairs = (*value_set.codes, *value_set.subtrees) if value_set else ()
+            codes, names = [Code.of(*pair) for pair in pairs], [value_set.name if value_set else name]
+        else:
+            codes = codes_of(term, kinds)
+            names = [] if codes_of(term) else [term]
+        drugs = [drug for code in codes if (drug := self.tables.drug([code]))]
+        drugs += self.tables.products_of(codes)
+        codes += [Code.of(ATC, one) for drug in drugs for one in drug.atc]
+        names += [one for drug in drugs for one in (drug.name, *drug.ingredients) if one and "|" not in one]
+        return Concept(tuple(dict.fromkeys(codes)), tuple(dict.fromkeys(names)))
 
     def _matches(self, fact: Fact, term: str) -> Truth:
-        term = term.strip()
-        if name := _value_set_name(term):
-            found = self._in_value_set(fact, name)
-        elif "|" in term or _systems_of(term):
-            found = Truth.YES if _is_named(fact, term) else self._has_code(fact, term)
-        else:
-            found = _has_name(fact, term)
+        found = Truth.any(self._matches_simple(fact, one) for one in alternatives(term))
         return fact.certainty & (found if fact.is_complete else found | Truth.UNKNOWN)
+
+    def _matches_simple(self, fact: Fact, term: str) -> Truth:
+        if name := value_set_name(term):
+            return self._in_value_set(fact, name)
+        if "|" in term or systems_of(term):
+            return Truth.YES if _is_named(fact, term) else self._has_code(fact, term)
+        return _has_name(fact, term)
 
     def _in_value_set(self, fact: Fact, name: str) -> Truth:
         value_set = self.tables.value_set(name)
-        codes = [form for code in fact.concept.codes for form in _qualified(code)]
+        codes = [form for code in fact.concept.codes for form in qualified(code)]
         return Truth.UNKNOWN if value_set is None else value_set.contains(codes)
 
     def _has_code(self, fact: Fact, term: str) -> Truth:
         wanted = Code.parse(term)
-        candidates = _qualified(wanted)
-        coded = [code for code in fact.concept.codes if code.system in _FORMS]
-        others = [code for code in fact.concept.codes if code.system not in _FORMS]
+        candidates = qualified(wanted)
+        coded = [code for code in fact.concept.codes if code.system in FORMS]
+        others = [code for code in fact.concept.codes if code.system not in FORMS]
         results = {match(coded, candidates), *(_other_code(code, wanted, term) for code in others)}
         if Truth.YES in results or any(code == Code.of(code.system, term) for code in coded):
             return Truth.YES
-        if fact.is_medication and not fact.has_ingredients and self.tables.is_ingredient(candidates):
-            return Truth.UNKNOWN
-        if fact.is_medication and not fact.has_ingredients and Truth.NO in results:
-            strict.note("Some medications are in no drug table, so only their own codes were compared.")
         is_too_general = any(one.is_a(code) for code in coded for one in candidates)
-        return Truth.NO if Truth.NO in results and not is_too_general else Truth.UNKNOWN
+        if Truth.NO not in results or is_too_general:
+            return Truth.UNKNOWN
+        if fact.is_medication and not all(self._is_other_drug(fact, one) for one in candidates):
+            strict.note(
+                f"The code {term} may be an ingredient or a brand of medications with other codes, so they are "
+                "unknown. Load a drug table with ingredient codes, or use a value set: see `terminology load`."
+            )
+            return Truth.UNKNOWN
+        return Truth.NO
+
+    def _is_other_drug(self, fact: Fact, wanted: Code) -> bool:
+        """Return whether a medication that lacks a code cannot be a product, brand or ingredient of that code."""
+        if wanted.system not in _HAS_INGREDIENT_CODES:
+            return True
+        product = None if self.tables.is_ingredient([wanted]) else self.tables.drug([wanted])
+        if product is None:
+            return bool(fact.ingredients) and all(
+                any(code.system == wanted.system for code in one.codes) for one in fact.ingredients
+            )
+        if self.tables.is_ingredient(code for code in fact.concept.codes if code.system == wanted.system):
+            theirs = {Code.parse(one) for one in product.ingredients if "|" in one}
+            return bool(theirs) and theirs.isdisjoint(fact.concept.codes)
+        mine = self.tables.drug(fact.concept.codes)
+        if mine is None:
+            return False
+        return not {one.casefold() for one in mine.ingredients} & {
+            one.casefold() for one in product.ingredients
+        }
 
 
 def may_be_related(first: str, second: str) -> bool:
     """Return whether two terms may name the same thing, or one a part of the other, without a drug table."""
-    if _value_set_name(first) or _value_set_name(second):
+    if value_set_name(first) or value_set_name(second):
         return True
-    mine, theirs = (_qualified(Code.parse(term)) for term in (first, second))
+    mine, theirs = codes_of(first), codes_of(second)
     if mine and theirs:
         return match(mine, theirs) is not Truth.NO
     return bool(mine or theirs) or _words(first) == _words(second)
-
-
-def _value_set_name(term: str) -> str:
-    return term[len(VALUE_SET) :].strip() if term.casefold().startswith(VALUE_SET) else ""
-
-
-@lru_cache(_CACHED_TERMS)
-def _systems_of(code: str) -> frozenset[str]:
-    """Return the well-known systems in which a code of this form can occur."""
-    return frozenset(system for system, form in _FORMS.items() if form.fullmatch(code))
-
-
-def _qualified(code: Code) -> list[Code]:
-    return [code] if code.system else [Code.of(system, code.code) for system in _systems_of(code.code)]
 
 
 def _other_code(found: Code, wanted: Code, term: str) -> Truth:
@@ -150,7 +174,7 @@ def _other_code(found: Code, wanted: Code, term: str) -> Truth:
     if found.system in code_systems.STRUCTURED and found.is_a(wanted):
         return Truth.YES
     mine, theirs = found.code.upper(), term.rpartition("|")[2].strip().upper()
-    shared = _systems_of(mine) & ({wanted.system} if wanted.system else _systems_of(theirs))
+    shared = systems_of(mine) & ({wanted.system} if wanted.system else systems_of(theirs))
     if mine == theirs or mine.startswith(f"{theirs}."):
         return Truth.YES
     if found.system or not shared:
@@ -171,6 +195,16 @@ def _is_named(fact: Fact, term: str) -> bool:
     return bool(wanted.strip()) and any(_words(name) == wanted for name in fact.concept.names)
 
 
+def _may_mean(fact: Fact, name: str, term: str) -> bool:
+    """Return whether a name may be a term in other words: `Diabetes mellitus type 2` for `type 2 diabetes`."""
+    mine, theirs = _words(name).split(), _words(term).split()
+    if not (mine and theirs):
+        return False
+    if fact.is_medication and any(theirs[0] in word for word in mine):
+        return True  # `statin` is in `simvastatin`, and `warfarin sodium` may be written without the salt.
+    return set(mine) <= set(theirs) or set(theirs) <= set(mine)
+
+
 def _has_name(fact: Fact, term: str) -> Truth:
     """Match a name, or a code of a local system. A name that contains the term matches only for a medication."""
     codes, folded = fact.concept.codes, term.casefold()
@@ -178,7 +212,9 @@ def _has_name(fact: Fact, term: str) -> Truth:
         return Truth.YES
     if any(_words(term) in _words(name) for name in fact.concept.names):
         return Truth.YES if fact.is_medication else Truth.UNKNOWN
-    if fact.is_medication and not fact.has_ingredients:
+    if _BEGINS_WITH_CODE.match(term) or any(_may_mean(fact, name, term) for name in fact.concept.names):
+        return Truth.UNKNOWN
+    if fact.is_medication and not (fact.ingredients and all(one.names for one in fact.ingredients)):
         is_generic = any(code.system in _NAMES_INGREDIENTS for code in codes)
         return Truth.NO if is_generic and fact.concept.names else Truth.UNKNOWN
     return Truth.NO if fact.concept.names else Truth.UNKNOWN

@@ -63,6 +63,7 @@ _SPELLINGS: Final = {
         "10*6": "10^6,x10^6,x10e6,10e6,x10*6",
         "10*9": "10^9,x10^9,x10e9,10e9,x10*9",
         "10*12": "10^12,x10^12,x10e12,10e12,x10*12",
+        "10*3/uL": "k/ul,k/mcl,k/mm3,thou/ul",
         "{1.73_m2}": "1.73m2,1.73m^2,{1.73m2}",
     }.items()
     for spelling in spellings.split(",")

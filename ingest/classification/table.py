@@ -19,7 +19,14 @@ from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
 import msgspec
 
 from consilium.contracts.kernel.classes import NAMES
-from consilium.formats.fhir.code_systems import ICD_10, KNOWN, plain_code, plain_codes, plain_system
+from consilium.formats.fhir.code_systems import (
+    ICD_10,
+    KNOWN,
+    STRUCTURED,
+    plain_code,
+    plain_codes,
+    plain_system,
+)
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
@@ -141,6 +148,20 @@ class Table:
         if classes or self.lists(system) or plain_system(system) in KNOWN or not _AS_ICD_10.fullmatch(code):
             return classes
         return self.classes_of_code(ICD_10, code)
+
+    def has_sensitive_codes_under(self, system: str, code: str) -> bool:
+        """Return whether a code, or in a hierarchical system one of its descendants, has a category."""
+        named = plain_system(system)
+        if self.classes_of_code(system, code):
+            return True
+        if named not in STRUCTURED:
+            return False
+        plain = plain_code(named, code)
+        patterns = (one for listed in self._beginnings.get(named, {}).values() for one in listed)
+        return any(
+            all(wanted in (".", letter) for wanted, letter in zip(pattern, plain, strict=False))
+            for pattern in patterns
+        ) or any(of == named and listed.startswith(plain) for of, listed in self._codes)
 
     def lists(self, system: str) -> bool:
         """Return whether the table lists any code of this system, which shows that the system was reviewed."""

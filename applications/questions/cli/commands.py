@@ -34,14 +34,12 @@ from consilium.appkit import (
 from consilium.applications.questions import client, contract
 from consilium.applications.questions.cli import output
 from consilium.applications.questions.errors import BAD_DATA, SHELF
-from consilium.applications.questions.model import design, privacy_budget, rows
+from consilium.applications.questions.model import design, matching, privacy_budget, rows
 from consilium.applications.questions.model.design import Design
-from consilium.applications.questions.model.matching import UNKNOWN
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import charts, queries
 from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import SECRET_MODE, Session, read_given, write_new
-from consilium.formats import terminology
 from consilium.ledger.api import DIGEST_BYTES
 
 app = group()
@@ -91,8 +89,7 @@ class _People:
         if (self.data is None) == (self.patients is None):
             raise BAD_DATA("name either a table (--data) or patients, whose charts are read (--charts)")
         loaded = await terminology_of(node, session)
-        terms = [term.removeprefix(UNKNOWN) for cell in has.cells for one in cell for term in one.words]
-        terminology.Matcher(loaded).report_gaps(terms)
+        matching.report_gaps(has, loaded)
         if self.data is not None:
             return rows.read(read_given(self.data, rows.DATA_BYTES_MAX), has, identity_id, loaded)
         patients = patients_in(self.patients or Path())

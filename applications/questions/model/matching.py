@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import combinations
 from typing import Final
 
+from consilium.appkit import sensitive_terms
+from consilium.applications.questions.model import sources
 from consilium.applications.questions.model.design import Column, Design, Filter, Group
 from consilium.applications.questions.model.patient_row import Row
 from consilium.formats import terminology
+from consilium.ledger.api import Refused
 
 UNKNOWN: Final = "unknown:"
 """The prefix of a term that selects the patients for whom the rest of the term cannot be evaluated."""
@@ -21,13 +25,39 @@ def terms_of(cells: Sequence[Group], place: int) -> list[str]:
     return sorted({term for cell in cells for one in cell if one.column == place for term in one.words})
 
 
+def report_gaps(design: Design, tables: terminology.Tables) -> None:
+    """Tell the user about the terms that an institution's tables cannot evaluate in full."""
+    for _, terms in _asked_terms(design):
+        terminology.Matcher(tables).report_gaps(terms)
+
+
+def report_sensitive_terms(design: Design, tables: terminology.Tables | None = None) -> None:
+    """Tell the user about the terms that are not counted in charts because their records are sensitive."""
+    for column, terms in _asked_terms(design):
+        with suppress(Refused):  # A column without a valid source is not read from charts.
+            source = sources.source_of(column)
+            sensitive_terms.report(terms, source.kinds, tables or terminology.Tables())
+
+
+def _asked_terms(design: Design) -> list[tuple[Column, list[str]]]:
+    return [
+        (column, [term.removeprefix(UNKNOWN).strip() for term in terms_of(design.cells, place)])
+        for place, column in enumerate(design.columns)
+        if column.kind == "words"
+    ]
+
+
 def has_term(row: Row, place: int, term: str) -> Truth:
     """Return whether a patient has a term in a multi-valued column. An empty cell of a table is unknown."""
     if term.startswith(UNKNOWN):
         rest = term[len(UNKNOWN) :].strip()
         return Truth.of(not rest.startswith(UNKNOWN) and has_term(row, place, rest) is Truth.UNKNOWN)
     if place in row.facts:
-        return row.matcher.has(row.facts[place], [term])
+        found = row.matcher.has(row.facts[place], [term])
+        is_withheld = place in row.kinds and sensitive_terms.is_sensitive(
+            term, row.kinds[place], row.matcher.tables
+        )
+        return found | Truth.UNKNOWN if is_withheld else found
     texts = row.values[place]
     if not isinstance(texts, list) or not texts:
         return Truth.UNKNOWN

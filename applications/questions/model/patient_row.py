@@ -18,10 +18,11 @@ class Row:
     """One patient's values, in column order.
 
     For a multi-valued column from a chart, `facts` has the codes with their systems and certainty, by column index.
-    `matcher` matches them against a question's terms.
+    `matcher` matches them against a question's terms. `kinds` has the resource types that were searched for them.
     """
 
     patient: bytes
     values: tuple[Value, ...]
     facts: Mapping[int, Sequence[terminology.Fact]] = field(default_factory=dict, compare=False, repr=False)
     matcher: terminology.Matcher = field(default=_WITHOUT_TABLES, compare=False, repr=False)
+    kinds: Mapping[int, tuple[str, ...]] = field(default_factory=dict, compare=False, repr=False)

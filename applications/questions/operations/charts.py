@@ -2,7 +2,7 @@
 
 A column's `source` is `sex`, `age`, a FHIR resource type whose codes are collected (`Condition`, `Procedure`,
 `Medication`, …), or `Observation` and a code, for its latest value. Only records in the general category are read, so
-sensitive data is never counted.
+sensitive data is never counted, and a term that asks about it is unknown.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from decimal import Decimal
 from typing import Any
 
 from consilium.applications.questions.errors import BAD_QUESTIONS
-from consilium.applications.questions.model import sources
+from consilium.applications.questions.model import matching, sources
 from consilium.applications.questions.model.design import NUMBER_MAX, Column, Design
 from consilium.applications.questions.model.rows import Row, row
 from consilium.applications.questions.model.sources import AGE, SEX
@@ -33,6 +33,7 @@ async def read(
             chart.
     """
     reader = ChartReader(design, datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date(), tables)
+    await asyncio.to_thread(matching.report_sensitive_terms, design, tables)
 
     async def row_of(patient: bytes) -> Row | None:
         chart = await chart_for(session, RESEARCH, patient)
@@ -47,6 +48,7 @@ class ChartReader:
     def __init__(self, design: Design, today: date, tables: terminology.Tables | None = None) -> None:
         self._design, self._today, self._matcher = design, today, terminology.Matcher(tables)
         self._sources = [sources.source_of(column) for column in design.columns]
+        self._kinds = {place: one.kinds for place, one in enumerate(self._sources) if not one.code}
         self._first_units: dict[int, str] = {}
 
     def row(self, patient: bytes, chart: Sequence[Resource]) -> Row:
@@ -71,7 +73,9 @@ class ChartReader:
                     facts[place] = concepts or [terminology.Fact(terminology.Concept())]
                     values[column.name] = _texts(concepts)
         try:
-            return replace(row(self._design, patient, values), facts=facts, matcher=self._matcher)
+            return replace(
+                row(self._design, patient, values), facts=facts, matcher=self._matcher, kinds=self._kinds
+            )
         except ValueError as error:
             raise BAD_QUESTIONS(f"the chart of {patient.hex()}: {error}") from None
 
@@ -82,6 +86,8 @@ class ChartReader:
         births = [str(one["birthDate"]) for one in people if one.get("birthDate")]
         if any(born.count("-") < 2 for born in births):
             strict.note("Some birth dates have no day. Those ages may be one year too high.")
+        if any(one.get("deceasedBoolean") is True or one.get("deceasedDateTime") for one in people):
+            strict.note("Some patients have died. They are counted, with the age that they would have today.")
         return _only(age_in_years(born, self._today) for born in births)
 
     def _number(self, place: int, found: Sequence[terminology.Measurement]) -> str | None:

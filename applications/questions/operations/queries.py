@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -9,7 +10,7 @@ from functools import partial
 from consilium.appkit import active_items_of as standing
 from consilium.applications.questions import contract
 from consilium.applications.questions.contract import AnswerStatus, AskedTable, Inquiry
-from consilium.applications.questions.model import design
+from consilium.applications.questions.model import design, matching
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.operations import results
 from consilium.applications.questions.operations.results import QuestionResult, SiteAnswer
@@ -77,6 +78,8 @@ async def inquiry(session: Session, identifier: bytes) -> InquiryReport:
     time_ms = await session.tip_ms()
     asked = await in_parts(known.tables, partial(table, session))
     questions = await read_questions(session, known, asked)
+    for one in questions:
+        await asyncio.to_thread(matching.report_sensitive_terms, one)
     raw = await session.rpc.states([contract.SAID.key(identifier, one) for one in known.tables])
     said = [None if one is None else contract.SAID.decode(one) for one in raw]
     sites = [

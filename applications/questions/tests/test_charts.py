@@ -96,6 +96,17 @@ def test_a_bound_or_a_tie_counts_only_if_it_decides_the_question(question, obser
     assert matching.unknown_counts(asked, found) == [2 * unknown]
 
 
+def test_a_sensitive_diagnosis_is_unknown_and_not_absent():
+    asked = study({"count": {"diagnoses": "F32"}}, {"count": {"diagnoses": "C00-C97"}})
+    found = read(asked, *[[diagnosis("I10")]] * 3, *[[diagnosis("C34.1")]] * 2)
+    assert [cell.count for cell in answer(asked, found).cells] == [0, 2]
+    assert matching.unknown_counts(asked, found) == [5, 0]
+    with strict.collect() as notes:
+        matching.report_sensitive_terms(asked)
+    assert len(notes.lines) == 1
+    assert "f32 covers sensitive records" in notes.lines[0]
+
+
 def test_a_column_without_a_unit_refuses_mixed_units():
     asked = study(ldl={"from": 0, "to": 400, "source": "Observation 2089-1"})
     charts = [[measured("2089-1", 3, unit)] for unit in ("mg/dL", "MG/DL", "mmol/L")]

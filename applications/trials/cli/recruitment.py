@@ -75,7 +75,7 @@ async def count(session: Session, chosen: Node, call: CallArgument, charts: Char
         session, call, patients_in(charts), tables=tables, report=screened.append
     )
     value, lines = _unknown(screened[0], "not counted")
-    text = "\n".join([f"published: {_many(least)} eligible", *lines])
+    text = "\n".join([f"published: {_many(least)} known to be eligible", *lines])
     return Answer({"least": least, **value, **committed(done)}, text)
 
 
@@ -86,7 +86,7 @@ async def counts(session: Session, call: CallArgument) -> Answer:
     found = await recruiting.counts(session, await recruiting.call_of(session, call))
     value = [{"institution": who.hex(), "least": one.least} for who, one in found.items()]
     rows = [(who.hex(), _many(one.least)) for who, one in found.items()]
-    return Answer(value, table(f"{len(rows)} institutions", ("institution", "eligible"), rows))
+    return Answer(value, table(f"{len(rows)} institutions", ("institution", "known to be eligible"), rows))
 
 
 @app.command("invite", epilog=example("consilium trials invite 5b0c… --charts patients --node demo/node-1"))

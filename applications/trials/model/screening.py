@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from datetime import date
 from typing import Final
 
+from consilium.appkit import sensitive_terms
 from consilium.applications.trials.model.eligibility import Age, Criteria, Group, Limits
 from consilium.formats import Resource, age_in_years, dates, terminology
 
@@ -19,7 +20,8 @@ def screen(
 ) -> tuple[Truth, list[str]]:
     """Return whether a patient is eligible and, if that is unknown, the criteria that could not be evaluated.
 
-    A deceased patient is never eligible.
+    A deceased patient is never eligible. The chart has only general records, so a criterion about sensitive records
+    is unknown unless the chart meets it.
     """
     people = [one for one in chart if one.get("resourceType") == "Patient"]
     if any(one.get("deceasedBoolean") is True or one.get("deceasedDateTime") for one in people):
@@ -30,16 +32,41 @@ def screen(
     return result, [name for name, one in met if one is Truth.UNKNOWN and result is Truth.UNKNOWN]
 
 
+def report_gaps(criteria: Criteria, matcher: terminology.Matcher) -> None:
+    """Tell the user about the terms that screening cannot evaluate in full."""
+    matcher.report_gaps((*criteria.who.terms, *criteria.without.terms))
+    report_sensitive_terms(criteria, matcher.tables)
+
+
+def report_sensitive_terms(criteria: Criteria, tables: terminology.Tables) -> None:
+    """Tell the user about the terms that ask about records that screening never reads."""
+    for _, terms, kinds in (*_searches(criteria.who), *_searches(criteria.without)):
+        sensitive_terms.report(terms, kinds, tables)
+
+
+def _searches(group: Group) -> list[tuple[str, Sequence[str], tuple[str, ...]]]:
+    """Return each criterion's name, its terms, and the resource types in which to look for them."""
+    searches: list[tuple[str, Sequence[str], tuple[str, ...]]] = [
+        ("diagnoses", group.diagnoses, _DIAGNOSES),
+        ("medicines", group.medicines, terminology.MEDICATIONS),
+    ]
+    for kinds in (_DIAGNOSES, terminology.MEDICATIONS):
+        searches.append(
+            ("history", [one for one in group.history if terminology.applies_to(one, kinds)], kinds)
+        )
+    return [search for search in searches if search[1]]
+
+
 def _results(
     group: Group, chart: Sequence[Resource], today: date, matcher: terminology.Matcher
 ) -> Iterator[tuple[str, Truth]]:
-    for name, terms, kinds, day in (
-        ("diagnoses", group.diagnoses, _DIAGNOSES, today),
-        ("medicines", group.medicines, terminology.MEDICATIONS, today),
-        ("history", group.history, (*_DIAGNOSES, *terminology.MEDICATIONS), None),
-    ):
-        if terms:
-            yield name, matcher.has(terminology.facts_of(chart, kinds, matcher.tables, day), terms)
+    found: dict[str, Truth] = {}
+    for name, terms, kinds in _searches(group):
+        facts = terminology.facts_of(chart, kinds, matcher.tables, None if name == "history" else today)
+        result = matcher.has(facts, terms) | found.get(name, Truth.NO)
+        is_withheld = any(sensitive_terms.is_sensitive(term, kinds, matcher.tables) for term in terms)
+        found[name] = result | Truth.UNKNOWN if is_withheld else result
+    yield from found.items()
     people = [one for one in chart if one.get("resourceType") == "Patient"]
     if group.sex is not None:
         sexes = [one.get("gender") for one in people if one.get("gender") not in (None, "unknown")]

@@ -111,6 +111,7 @@ async def publish(session: Session, trial: bytes, raw: bytes) -> bytes:
             f"The file names the trial {criteria.trial}. The criteria are published for {trial.hex()}."
         )
     criteria = msgspec.structs.replace(criteria, trial=trial.hex())
+    await asyncio.to_thread(screening.report_sensitive_terms, criteria, terminology.Tables())
     known = await queries.look(session, trial)
     if session.identity not in (known.trial.owner, *sites_of(known)):
         raise NOT_YOURS("only the sponsor or a site can publish eligibility criteria")
@@ -175,7 +176,7 @@ async def screen(
     """Test the charts of the patients who permit screening by this institution. Chart errors propagate."""
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
     matcher = terminology.Matcher(tables)
-    matcher.report_gaps((*call.criteria.who.terms, *call.criteria.without.terms))
+    await asyncio.to_thread(screening.report_gaps, call.criteria, matcher)
 
     async def result_of(patient: bytes) -> tuple[terminology.Truth, list[str]]:
         chart = await chart_for(session, ASKING, patient)

@@ -12,7 +12,7 @@ from consilium.applications.trials.store import SiteLog
 from consilium.applications.trials.tests.test_client import begun
 from consilium.applications.trials.tests.test_recruiting import TODAY, chart, patient, raw
 from consilium.formats import strict
-from consilium.formats.terminology import Drug, DrugTable, Matcher, Tables, Truth
+from consilium.formats.terminology import Drug, DrugTable, Matcher, Tables, Truth, ValueSet
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network
 from consilium.testkit.mutations import ignored_fields
@@ -46,11 +46,20 @@ def hba1c(value, unit, **more):
         ({}, chart() + MONTELUKAST, DRUGS, (NO, [])),
         ({}, chart() + STOPPED, DRUGS, (YES, [])),
         ({"not": {"history": "R03DC"}}, chart() + STOPPED, DRUGS, (NO, [])),
+        ({"not": {"history": "C34"}}, chart() + MONTELUKAST, None, (YES, [])),
+        ({"not": {"medicines": 88249}}, chart() + MONTELUKAST, None, (UNKNOWN, ["not.medicines"])),
+        ({"not": {"diagnoses": "F32"}}, chart() + chart(code="F32.1"), None, (NO, [])),
         ({}, chart(gender="male") + MONTELUKAST, None, (NO, [])),
         ({}, chart(gender="unknown", born=""), None, (UNKNOWN, ["who.sex", "who.age"])),
         ({}, chart(born="1984"), None, (YES, [])),
         ({}, chart(born="2008"), None, (UNKNOWN, ["who.age"])),
         ({"who": HBA1C}, hba1c(64, "mmol/mol"), None, (YES, [])),
+        (
+            {"who": {"measurements": {"code": "4548-4", "from": 7, "unit": ""}}},
+            hba1c(8, "{score}"),
+            None,
+            (YES, []),
+        ),
         ({"who": HBA1C}, hba1c(6.5, "%"), None, (NO, [])),
         ({"who": HBA1C}, hba1c(14, "%", comparator=">"), None, (NO, [])),
         ({"who": HBA1C}, hba1c(8, ""), None, (UNKNOWN, ["who.measurements[4548-4]"])),
@@ -62,6 +71,37 @@ def test_screening(changes, resources, tables, expected):
         assert (
             screening.screen(eligibility.read(raw(**changes)), resources, TODAY, Matcher(tables)) == expected
         )
+
+
+@pytest.mark.parametrize(
+    ("key", "term", "expected"),
+    [
+        *(
+            ("diagnoses", term, UNKNOWN)
+            for term in ("B20", "F32.1", "F00-F99", "Z33", "K29", "HIV", "pregnancy")
+        ),
+        *(("medicines", term, UNKNOWN) for term in ("N06A", "J05", "sertraline", "valueset:mood")),
+        ("history", "F10", UNKNOWN),
+        *(("diagnoses", term, NO) for term in ("C00-C97", "J05", "K29.5", "E11", "gout")),
+        *(("medicines", term, NO) for term in ("B01", "warfarin", "11289")),
+    ],
+)
+def test_an_exclusion_of_sensitive_records_is_unknown_for_everybody(key, term, expected):
+    criteria = eligibility.read(raw(**{"not": {key: term}}))
+    matcher = Matcher(Tables([ValueSet("mood", codes=(("atc", "N05AN01"),))]))
+    with strict.collect() as notes:
+        screening.report_gaps(criteria, matcher)
+        found = screening.screen(criteria, chart(), TODAY, matcher)
+    assert found == ((UNKNOWN, [f"not.{key}"]) if expected is UNKNOWN else (YES, []))
+    assert any(f"{term} covers sensitive records" in line for line in notes.lines) is (expected is UNKNOWN)
+
+
+def test_a_drug_table_shows_that_a_product_or_an_ingredient_is_sensitive():
+    sertraline = Drug("rxnorm", "312938", ingredients=("rxnorm|36437",), atc=("N06AB06",))
+    matcher = Matcher(Tables([DrugTable("drugs", (sertraline,))]))
+    for code in ("312938", "36437"):
+        criteria = eligibility.read(raw(**{"not": {"medicines": code}}))
+        assert screening.screen(criteria, chart(), TODAY, matcher) == (UNKNOWN, ["not.medicines"])
 
 
 @pytest.mark.parametrize(

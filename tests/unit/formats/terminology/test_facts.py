@@ -51,6 +51,14 @@ def medication(kind="Request", **elements):
     return {"resourceType": f"Medication{kind}", "medicationCodeableConcept": WARFARIN, **elements}
 
 
+def dispense(day, **supply):
+    return medication("Dispense", status="completed", whenHandedOver=day, daysSupply=supply)
+
+
+def course(end):
+    return {"timing": {"repeat": {"boundsPeriod": {"end": end}}}}
+
+
 def condition(**elements):
     statuses = {name: concept("", value) for name, value in elements.items() if name.endswith("Status")}
     return {"resourceType": "Condition", "code": ASTHMA, **elements, **statuses}
@@ -74,9 +82,29 @@ def condition(**elements):
         (medication("Statement", status="not-taken"), NO, NO),
         (medication("Statement", status="intended"), UNKNOWN, UNKNOWN),
         (medication("Statement", status="active", effectivePeriod={"end": "2020"}), UNKNOWN, YES),
-        (medication("Administration", status="completed"), YES, YES),
+        (medication("Administration", status="completed"), UNKNOWN, YES),
         (medication("Administration", status="not-done"), NO, NO),
-        (medication("Dispense", status="completed"), YES, YES),
+        (
+            medication("Administration", status="completed", effectiveDateTime="2026-03-01T08:00:00Z"),
+            YES,
+            YES,
+        ),
+        (medication("Administration", status="completed", effectiveDateTime="2026-01-10"), UNKNOWN, YES),
+        (medication("Administration", status="completed", effectiveDateTime="2019-01-10"), NO, YES),
+        (medication("Administration", status="in-progress", effectivePeriod={"start": "2019"}), UNKNOWN, YES),
+        (medication("Administration", effectivePeriod={"start": "2019", "end": "2026-03-02"}), YES, YES),
+        (medication("Administration", effectivePeriod={"start": "2019", "end": "2020"}), NO, YES),
+        (medication("Dispense", status="completed"), UNKNOWN, YES),
+        (dispense("2026-02-10", value=30, unit="days"), YES, YES),
+        (dispense("2026-02-10", value=30), YES, YES),
+        (dispense("2026-01-30", value=30, unit="d"), UNKNOWN, YES),
+        (dispense("2025-10-01", value=30, unit="d"), NO, YES),
+        (dispense("2025-10-01"), UNKNOWN, YES),
+        (dispense("2019-10-01"), NO, YES),
+        (dispense("2026-04-01", value=30, unit="d"), UNKNOWN, YES),
+        (dispense("last week", value=30, unit="d"), UNKNOWN, YES),
+        (medication(status="active", dosageInstruction=[course("2019-01-10")]), UNKNOWN, YES),
+        (medication(status="active", dosageInstruction=[course("2019-01-10"), course(None)]), YES, YES),
         (medication("Dispense", status="declined"), NO, NO),
         (condition(), YES, YES),
         (condition(clinicalStatus="relapse", verificationStatus="confirmed"), YES, YES),
@@ -99,16 +127,41 @@ def test_statuses(resource, now, ever):
         (medication(), "urn:oid:2.16.840.1.113883.6.88|855332", YES, YES),
         (medication(), "Warfarin", YES, YES),
         (medication(), "lisinopril", NO, NO),
-        (medication(), "314076", NO, NO),
+        (medication(), "314076", UNKNOWN, NO),
         (medication(), "B01A", UNKNOWN, YES),
         (medication(), "R03DC03", UNKNOWN, NO),
-        (medication(), "rxnorm|11289", NO, YES),
-        (medication(medicationCodeableConcept=concept(RXNORM, "855302")), "rxnorm|11289", NO, UNKNOWN),
+        (medication(), "rxnorm|11289", UNKNOWN, YES),
+        (medication(), "11289", UNKNOWN, YES),
+        (medication(), "29046", UNKNOWN, NO),
+        (medication(medicationCodeableConcept=concept(RXNORM, "855302")), "rxnorm|11289", UNKNOWN, UNKNOWN),
         (medication(medicationCodeableConcept=concept(RXNORM, "855332")), "warfarin", UNKNOWN, YES),
         (medication(medicationCodeableConcept={"text": "Coumadin"}), "warfarin", UNKNOWN, UNKNOWN),
         (medication(medicationCodeableConcept={"text": "Warfarin"}), "855332", UNKNOWN, UNKNOWN),
         (condition(), "j45.9", YES, YES),
         (condition(), "C34", NO, NO),
+        *(
+            (condition(), term, YES, YES)
+            for term in ("J40-J47", "icd-10|I00\u2013J99", "J45.2-J45.9", "J44, J45")
+        ),
+        *(
+            (condition(), term, YES, YES)
+            for term in ("J45.*", "j45%", "J45.x", "J45.-", "ICD-10: J45", "icd10 J45")
+        ),
+        *((condition(), term, NO, NO) for term in ("C00-C97", "J45.0-J45.8", "J44.*", "E10; E11")),
+        (condition(code=concept("icd-10", "J45", "Asthma")), "J45 J46", UNKNOWN, UNKNOWN),
+        (condition(code={"text": "Diabetes mellitus type 2"}), "type 2 diabetes", UNKNOWN, UNKNOWN),
+        (condition(code={"text": "Diabetes"}), "type 2 diabetes", UNKNOWN, UNKNOWN),
+        (condition(code={"text": "Diabetes mellitus type 1"}), "type 2 diabetes", NO, NO),
+        (
+            medication(medicationCodeableConcept=concept(RXNORM, "312961", "Simvastatin 20 MG")),
+            "statin",
+            UNKNOWN,
+            UNKNOWN,
+        ),
+        (condition(), "490-496", UNKNOWN, UNKNOWN),
+        (condition(), "J47-J40", UNKNOWN, UNKNOWN),
+        (condition(), "T2DM", UNKNOWN, UNKNOWN),
+        (condition(code=concept("icd-10", "C7A.010")), "C00-C97", YES, YES),
         (condition(), "195967001", UNKNOWN, UNKNOWN),
         (condition(), "valueset:asthma", UNKNOWN, YES),
         (condition(code=concept("icd-10", "J45")), "J45.2", UNKNOWN, UNKNOWN),
@@ -124,10 +177,32 @@ def test_terms(resource, term, without_tables, with_tables):
     assert (has([resource], term), has([resource], term, TABLES)) == (without_tables, with_tables)
 
 
+@pytest.mark.parametrize(
+    ("taken", "term", "expected"),
+    [
+        ("855334", "11289", UNKNOWN),  # The table names the ingredient without its code.
+        ("855334", "855332", UNKNOWN),  # A brand of the same drug.
+        ("11289", "855332", UNKNOWN),  # The chart has only the ingredient.
+        ("855296", "warfarin", UNKNOWN),  # The table has the ingredient's code without its name.
+        ("314076", "855332", NO),
+        ("314076", "11289", NO),
+        ("29046", "855332", NO),
+    ],
+)
+def test_a_drug_table_rules_out_only_what_it_describes(taken, term, expected):
+    drugs = (
+        Drug("rxnorm", "855334", "Coumadin 5 mg", ("warfarin",)),
+        Drug("rxnorm", "855296", "", ("rxnorm|11289",)),
+        Drug("rxnorm", "314076", "", ("rxnorm|29046",)),
+    )
+    tables = Tables([*TABLES.tables, DrugTable("more", drugs)])
+    assert has([medication(medicationCodeableConcept=concept(RXNORM, taken))], term, tables) is expected
+
+
 def test_a_comparison_without_a_drug_table_is_reported():
     with strict.collect() as notes:
         Matcher().has(facts_of([medication()], MEDICATIONS, Tables()), ["rxnorm|11289"])
-    assert "no drug table" in notes.lines[0]
+    assert "Load a drug table" in notes.lines[0]
 
 
 @pytest.mark.parametrize(
@@ -155,7 +230,7 @@ def referring(target, **elements):
         ([referring("#m", contained=[PRODUCT])], YES),
         ([{"resourceType": "MedicationStatement", "medication": {"concept": WARFARIN}}], YES),
         ([referring("Medication/mix"), {**MIXTURE, "ingredient": [{"itemCodeableConcept": WARFARIN}]}], YES),
-        ([referring("Medication/mix"), MIXTURE], NO),
+        ([referring("Medication/mix"), MIXTURE], UNKNOWN),
         ([referring("Medication/m")], UNKNOWN),
         ([referring("Medication/m"), PRODUCT, {**MIXTURE, "id": "m"}], UNKNOWN),
         ([PRODUCT], NO),
@@ -198,6 +273,9 @@ def test_the_latest_measurement(other, expected):
         ("j45", "195967001", True),
         ("j45", "asthma", True),
         ("j45", "valueset:asthma", True),
+        ("j40-j47", "j44-j45", True),
+        ("j45.*", "j45.9*", True),
+        ("j40-j47", "e10-e14", False),
         ("j45", "e11", False),
         ("195967001", "38341003", False),
         ("asthma", "gout", False),

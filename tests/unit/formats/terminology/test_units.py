@@ -94,3 +94,7 @@ def test_a_comparator_decides_only_what_it_implies(comparator, relation, limit, 
 )
 def test_a_malformed_quantity_is_none(element):
     assert Quantity.of(element) is None
+
+
+def test_thousands_per_microlitre_are_not_kelvin():
+    assert convert(4, "K/uL", "10*3/uL") == 4

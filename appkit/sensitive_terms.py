@@ -1,0 +1,51 @@
+"""Tell whether a query or a criterion asks about sensitive records, which research never reads.
+
+The answer depends only on the term, so it reveals nothing about any patient.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final
+
+from consilium.formats import strict
+from consilium.formats.terminology import RXNORM, SNOMED, Matcher, Tables
+from consilium.ingest.classification.table import network_table
+from consilium.ingest.classification.word_search import sensitive_words
+
+_CACHED_TERMS: Final = 4_096
+_ALWAYS_GENERAL: Final = frozenset({"AllergyIntolerance", "Immunization"})
+
+
+@lru_cache(_CACHED_TERMS)
+def is_sensitive(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
+    """Return whether the classifier withholds some of the resources of these types that match a term."""
+    if _ALWAYS_GENERAL.issuperset(kinds):
+        return False
+    codes, names = Matcher(tables).concept_of(term, kinds)
+    # A study's terms are in lower case, and the classifier knows some abbreviations only in capitals.
+    return any(network_table().has_sensitive_codes_under(*code) for code in codes) or any(
+        sensitive_words(name) or sensitive_words(name.upper()) for name in names
+    )
+
+
+def report(terms: Iterable[str], kinds: tuple[str, ...], tables: Tables) -> None:
+    """Tell the user which of the terms ask about sensitive records."""
+    for term in terms:
+        if is_sensitive(term, kinds, tables):
+            strict.note(
+                f"The term {term} covers sensitive records, which are never read from charts. It is unknown for "
+                "every patient whose general records do not match it."
+            )
+        elif not _ALWAYS_GENERAL.issuperset(kinds) and _is_bare_code(term, kinds, tables):
+            strict.note(
+                "Sensitive records are never read from charts, and not every sensitive SNOMED CT or RxNorm code "
+                "is known as one. If a code is sensitive, list its name too."
+            )
+
+
+def _is_bare_code(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
+    """Return whether a term has only codes that the classifier mostly judges by their displays."""
+    codes, names = Matcher(tables).concept_of(term, kinds)
+    return not names and any(code.system in (RXNORM, SNOMED) for code in codes)
