@@ -23,7 +23,6 @@ from consilium.applications.datasets import client as datasets, demo as datasets
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.prescription.model import slip
-from consilium.client.events import wait_until_visible
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
@@ -60,6 +59,8 @@ class Journey(Walker):
         self.cluster, self.canaries, self.word = cluster, canaries, canaries.word
         self.folders = {f"node-{index}": node.path for index, node in enumerate(cluster.nodes)}
         self.sessions = dict(zip(self.folders, map(cluster.session, range(4)), strict=True))
+        for rpc in cluster.clients[1:]:
+            rpc.share_writes(cluster.clients[0])
         super().__init__(self.folders, [*self.sessions.values()], root)
         self.patient, self.wallet_file = None, root / "patient.wallet"
         self.unstored, self._replacements = set(), {}
@@ -228,7 +229,6 @@ async def datasets_sale(journey):
     order = await datasets_demo._order(clinic, buyer, offer)
     row = Row(journey.patient.identity, {"diagnosis": journey.unstored_word("dataset row"), "age": "42"})
     parcel = await datasets.deliver(clinic, order, [row])
-    await wait_until_visible(clinic.rpc, buyer.rpc)
     assert journey.word("dataset row").encode() in await datasets.accept(buyer, order, parcel.sealed)
     yield
 
