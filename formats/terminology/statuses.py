@@ -107,7 +107,7 @@ def _has_ended(resource: Resource, today: date) -> Iterator[Truth]:
     dosages = values.parts(resource.get("dosageInstruction") or resource.get("dosage"))
     courses = [_bounds(dosage) for dosage in dosages]
     if courses and all(course.get("end") for course in courses):
-        periods.append(max(courses, key=lambda course: str(course["end"])))
+        periods.append({"end": max(str(course["end"]) for course in courses)})
     for end in filter(None, (resource.get("abatementDateTime"), *(period.get("end") for period in periods))):
         try:
             span = dates.parse(str(end))

@@ -27,7 +27,7 @@ def last_fill(limits: Limits, note: Note, portion_days: int) -> tuple[int, int]:
         fills = fills[:-1] if entry.act == "reverse" else [*fills, entry]
     if not fills or not portion_days:
         return 0, 0
-    days = min(portion_days * fills[-1].amount / limits.portion, DAYS_MAX)
+    days = min(float(portion_days * fills[-1].amount / limits.portion), DAYS_MAX)
     return fills[-1].time_ms, fills[-1].time_ms + int(days * DAY_MS)
 
 
