@@ -89,10 +89,10 @@ class ThresholdRule:
     row: int
 
     def is_met(self, reading: Reading) -> bool | None:
-        """Return whether a reading crosses the threshold, or None if it has no comparable value."""
+        """Return whether any value of a reading crosses the threshold, or None if none is comparable."""
         values = () if reading.status in VOID else reading.values
-        verdicts = (self._is_beyond(one) for one in values if kind_of(one.kind) is self.kind)
-        return next((one for one in verdicts if one is not None), None)
+        verdicts = {self._is_beyond(one) for one in values if kind_of(one.kind) is self.kind} - {None}
+        return any(verdicts) if verdicts else None
 
     def _is_beyond(self, value: Value) -> bool | None:
         if value.bound == ("<" if self.is_below else ">"):

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model.alert_rules import read_rules
@@ -33,6 +34,15 @@ def read(text, name=""):
 def test_a_dangerous_value_matches_its_rule(text, name, rule):
     ((found,), (parsed,)) = read(text, name), read_rules([rule])
     assert parsed.is_met(found)
+
+
+def test_the_second_value_of_one_measurement_is_evaluated_too():
+    (left,), (right,) = (
+        read(CUFF.replace("195", one).format("SYS", "DIA", "08:10")) for one in ("130", "195")
+    )
+    (rule,) = read_rules(["systolic above 180"])
+    assert rule.is_met(left) is False
+    assert rule.is_met(replace(left, values=(*left.values, *right.values))) is True
 
 
 def test_pressures_with_unknown_headings_are_not_dropped():
