@@ -83,11 +83,11 @@ class BilledService(NamedTuple):
         """Return the keys that a suspected duplicate on the same day shares with this service.
 
         They omit the code system, so an unknown spelling cannot hide a duplicate. A service that names no side
-        counts for both, so adding a side cannot hide one either.
+        counts for both, so adding a side cannot hide one either. The codes of a line's details count too.
         """
         sides = [one for one in SIDES if one in self.modifiers] or SIDES
         is_repeat = not REPEATS.isdisjoint(self.modifiers)
-        codes = sorted({form for code in self.codes for form in _forms(*code)})
+        codes = sorted({form for code in self.codes for form in _forms(*code)} | ({*self.contents} - {""}))
         return [(code, side, is_repeat) for code in codes for side in sides]
 
     def resembles(self, other: BilledService) -> bool:
@@ -152,9 +152,9 @@ def _code(name: str) -> tuple[str, str, list[str]]:
     )
     system = next((known for known, pattern in _SYSTEMS.items() if pattern.search(written)), written)
     found = _HCPCS.fullmatch(code)
-    # Without a system, a longer code is not a HCPCS code unless a separator precedes its modifiers.
-    if found and (system == "hcpcs" or (not system and not found[2][:1].isalnum())):
-        return "hcpcs", found[1], re.findall("[A-Z0-9]{2}", found[2])
+    # Without a known system, a longer code has no modifiers unless a separator precedes them.
+    if found and (system == "hcpcs" or (system not in _SYSTEMS and not found[2][:1].isalnum())):
+        return system or "hcpcs", found[1], re.findall("[A-Z0-9]{2}", found[2])
     if system == "ndc" and (found := _NDC.fullmatch(code)):
         return system, f"{found[1]:0>5}{found[2]:0>4}{found[3]:0>2}", []
     plain = _PUNCTUATION.sub("", code)

@@ -97,6 +97,12 @@ PAIRS: dict[str, tuple[Json, Json, str]] = {
     "another URL": (billed("1", line()), billed("2", line("g0402", "HTTP://cms.gov/hcpcs/")), "refused"),
     "no system": (billed("1", line()), billed("2", line(system="")), "refused"),
     "an unknown system": (billed("1", line()), billed("2", line(system="urn:local")), "review"),
+    "a modifier in an unknown system": (
+        billed("1", line()),
+        billed("2", line("G0402-25", "urn:local")),
+        "review",
+    ),
+    "a detail of another line": (billed("1", line()), billed("2", panel("G0402")), "review"),
     "the same instant in UTC": (
         billed("1", EVENING),
         billed("2", period(f"{day(2)}T04:15:00Z", f"{day(2)}T04:45:00Z")),
