@@ -32,9 +32,12 @@ from consilium.applications.claims.tests.town import (
     visit,
 )
 from consilium.applications.claims.workflows import duplicates
-from consilium.client.operations.network import documents
+from consilium.client.operations.network import documents, rules
+from consilium.contracts import registry
+from consilium.contracts.network.rules import SHARED, Equipped, Rules, founded
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.testkit.memory import chain
 from consilium.testkit.memory.network import network
 
 HCPCS = "https://www.cms.gov/Medicare/Coding/HCPCSReleaseCodeSets"
@@ -216,6 +219,13 @@ def test_repeated_lines_and_very_long_claims_are_flagged() -> None:
 
 
 @pytest.fixture
+def founded_with_version_1(monkeypatch: pytest.MonkeyPatch) -> None:
+    genesis = [("claims", 1), (SHARED, max(registry.SHARED))]
+    operation = registry.operation("rules.found", founded([Rules(*one) for one in genesis]))
+    monkeypatch.setattr(chain, "first_rules", lambda: [operation])
+
+
+@pytest.fixture
 async def there(tmp_path: Path) -> AsyncIterator[Town]:
     """Both payers cover Pat Example for everything."""
     async with network() as care, town(tmp_path, care) as found:
@@ -316,6 +326,20 @@ async def test_marks_of_version_1_still_count(there: Town, monkeypatch: pytest.M
     # This network had already adopted version 2, so the old marks alone cannot get a claim paid.
     (unchecked,) = await there.decide()
     assert unchecked.reply.reply.reasons == (reasons.UNCHECKED.name,)
+
+
+@pytest.mark.usefixtures("founded_with_version_1")
+async def test_a_claim_from_before_the_vote_is_paid_once(there: Town) -> None:
+    assert type((await there.send(billed("1", line()))).text) is BillText
+    await rules.switch(there.care.north, "claims", 2, await there.care.north.tip_ms() + 60_000)
+    (validator,) = there.care.harness.genesis.validators
+    await there.care.north.act("rules.equipped", Equipped("claims", 2, validator.key))
+    await there.care.pass_time(120_000)
+    assert await outcomes(there) == {"1": "granted"}
+    with pytest.raises(Refused, match="billed_before"):
+        await there.send(billed("2", line()))
+    assert type((await there.send(billed("3", line(system=OID)))).text) is DetailedBillText
+    assert await outcomes(there) == {"3": "pended"}
 
 
 async def test_a_claim_without_a_date_or_for_another_patient_is_refused(there: Town) -> None:
