@@ -27,7 +27,8 @@ DAY_MS: Final = 86_400_000
 LEAD_MS: Final = 60_000
 """So long before the first step a network begins: it takes a while to start."""
 QUIET: Final = {"log": {"level": "warning"}}
-STEP_TIMEOUT_S: Final = 120.0
+STEP_TIMEOUT_S: Final = 600.0
+"""A step may wait for a whole file's other steps, as a remittance waits for its claims."""
 SPEAKERS: Final = {"client": "client", "ledger": "ledger", "reader": "other"}
 """Who refused, in the words of the answer."""
 
