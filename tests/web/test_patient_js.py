@@ -70,7 +70,9 @@ async def test_a_patient_joins_shares_and_sees_who_read(
     assert streamed == {"bytes": IMAGE_BYTES, "sha256": hashlib.sha256(image.read_bytes()).hexdigest()}
 
     log = client("log", **where)
-    assert [line["number"] for line in log["lines"]][-1] == log["count"]
+    # A custodian may report a release after the request for the log, so that request need not be the last entry.
+    assert [row["number"] for row in log["rows"]] == list(range(1, log["count"] + 1))
+    assert log["lines"][-1]["type"] == "Consulted"
     allowed = [one for one in log["lines"] if one["type"] == "Decided" and one["allow"]]
     assert (allowed[0]["reader"], allowed[0]["ground"]) == (clinic.identity.hex(), granted["consent"])
     assert allowed[0]["released"][ward.identity.hex()]["records"] == len(read)
