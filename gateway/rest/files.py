@@ -8,7 +8,7 @@ Source: RFC 9110, section 14.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, Self
 
 from aiohttp import hdrs, web
 from aiohttp.abc import AbstractStreamWriter
@@ -36,6 +36,7 @@ class FileDownload(web.StreamResponse):
     ) -> None:
         super().__init__(headers={hdrs.CONTENT_TYPE: media_type, hdrs.ACCEPT_RANGES: "bytes", **PRIVATE})
         self._read = read
+        self._first = b""
         self._range = range(size_bytes)
         if hdrs.RANGE in request.headers and hdrs.IF_RANGE not in request.headers:
             try:
@@ -47,6 +48,14 @@ class FileDownload(web.StreamResponse):
             self.headers[hdrs.CONTENT_RANGE] = f"bytes {part}/{size_bytes}"
         self.content_length = len(self._range)
 
+    async def opened(self) -> Self:
+        """Read the first part before the status is sent. Raises Refused `gateway.not_found` if the file is gone."""
+        if self._range:
+            self._first = await self._read(self._range.start)
+            if not self._first:
+                raise Refused("gateway.not_found", "the file does not exist or has expired")
+        return self
+
     def written_s(self, at_least_s: float) -> float:
         """Return the write timeout in seconds."""
         return at_least_s + len(self._range) / SLOWEST_BYTES_S
@@ -57,14 +66,15 @@ class FileDownload(web.StreamResponse):
             return None
         writer = await super().prepare(request)
         left = range(0) if request.method == hdrs.METH_HEAD else self._range
+        data, self._first = self._first, b""
         while left:
             try:
-                data = await self._read(left.start)
+                data = data or await self._read(left.start)
             except Refused:
                 data = b""
             if not data:
                 abort_transport(request.transport)
                 raise ConnectionResetError("the file is no longer available")
             await self.write(data[: len(left)])
-            left = left[len(data) :]
+            left, data = left[len(data) :], b""
         return writer

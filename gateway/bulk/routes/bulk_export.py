@@ -104,7 +104,8 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
         if name != DELETED:
             declare(file.type)
         media_type = NDJSON.media_type if name == DELETED else export.format
-        return FileDownload(request, file.size_bytes, media_type, partial(exports.read, export, name))
+        download = FileDownload(request, file.size_bytes, media_type, partial(exports.read, export, name))
+        return await download.opened()
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await exports.remove(await find(request))

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from aiohttp import ClientError
 
 from consilium.contracts.access import access
 from consilium.contracts.access.consent import CONSENTS
@@ -216,6 +218,37 @@ async def test_a_long_file_comes_whole_and_in_parts(exports_of, caplog):
             assert (answer.status, await answer.read()) == expected
     assert (await made.client.head(file)).content_length == len(whole)
     assert not caplog.records
+
+
+def remove_at_read(monkeypatch, number: int) -> None:
+    """Remove the export just before the given read of one of its files, counted from 1."""
+    read, numbers = Exports.read, itertools.count(1)
+
+    async def overtaken(self, export, name, offset):
+        if next(numbers) == number:
+            await self.remove(export)
+        return await read(self, export, name, offset)
+
+    monkeypatch.setattr(Exports, "read", overtaken)
+
+
+@pytest.mark.parametrize(("read", "status"), [(1, 404), (2, 200)])
+async def test_a_short_file_that_is_removed_is_whole_or_not_found(exports_of, monkeypatch, read, status):
+    made = await exports_of(FakeCharts(a_chart(a_result(1))))
+    address, _ = await exported(made)
+    remove_at_read(monkeypatch, read)
+    async with made.client.get(f"{address}/Observation.ndjson") as answer:
+        assert answer.status == status
+        assert (b"Sodium" in await answer.read()) == (status == 200)
+
+
+async def test_a_long_file_that_is_removed_halfway_does_not_look_complete(exports_of, monkeypatch):
+    many = [a_result(number, note=[{"text": "x" * 10_000}]) for number in range(400)]
+    made = await exports_of(FakeCharts(a_chart(*many)))
+    address, _ = await exported(made)
+    remove_at_read(monkeypatch, 2)
+    with pytest.raises(ClientError):
+        await (await made.client.get(f"{address}/Observation.ndjson")).read()
 
 
 async def test_of_others_goes_what_a_consent_lets_go_with_its_end(exports_of):
