@@ -17,14 +17,16 @@ STEPS = [
     ".ci/install-tools",
     "scripts/setup",
     "scripts/compiled",
-    "scripts/check",
-    "scripts/site",
     "scripts/demo --json",
     "../shared/released/check",
+    "scripts/check",
+    "scripts/site",
     "scripts/test --strict-skips",
     "scripts/test --integration --strict-skips",
     "scripts/test --safety --strict-skips",
 ]
+SIMULTANEOUS = slice(4, 7)
+"""The steps that may run in any order."""
 PROGRAMS = sorted({step.split()[0] for step in STEPS})
 TOOLS = [
     "softhsm2-util",
@@ -62,7 +64,9 @@ def checkout(tmp_path: Path) -> Path:
 def run_ci(checkout: Path) -> tuple[subprocess.CompletedProcess[str], list[str]]:
     environment = {**os.environ, "CONSILIUM_PYTHON": "python3", "XDG_CACHE_HOME": "cache"}
     done = subprocess.run([BASH, ".ci/run"], cwd=checkout, env=environment, capture_output=True, text=True)
-    return done, (checkout / "log").read_text().replace(" cache/consilium", "").splitlines()
+    log = (checkout / "log").read_text().replace(" cache/consilium", "").splitlines()
+    log[SIMULTANEOUS] = sorted(log[SIMULTANEOUS])
+    return done, log
 
 
 def test_every_step_runs(checkout: Path) -> None:
