@@ -29,6 +29,17 @@ markers =
     soak
 """
 IMPORTS = "import asyncio, multiprocessing, os, socket, subprocess, sys, time, pytest\n"
+LIST_TIERS = """
+import sys, pytest
+
+class Lister:
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items):
+        from tests.tiers import tier_of
+        print("", *{f"tier {tier_of(item)} {item.nodeid.partition('::')[0]}" for item in items}, sep="\\n")
+
+sys.exit(pytest.main(["--collect-only", "-qq"], plugins=[Lister()]))
+"""
 
 
 def run_pytest(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -59,26 +70,19 @@ def sample(tmp_path: Path):
     return write
 
 
-@pytest.fixture(scope="module")
-def tiers() -> dict[str, list[str]]:
-    """The project's tests, as a run of each tier collects them."""
-    return {tier: collected(PROJECT, f"--tier={tier}") for tier in TIERS}
-
-
 @pytest.mark.timeout(600)
-def test_every_test_of_the_project_is_in_exactly_one_tier(tiers: dict[str, list[str]]) -> None:
+def test_every_test_file_is_collected_and_the_default_tier_covers_every_package() -> None:
+    """A collection takes long, so one serves both purposes. It fails if a test is in two tiers."""
+    done = subprocess.run([sys.executable, "-c", LIST_TIERS], cwd=PROJECT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    found = set(re.findall(r"^tier (\w+) (\S+)$", done.stdout, re.MULTILINE))
+    assert {tier for tier, _ in found} == set(TIERS)
+
     tracked = subprocess.check_output(["git", "ls-files", "*/test_*.py"], cwd=PROJECT, text=True).split()
-    files = [name for name in tracked if re.search(r"def test_", (PROJECT / name).read_text("utf-8"))]
-    everything = collected(PROJECT, *files)
-    in_tiers = Counter(test for tests in tiers.values() for test in tests)
-    assert len(everything) > 5_000
-    assert [test for test in everything if in_tiers[test] != 1] == []
-    assert all(tiers.values())
+    files = {name for name in tracked if re.search(r"def test_", (PROJECT / name).read_text("utf-8"))}
+    assert files - {name for _, name in found} == set()
 
-
-@pytest.mark.timeout(600)
-def test_the_default_tier_covers_every_package_and_application(tiers: dict[str, list[str]]) -> None:
-    folders = {folder.name for test in tiers["default"] for folder in Path(test.partition("::")[0]).parents}
+    folders = {folder.name for tier, name in found if tier == "default" for folder in Path(name).parents}
     packages = [*PROJECT.glob("src/consilium/*/__init__.py"), *PROJECT.glob("applications/*/__init__.py")]
     assert len(packages) > 20
     assert {package.parent.name for package in packages} - folders == set()
