@@ -19,6 +19,8 @@ from nacl import bindings
 MESSAGE_BYTES: Final = 512
 MEASURED_S: Final = 1.0
 BURST: Final = 64
+REFERENCE_US: Final = 75.0
+"""Absolute targets apply to a machine on which one verification takes this much CPU time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +39,11 @@ class Ceiling:
     def tps(self, validators: int) -> float:
         """Return the upper bound on transactions per second for this number of validators on this machine."""
         return self.verifies_per_s / validators
+
+
+def scaled(reference_ms: float, verify_cpu_us: float) -> float:
+    """Scale a time target to a machine on which one verification takes `verify_cpu_us`."""
+    return reference_ms * verify_cpu_us / REFERENCE_US
 
 
 def cores() -> int:

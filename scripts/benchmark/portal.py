@@ -8,7 +8,8 @@
 - *home*, *home_all*: the same two times for that patient's home page.
 - *log*: the time from opening *Who saw them* until every entry is verified and the newest are shown.
 
-Each round uses a new browser profile. The browser and the nodes share the machine.
+Each round uses a new browser profile. The browser and the nodes share the machine. `chart_target_ms` is the
+target for 1,000 records, scaled by the time of one signature verification and by the number of records.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from scripts import _portal
+from scripts.benchmark import ceiling
 from scripts.benchmark.access import Progress
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import median
@@ -45,6 +47,8 @@ IMPORTED_AT_ONCE: Final = 500
 LOOKS_AT_ONCE: Final = 250
 """The number of access log entries that one transaction creates."""
 CHART_RESOURCES: Final = 1_145
+RECORD_TARGET_MS: Final = 3.5
+"""The target for each record of *chart*, which is 3.5 s for 1,000 records."""
 CLINIC: Final = 1
 CLINICIAN: Final = "Dr Lee"
 DAY_MS: Final = 86_400_000
@@ -106,12 +110,18 @@ async def _rounds(
         browser = await playwright.chromium.launch(executable_path=_browser_program(), args=["--disable-gpu"])
         for number in range(options.rounds):
             found = await _visit(browser, address, files[0])
+            verify_cpu_us = (await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2)).verify_cpu_us
+            found["verify_cpu_us"] = verify_cpu_us
+            found["chart_target_ms"] = ceiling.scaled(RECORD_TARGET_MS * options.records, verify_cpu_us)
             async with endpoint_of(cluster, CLINIC, None, {"demo": "true"}):
                 clinic = _address(cluster, CLINIC)
                 found["summary_ms"], found["summary_all_ms"] = await _open_chart(browser, clinic, patient)
                 found["summary_again_ms"], _ = await _open_chart(browser, clinic, patient)
             found["home_ms"], found["home_all_ms"] = await _open_home(browser, address, files[1])
-            rounds.append({name: round(value) for name, value in found.items()})
+            ratio = round(found["chart_ms"] / found["chart_target_ms"], 2)
+            rounds.append(
+                {name: round(value) for name, value in found.items()} | {"chart_ratio_to_target": ratio}
+            )
             progress(f"round {number + 1}: {rounds[-1]}")
         await browser.close()
     return rounds

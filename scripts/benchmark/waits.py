@@ -9,6 +9,7 @@ drew, which are not stretched as those of people are. Each is done once before i
 
 `p50_in_checks` is the ratio to the machine: so many signatures it checks, on all cores, in the time of the wait.
 `cpu_in_checks` is the same for the CPU time of client and nodes together, which other programs hardly change.
+`target_ms` is the target, scaled by the time of one verification. It is met if `ratio_to_target` is at most 1.
 """
 
 from __future__ import annotations
@@ -42,6 +43,9 @@ HOME: Final = 0
 READER: Final = 1
 IMPORT_RECORDS: Final = 1_000
 CHART_RECORDS: Final = 500
+CHART_TARGET_MS: Final = 400
+IMPORT_TARGET_MS: Final = 1_800
+READ_TARGET_MS: Final = 350
 DAY_MS: Final = 86_400_000
 COMMAND_TIMEOUT_S: Final = 120.0
 PAUSE_S: Final = 0.25
@@ -68,9 +72,13 @@ async def measure(
         progress(f"records import, {IMPORT_RECORDS} records")
         imported = await _timed(cluster, http, repeats, lambda at: _import(cluster, files[at]))
     return {
-        "chart": {"records": CHART_RECORDS, "sensitive": taken["sensitive"], **chart},
-        "import": {"records": IMPORT_RECORDS, **imported},
-        "read": {"records": 1, **read},
+        "chart": {
+            "records": CHART_RECORDS,
+            "sensitive": taken["sensitive"],
+            **with_target(chart, CHART_TARGET_MS),
+        },
+        "import": {"records": IMPORT_RECORDS, **with_target(imported, IMPORT_TARGET_MS)},
+        "read": {"records": 1, **with_target(read, READ_TARGET_MS)},
     }
 
 
@@ -87,9 +95,16 @@ def figures(
         "client_cpu_ms": client_cpu_s / len(took_s) * 1e3,
         "nodes_cpu_ms": nodes_cpu_s / len(took_s) * 1e3,
         "verifies_per_s": verifies_per_s,
+        "verify_cpu_us": verify_cpu_s * 1e6,
         "p50_in_checks": statistics.median(took_s) * verifies_per_s,
         "cpu_in_checks": (client_cpu_s + nodes_cpu_s) / len(took_s) / verify_cpu_s,
     }
+
+
+def with_target(found: dict[str, float], reference_ms: float) -> dict[str, float]:
+    """Add a target to a wait's figures, scaled from the reference machine to the measured one."""
+    target_ms = ceiling.scaled(reference_ms, found["verify_cpu_us"])
+    return {**found, "target_ms": target_ms, "ratio_to_target": found["p50_ms"] / target_ms}
 
 
 async def _timed(
