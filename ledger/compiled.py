@@ -14,12 +14,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-INTERFACE: Final = 2
+INTERFACE: Final = 3
 """The required interface version. An extension built for another version is ignored."""
 
 Nodes = dict[bytes, bytes | None]
-Terms = tuple[bytes, bytes, bytes, bytes | None]
-"""The inputs of a proof commitment: challenge, response, power, and the base (None for G)."""
 
 
 class Point(Protocol):
@@ -29,7 +27,7 @@ class Point(Protocol):
     """
 
     def times(self, scalar: bytes, /) -> bytes | None:
-        """`scalar · self`, in constant time."""
+        """Return `scalar · self` in constant time. A point that is multiplied often builds a table of 30 KiB."""
         ...
 
     def commitment(self, challenge: bytes, response: bytes, base: Point | None, /) -> bytes | None:
@@ -68,8 +66,15 @@ class Loops(Protocol):
         """Decode a group element, or return None if the encoding is invalid or not canonical."""
         ...
 
-    def commitments(self, terms: Sequence[Terms], /) -> list[bytes | None]:
-        """Compute `Point.commitment` for each term, with None for invalid input. Releases the GIL once for all."""
+    def times_base(self, scalar: bytes, /) -> bytes | None:
+        """Return `scalar · G` in constant time, or None for a zero or non-canonical scalar."""
+        ...
+
+    def weighted_sum(self, terms: Sequence[tuple[bytes, bytes]], /) -> bytes | None:
+        """Return the sum of `weight · point` over the terms, or None for an invalid scalar or a point off the curve.
+
+        It does not test whether the points are in the group. The running time depends on the weights.
+        """
         ...
 
 

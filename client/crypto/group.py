@@ -2,8 +2,8 @@
 
 The arithmetic uses libsodium (`nacl.bindings`) with unclamped scalar multiplication, because X25519's clamping
 would break secret sharing. The curve has cofactor 8. libsodium's multiplication and `is_valid_point` reject points
-outside the group, the identity and non-canonical encodings, and every point is validated before use. Secret scalars
-stay in constant-time functions; only public values (indexes, orders) become Python integers.
+outside the group, the identity and non-canonical encodings, and every point is validated before a secret multiplies
+it. Secret scalars stay in constant-time functions; only public values (indexes, orders) become Python integers.
 
 libsodium revalidates a point at every multiplication and has no double-scalar multiplication. If the optional wheel
 (`ledger.compiled`) is installed, curve25519-dalek computes the same results, validates each point once, and is also
@@ -18,11 +18,9 @@ Databases with Observers", CRYPTO 1992, section 3.2 (equality of logarithms).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
-from contextvars import ContextVar
-from functools import lru_cache
-from typing import Final, NamedTuple
+from collections.abc import Sequence
+from functools import lru_cache, reduce
+from typing import Final
 
 from nacl import bindings, exceptions as nacl_errors
 from nacl.utils import random
@@ -43,24 +41,13 @@ HASH_TRIES_MAX: Final = 200
 POINTS_REMEMBERED_MAX: Final = 256
 """The size of the cache of validated public points.
 
-A record's point is used three times in a row, and a compartment's for all its records.
+A record's point is used three times in a row, and a compartment's for all its records. A point that is
+used often gets a table of 30 KiB, so the cache holds at most 8 MiB.
 """
 
 _NONCE: Final = Tag("consilium/proof-nonce/1")
 _KNOWLEDGE: Final = Tag("consilium/proof-knowledge/1")
 _EQUALITY: Final = Tag("consilium/proof-equality/1")
-_ahead: ContextVar[Mapping[compiled.Terms, bytes | None] | None] = ContextVar("commitments", default=None)
-
-
-class Claim(NamedTuple):
-    """The statement that `proof` concerns the logarithm of `power` to `base` (G if None).
-
-    A proof of knowledge makes one claim, and a proof of equality makes two.
-    """
-
-    proof: bytes
-    power: bytes
-    base: bytes | None = None
 
 
 def is_scalar(scalar: bytes) -> bool:
@@ -124,6 +111,8 @@ def multiply_base(scalar: bytes) -> bytes:
     """Return `scalar · G`. Raises ValueError if the scalar is zero or not canonical, which is a caller bug."""
     if not is_scalar(scalar):
         raise ValueError("a scalar must be canonical and not zero")
+    if compiled.loops is not None and (product := compiled.loops.times_base(bytes(scalar))) is not None:
+        return product
     return bindings.crypto_scalarmult_ed25519_base_noclamp(scalar)
 
 
@@ -152,6 +141,17 @@ def add(left: bytes, right: bytes) -> bytes:
         return bindings.crypto_core_ed25519_add(left, right)
     except (nacl_errors.RuntimeError, nacl_errors.TypeError):
         raise Refused("sealing.bad_point", "a point is not on the curve") from None
+
+
+def weighted_sum(terms: Sequence[tuple[bytes, bytes]], *, test_points: bool = True) -> bytes:
+    """Return the sum of `weight · point` over the terms, which may be the identity. The weights must be public.
+
+    Raises Refused `sealing.bad_point`. Without `test_points`, a point outside the group may go unnoticed, so the
+    caller must authenticate the result and never multiply it by a secret.
+    """
+    if not test_points and compiled.loops is not None and (total := compiled.loops.weighted_sum(terms)):
+        return total
+    return reduce(add, (multiply(weight, point) for weight, point in terms))
 
 
 def scalar_multiply_add(factor: bytes, scalar: bytes, addend: bytes) -> bytes:
@@ -209,25 +209,6 @@ def verify_equality(key: bytes, base: bytes, power: bytes, binding: bytes, proof
     return hash_to_scalar(_EQUALITY, binding, key, base, power, first + second) == challenge
 
 
-@contextmanager
-def precomputed_claims(claims: Iterable[Claim]) -> Iterator[None]:
-    """Precompute the arithmetic for verifying these claims inside the `with` block. Verification results are
-    unchanged.
-
-    Releasing the GIL for each multiplication costs threads more than it gains, so the compiled extension does them
-    all in one call. Without the extension this does nothing.
-    """
-    found = None
-    if compiled.loops is not None:
-        terms = [(proof[:SCALAR_BYTES], proof[SCALAR_BYTES:], power, base) for proof, power, base in claims]
-        found = dict(zip(terms, compiled.loops.commitments(terms), strict=True))
-    token = _ahead.set(found)
-    try:
-        yield
-    finally:
-        _ahead.reset(token)
-
-
 def _nonce(secret: bytes, binding: bytes) -> bytes:
     """Derive a proof nonce from randomness and the secret, so that a weak random generator alone leaks nothing."""
     return hash_to_scalar(_NONCE, random(32), secret, binding)
@@ -243,9 +224,6 @@ def _commitment(challenge: bytes, response: bytes, power: bytes, base: bytes | N
 
     Raises Refused `sealing.bad_point`.
     """
-    ahead = _ahead.get()
-    if ahead is not None and (commitment := ahead.get((challenge, response, power, base))) is not None:
-        return commitment
     # A power of G is a public key. Another base may reveal personal data, and its power may decrypt a record, so
     # neither is cached.
     tested = _tested(power, is_public=base is None)

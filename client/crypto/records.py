@@ -2,19 +2,19 @@
 
 Encryption generates a random data key, encrypts the signed header to the custodians, wraps the key to the
 compartment and the author's institution, and encrypts the padded payload bound to all of these. Decryption returns
-nothing until it has verified the wrap proof, each custodian's proof, the key commitment, the author's signature,
-every chunk and the final tag. See `docs/concepts/encryption.md` for the formats.
+nothing until it has verified the wrap proof, the key commitment, the author's signature, every chunk and the final
+tag. See `docs/concepts/encryption.md` for the formats.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from nacl.utils import random
 
-from consilium.client.crypto import envelope as layout, group, release, sharing, stream, wrapping
+from consilium.client.crypto import envelope as layout, release, sharing, stream, wrapping
 from consilium.client.crypto.envelope import Context, EnvelopeHead, HeaderFields, SignedHeader
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
@@ -66,7 +66,7 @@ def seal(
 ) -> SealedRecord:
     """Encrypt a record to a compartment and to its author, and its header to the custodians' X25519 keys.
 
-    This takes about 0.5 ms for 1 KB, mostly in libsodium, so call it from a thread.
+    This takes about 0.5 ms for 1 KB, mostly in curve arithmetic, so call it from a thread.
 
     Raises:
         Refused: `sealing.too_large`, `sealing.bad_point`, `sealing.bad_recipient`, or `codec.*` if a header field
@@ -125,27 +125,9 @@ def open_with_partials(
             `sealing.wrong_compartment`, `sealing.bad_signature` (forged header), `sealing.damaged`, and the errors
             of `envelope.parse`.
     """
-    return open_parsed(layout.parse(envelope), context, key, partials)
-
-
-def open_parsed(
-    parsed: layout.ParsedEnvelope, context: Context, key: CompartmentKey, partials: Iterable[Partial]
-) -> Opened:
-    """Decrypt an already parsed envelope like `open_with_partials`."""
+    parsed = layout.parse(envelope)
     data_key, liars = data_key_with_partials(parsed.head, context, key, partials)
-    return _open(parsed, context, data_key)._replace(liars=liars)
-
-
-def claims_of(head: EnvelopeHead, key: CompartmentKey, partials: Sequence[Partial]) -> Iterator[group.Claim]:
-    """Yield the claims that decryption verifies if all custodians are honest, for `group.precomputed_claims`.
-
-    Never raises.
-    """
-    yield group.Claim(head.wrap.proof, head.wrap.point)
-    with suppress(Refused):  # decryption reports an invalid key later
-        for partial in partials[: key.threshold]:
-            yield group.Claim(partial.proof, sharing.verification_key(key.commitments, partial.index))
-            yield group.Claim(partial.proof, partial.point, head.wrap.point)
+    return open_parsed(parsed, context, data_key)._replace(liars=liars)
 
 
 def data_key_with_partials(
@@ -153,10 +135,19 @@ def data_key_with_partials(
 ) -> tuple[bytes, tuple[int, ...]]:
     """Return a record's data key and the indexes of custodians with invalid partials.
 
-    Raises like `open_with_partials`.
+    The envelope commits to its data key, so a key that matches is the right one. The partials' proofs are verified
+    only if the first k partials yield no such key, to identify the custodians at fault. Raises like
+    `open_with_partials`.
     """
     wrapping.verify_wrap(head, Recipient.COMPARTMENT, key.point, context)
-    checked = release.check_partials(partials, head, context, key)
+    release.require_same_compartment(key, context)
+    given = list(partials)
+    first = {partial.index: partial.point for partial in given[: key.threshold]}
+    if len(first) == key.threshold:
+        with suppress(Refused):
+            shared = sharing.combine(first, test_points=False)
+            return wrapping.unwrap_key(head, Recipient.COMPARTMENT, key.point, shared, context), ()
+    checked = release.check_partials(given, head, context, key)
     if len(checked.sound) < key.threshold:
         count = f"{len(checked.sound)} of the {key.threshold} required partial decryptions are valid"
         if checked.liars:
@@ -172,7 +163,7 @@ def data_key_with_partials(
 def open_as_author(envelope: bytes, context: Context, point_secret: bytes) -> Opened:
     """Decrypt an institution's own record with its secret, without custodians. Raises like `open_with_partials`."""
     parsed = layout.parse(envelope)
-    return _open(parsed, context, data_key_as_author(parsed.head, context, point_secret))
+    return open_parsed(parsed, context, data_key_as_author(parsed.head, context, point_secret))
 
 
 def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes) -> bytes:
@@ -182,10 +173,11 @@ def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes
 
 def open_with_key(envelope: bytes, context: Context, data_key: bytes) -> Opened:
     """Decrypt a record with an already unwrapped data key. Raises like `open_with_partials`."""
-    return _open(layout.parse(envelope), context, data_key)
+    return open_parsed(layout.parse(envelope), context, data_key)
 
 
-def _open(parsed: layout.ParsedEnvelope, context: Context, data_key: bytes) -> Opened:
+def open_parsed(parsed: layout.ParsedEnvelope, context: Context, data_key: bytes) -> Opened:
+    """Decrypt an already parsed envelope like `open_with_key`."""
     header = layout.open_header_with_key(parsed.head, context, data_key)
     binding = layout.stream_binding(parsed.head_bytes, context)
     payload = b"".join(stream.open_stream(data_key, binding, (bytes(parsed.stream),)))

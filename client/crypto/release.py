@@ -65,7 +65,7 @@ def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> P
         Refused: `sealing.wrong_compartment` if the share is for another compartment, `sealing.bad_proof` if the
             wrap is for another context, `sealing.bad_point` for a point outside the group.
     """
-    _same_compartment(parcel.key, context)
+    require_same_compartment(parcel.key, context)
     wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, parcel.key.point, context)
     ephemeral, scalar = head.wrap.point, parcel.share.scalar
     public = sharing.verification_key(parcel.key.commitments, parcel.share.index)
@@ -89,7 +89,7 @@ def check_partials(
 
     Raises Refused `sealing.wrong_compartment` if the key does not match the context.
     """
-    _same_compartment(key, context)
+    require_same_compartment(key, context)
     sound: dict[int, Partial] = {}
     liars: dict[int, None] = {}
     for partial in partials:
@@ -131,7 +131,8 @@ def open_release(sealed: bytes, ephemeral: boxes.BoxKey, request: bytes) -> Rele
     return release
 
 
-def _same_compartment(key: CompartmentKey, context: Context) -> None:
+def require_same_compartment(key: CompartmentKey, context: Context) -> None:
+    """Raise Refused `sealing.wrong_compartment` unless `key` is the key of the record's compartment and epoch."""
     if (key.chain_id, key.compartment, key.epoch) != (context.chain_id, context.compartment, context.epoch):
         raise Refused(
             "sealing.wrong_compartment", "the record belongs to another compartment, epoch or network"

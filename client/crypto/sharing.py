@@ -12,7 +12,7 @@ Secret Sharing", FOCS 1987.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import lru_cache, reduce
+from functools import lru_cache
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -31,6 +31,8 @@ KEYS_REMEMBERED_MAX: Final = 4_096
 
 All records of a compartment use the same shares, and each takes 0.1 ms to compute.
 """
+WEIGHTS_REMEMBERED_MAX: Final = 64
+"""The size of the Lagrange coefficient cache. The same custodians answer for all records of a compartment."""
 
 Index = Annotated[int, msgspec.Meta(ge=1, le=CUSTODIANS_MAX)]
 """A custodian's 1-based index in a compartment, which is the x coordinate of its share."""
@@ -160,6 +162,7 @@ def share_matches(share: Share, commitments: tuple[bytes, ...]) -> bool:
         return False
 
 
+@lru_cache(maxsize=WEIGHTS_REMEMBERED_MAX)
 def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
     """Return the Lagrange coefficients for interpolating at zero. The indexes must be distinct."""
     if len(frozenset(indexes)) != len(indexes):
@@ -175,20 +178,19 @@ def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
     return tuple(weights)
 
 
-def combine(powers: Mapping[int, bytes]) -> bytes:
+def combine(powers: Mapping[int, bytes], *, test_points: bool = True) -> bytes:
     """Interpolate the shared secret `c · E` from the partial decryptions `s_i · E`, keyed by custodian index.
 
-    The caller must have checked that there are k partials and verified each proof, which excludes points outside
-    the group. Raises Refused `sealing.bad_point`.
+    The caller must check that there are k partials, and must verify either each proof or the key that the result
+    unwraps. `test_points` is as in `group.weighted_sum`. Raises Refused `sealing.bad_point`.
     """
     indexes = tuple(sorted(powers))
     if not indexes:
         raise ValueError("there are no partial decryptions to combine")
     if len(indexes) == 1:
         return powers[indexes[0]]
-    weighted = zip(lagrange_at_zero(indexes), indexes, strict=True)
-    total = reduce(group.add, (group.multiply(weight, powers[index]) for weight, index in weighted))
-    # Multiplication rejects points outside the group, so the identity is the only invalid sum.
+    terms = list(zip(lagrange_at_zero(indexes), (powers[index] for index in indexes), strict=True))
+    total = group.weighted_sum(terms, test_points=test_points)
     if total == NEUTRAL_POINT:
         raise Refused("sealing.bad_point", "the partial decryptions combine to an invalid group point")
     return total

@@ -3,48 +3,54 @@
 //! libsodium tests a point at every multiplication, which doubles its cost. A `Point` is tested once, when it is made.
 //! Every function lets go of the interpreter, and gives None for what is not regular: libsodium then refuses it.
 
-use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
+use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsBasepointTable, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
-use curve25519_dalek::traits::VartimeMultiscalarMul;
+use curve25519_dalek::traits::{BasepointTable, VartimeMultiscalarMul};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
+/// A point gets a table of 30 KiB after this many multiplications, which together cost more than building it.
+const USES_BEFORE_TABLE: u32 = 64;
+
 /// An element of the group other than its identity.
 #[pyclass(frozen, module = "consilium_compiled")]
-pub struct Point(EdwardsPoint);
+pub struct Point {
+    value: EdwardsPoint,
+    uses: AtomicU32,
+    table: OnceLock<Box<EdwardsBasepointTable>>,
+}
 
 /// The point, where the bytes are its canonical encoding.
 #[pyfunction]
 #[pyo3(signature = (encoding, /))]
 pub fn point(py: Python<'_>, encoding: &[u8]) -> Option<Point> {
-    py.detach(|| point_of(encoding)).map(Point)
+    py.detach(|| point_of(encoding)).map(|value| Point { value, uses: AtomicU32::new(0), table: OnceLock::new() })
 }
 
-/// Challenge, response, power and base, as encoded.
-type Terms = (PyBackedBytes, PyBackedBytes, PyBackedBytes, Option<PyBackedBytes>);
+/// Return `scalar · G`, in constant time.
+#[pyfunction]
+#[pyo3(signature = (scalar, /))]
+pub fn times_base<'py>(py: Python<'py>, scalar: &[u8]) -> Option<Bound<'py, PyBytes>> {
+    let scalar = scalar_of(scalar)?;
+    Some(encoded(py, || EdwardsPoint::mul_base(&scalar)))
+}
 
-/// `Point::commitment` for each, letting go of the interpreter once for all. A point that recurs is tested once.
+/// Return the sum of `weight · point` over the terms, without testing whether the points are in the group.
+///
+/// The time depends on the weights, which must be public, and not on the points.
 #[pyfunction]
 #[pyo3(signature = (terms, /))]
-pub fn commitments<'py>(py: Python<'py>, terms: Vec<Terms>) -> Vec<Option<Bound<'py, PyBytes>>> {
-    let found: Vec<Option<CompressedEdwardsY>> = py.detach(|| {
-        let mut tested = HashMap::new();
-        let mut test = |encoding| *tested.entry(encoding).or_insert_with(|| point_of(encoding));
-        terms
-            .iter()
-            .map(|(challenge, response, power, base)| {
-                let base = match base {
-                    Some(base) => Some(test(base.as_ref())?),
-                    None => None,
-                };
-                Some(commitment(scalar_of(challenge)?, scalar_of(response)?, test(power.as_ref())?, base).compress())
-            })
-            .collect()
-    });
-    found.iter().map(|one| one.map(|point| PyBytes::new(py, point.as_bytes()))).collect()
+pub fn weighted_sum<'py>(py: Python<'py>, terms: Vec<(PyBackedBytes, PyBackedBytes)>) -> Option<Bound<'py, PyBytes>> {
+    let sum = py.detach(|| {
+        let weights: Vec<Scalar> = terms.iter().map(|(weight, _)| scalar_of(weight)).collect::<Option<_>>()?;
+        let points = terms.iter().map(|(_, point)| CompressedEdwardsY::from_slice(point).ok()?.decompress());
+        Some(EdwardsPoint::optional_multiscalar_mul(weights, points)?.compress())
+    })?;
+    Some(PyBytes::new(py, sum.as_bytes()))
 }
 
 #[pymethods]
@@ -53,7 +59,7 @@ impl Point {
     #[pyo3(signature = (scalar, /))]
     fn times<'py>(&self, py: Python<'py>, scalar: &[u8]) -> Option<Bound<'py, PyBytes>> {
         let scalar = scalar_of(scalar)?;
-        Some(encoded(py, || self.0 * scalar))
+        Some(encoded(py, || self.table().map_or_else(|| self.value * scalar, |table| table.mul_base(&scalar))))
     }
 
     /// `response · base − challenge · self`, with G where there is no base. The time depends on the two scalars, which
@@ -67,7 +73,17 @@ impl Point {
         base: Option<&Point>,
     ) -> Option<Bound<'py, PyBytes>> {
         let (challenge, response) = (scalar_of(challenge)?, scalar_of(response)?);
-        Some(encoded(py, || commitment(challenge, response, self.0, base.map(|base| base.0))))
+        Some(encoded(py, || commitment(challenge, response, self.value, base.map(|base| base.value))))
+    }
+}
+
+impl Point {
+    /// Count a multiplication, and return the point's table if the point is used often.
+    fn table(&self) -> Option<&EdwardsBasepointTable> {
+        if self.table.get().is_none() && self.uses.fetch_add(1, Ordering::Relaxed) < USES_BEFORE_TABLE {
+            return None;
+        }
+        Some(self.table.get_or_init(|| Box::new(EdwardsBasepointTable::create(&self.value))))
     }
 }
 

@@ -21,12 +21,12 @@ pyo3::create_exception!(
 mod consilium_compiled {
     /// Grows with every change of what these functions take or give: `ledger.compiled.INTERFACE`.
     #[pymodule_export]
-    const INTERFACE: u32 = 2;
+    const INTERFACE: u32 = 3;
 
     #[pymodule_export]
     use crate::{
         Irregular,
-        curve::{Point, commitments, point},
+        curve::{Point, point, times_base, weighted_sum},
         hashing::{digest, digests, merkle_root},
         trie::apply_sorted,
     };

@@ -1,22 +1,21 @@
 """Request access to records, fetch what custodians release, and decrypt it.
 
 The ledger decides on a request, and custodians release only what a decision allows. The reader verifies each
-envelope against its on-chain anchor and each partial decryption against its proof, so the result is exactly what
+envelope against its on-chain anchor and each data key against the envelope's commitment, so the result is exactly what
 the author encrypted. A record that cannot be decrypted is reported with the reason and does not block the others.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
 from typing import Final, NamedTuple, overload
 
-from consilium.client.crypto import boxes, group, records as sealing
-from consilium.client.crypto.envelope import Context, ParsedEnvelope, SignedHeader, parse_anchored
+from consilium.client.crypto import boxes, records as sealing
+from consilium.client.crypto.envelope import Context, SignedHeader, parse_anchored
 from consilium.client.crypto.record_streams import Evidence, evidence_of
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
@@ -57,11 +56,6 @@ LATE_S: Final = 0.5
 """How long to wait for slower custodians before checking on the ledger whether the responses so far suffice."""
 SPARE_AFTER_S: Final = 2.0
 """How long to wait for the custodians that were asked first before also asking the spare ones."""
-OPENING_THREADS: Final = min(4, os.cpu_count() or 1)
-"""The number of decryption threads per read. More threads than cores only contend for the GIL."""
-RECORDS_PER_THREAD_MIN: Final = 16
-RECORDS_TOGETHER_MAX: Final = 32
-"""The batch size for proof verification. Each batch is one call of a few milliseconds that releases the GIL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -626,7 +620,7 @@ async def _read(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Re
             withheld.append(Withheld(verdict, identifier, missing))
             continue
         wanted.append(_DecryptionInput(identifier, record, key, envelopes[0], given, asked.with_evidence))
-    opened = await _open_in_threads(session.chain_id, wanted)
+    opened = await asyncio.to_thread(_open_all, session.chain_id, wanted)
     authors = {one.identifier: one.record.author for one in wanted}
     vouched = await _vouched(
         session, [(one, authors[one.record]) for one in opened if isinstance(one, Opened)]
@@ -803,45 +797,19 @@ async def compartment_key(session: Session, compartment: bytes, number: int) -> 
     return CompartmentKey(session.chain_id, compartment, number, tuple(epoch.commitments))
 
 
-async def _open_in_threads(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
-    """Decrypt records in threads, returning each record or its error. The curve arithmetic releases the GIL."""
-    size = max(RECORDS_PER_THREAD_MIN, -(-len(wanted) // OPENING_THREADS))
-    parts = [wanted[start : start + size] for start in range(0, len(wanted), size)]
-    opened = await asyncio.gather(*(asyncio.to_thread(_open_all, chain_id, part) for part in parts))
-    return [one for part in opened for one in part]
-
-
 def _open_all(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
-    """Decrypt records in batches, returning each record or its error."""
-    starts = range(0, len(wanted), RECORDS_TOGETHER_MAX)
-    return [one for at in starts for one in _open_together(chain_id, wanted[at : at + RECORDS_TOGETHER_MAX])]
+    """Decrypt records, returning each record or its error."""
+    return [_open_record(chain_id, one) for one in wanted]
 
 
-def _open_together(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
-    """Decrypt one batch of records, computing the arithmetic of all proofs in one call."""
-    read: dict[int, Opened | Refused] = {}
-    anchored: dict[int, tuple[ParsedEnvelope, Context]] = {}
-    for place, (identifier, record, _, envelope, *_) in enumerate(wanted):
-        context = Context(chain_id, identifier, record.compartment, record.epoch, record.author)
-        try:
-            anchored[place] = parse_anchored(envelope, context, record.anchor), context
-        except Refused as refusal:
-            read[place] = refusal
-    claims = (
-        claim
-        for place, (parsed, _) in anchored.items()
-        for claim in sealing.claims_of(parsed.head, wanted[place].key, wanted[place].partials)
-    )
-    with group.precomputed_claims(claims):
-        for place, (parsed, context) in anchored.items():
-            one, evidence = wanted[place], None
-            try:
-                opened = sealing.open_parsed(parsed, context, one.key, one.partials)
-                if one.with_evidence:
-                    data_key, _ = sealing.data_key_with_partials(parsed.head, context, one.key, one.partials)
-                    evidence = evidence_of(one.envelope, data_key)
-            except Refused as refusal:
-                read[place] = refusal
-            else:
-                read[place] = Opened(context.record, opened.payload, opened.header, evidence=evidence)
-    return [read[place] for place in range(len(wanted))]
+def _open_record(chain_id: bytes, wanted: _DecryptionInput) -> Opened | Refused:
+    record = wanted.record
+    context = Context(chain_id, wanted.identifier, record.compartment, record.epoch, record.author)
+    try:
+        parsed = parse_anchored(wanted.envelope, context, record.anchor)
+        data_key, _ = sealing.data_key_with_partials(parsed.head, context, wanted.key, wanted.partials)
+        opened = sealing.open_parsed(parsed, context, data_key)
+        evidence = evidence_of(wanted.envelope, data_key) if wanted.with_evidence else None
+    except Refused as refusal:
+        return refusal
+    return Opened(wanted.identifier, opened.payload, opened.header, evidence=evidence)

@@ -76,25 +76,34 @@ def test_no_commitment_is_made_of_what_is_outside_the_group(outsiders: tuple[byt
             assert both(group._commitment, SCALARS[2], SCALARS[2], power, base)[0] == "sealing.bad_point"
 
 
-def test_commitments_computed_ahead_are_those_computed_alone(outsiders: tuple[bytes, ...]) -> None:
-    sound = [(POINTS[-1], None), (POINTS[-2], None), (POINTS[-1], POINTS[-2]), (POINTS[-2], POINTS[-1])]
-    unsound = [pair for one in outsiders for pair in ((one, None), (one, POINTS[0]), (POINTS[0], one))]
-    scalars = [(SCALARS[2], SCALARS[2]), (SCALARS[-1], SCALARS[2]), (SCALARS[2], SCALARS[-1])]
-    terms = [(*two, *pair) for pair in (*sound, *unsound) for two in scalars]
-    claims = [group.Claim(challenge + response, *pair) for challenge, response, *pair in terms]
-    alone = [both(group._commitment, *one) for one in terms]
-    assert compiled.loops.commitments(terms) == [one if isinstance(one, bytes) else None for one in alone]
-    with group.precomputed_claims(
-        [group.Claim(b"", POINTS[0]), group.Claim(bytes(64), POINTS[0]), *claims[1:]]
-    ):
-        assert [both(group._commitment, *one) for one in terms] == alone
-    assert group._ahead.get() is None
+def test_products_with_the_generator_are_the_same() -> None:
+    for scalar in SCALARS:
+        both(group.multiply_base, scalar)
+
+
+def test_products_stay_the_same_after_a_point_gets_its_table() -> None:
+    point = compiled.loops.point(POINTS[-1])
+    for scalar in SCALARS * 10:
+        assert point.times(scalar) == bindings.crypto_scalarmult_ed25519_noclamp(scalar, POINTS[-1])
+
+
+def test_weighted_sums_are_the_same(outsiders: tuple[bytes, ...]) -> None:
+    for count in range(1, len(SCALARS) + 1):
+        both(group.weighted_sum, list(zip(SCALARS[-count:], POINTS, strict=False)), test_points=False)
+    opposite = [(group.public_scalar(weight), POINTS[-1]) for weight in (5, -5)]
+    assert both(group.weighted_sum, opposite, test_points=False) == NEUTRAL_POINT
+    for point in outsiders:
+        assert both(group.weighted_sum, [(SCALARS[2], point)])[0] == "sealing.bad_point"
+    off_curve = (2).to_bytes(32, "little")
+    assert both(group.weighted_sum, [(SCALARS[2], off_curve)], test_points=False)[0] == "sealing.bad_point"
 
 
 def test_what_is_no_scalar_is_left_to_python() -> None:
     point = compiled.loops.point(POINTS[-1])
     for scalar in (b"", b"\x01" * 31, bytes(32), group.ORDER.to_bytes(32, "little"), b"\xff" * 32):
         assert point.times(scalar) is None
+        assert compiled.loops.times_base(scalar) is None
+        assert compiled.loops.weighted_sum([(scalar, POINTS[-1])]) is None
         assert point.commitment(scalar, SCALARS[0], None) is None
         assert point.commitment(SCALARS[0], scalar, point) is None
 

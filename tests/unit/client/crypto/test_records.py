@@ -52,6 +52,23 @@ def test_liars_are_named_and_the_honest_suffice(shared) -> None:
     assert "2, 5" in refused.value.detail
 
 
+def test_the_partials_proofs_are_not_verified_if_the_key_matches(shared, monkeypatch) -> None:
+    monkeypatch.delattr(group, "verify_equality")
+    assert shared.open(shared.partials).payload == shared.payload
+
+
+@pytest.mark.parametrize("place", range(3))
+def test_a_custodian_that_sends_a_wrong_point_is_identified(shared, outsiders, place: int) -> None:
+    honest = shared.partials[place]
+    for point in (group.multiply_base(group.random_scalar()), *outsiders):
+        given = list(shared.partials)
+        given[place] = Partial(honest.index, point, honest.proof)
+        opened = shared.open(given)
+        assert (opened.payload, opened.liars) == (shared.payload, (honest.index,))
+        with pytest.raises(Refused, match=f"custodians that sent an invalid one: {honest.index}"):
+            shared.open(given[:3])
+
+
 def test_a_large_record_comes_back(single) -> None:
     payload = bytes(i % 253 for i in range(300_000))
     context, record = single.seal(payload, b"\x12" * 16)

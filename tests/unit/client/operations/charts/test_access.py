@@ -29,7 +29,6 @@ from consilium.ledger.errors import Refused
 from consilium.node.custody import release_page
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
-from tests.compiled_path import needs_compiled
 
 
 @pytest.fixture
@@ -96,24 +95,12 @@ async def test_what_comes_out_is_what_went_in(care: MemoryNetwork) -> None:
     assert all(one.header.fields == HEADER for one in opened)
 
 
-@needs_compiled
-async def test_the_proofs_of_several_records_are_computed_together(
+async def test_a_reader_verifies_no_partials_proof_if_the_custodians_are_honest(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported, asked = await asked_for(care, 5)
-    page = await care.rpc.release(
-        asked.transaction,
-        0,
-        care.south.wallet.signing.sign(access.release_digest(care.south.chain_id, asked.transaction, 0)),
-    )
-
-    class Ready:
-        async def release(self, *_: Any) -> rpc.Released:
-            return page
-
-    monkeypatch.setattr(access, "RECORDS_TOGETHER_MAX", 2)
-    monkeypatch.delattr(group, "_tested")  # which whatever is multiplied alone goes through
-    opened = await access.fetch(care.south, asked, Ready())  # type: ignore[arg-type]
+    monkeypatch.delattr(group, "verify_equality")
+    opened = await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
     assert [one.record for one in opened] == list(imported.records)
 
 
@@ -182,18 +169,17 @@ async def test_a_partial_of_another_record_is_refused(care: MemoryNetwork) -> No
     assert await lied_to(care, asked, swap) == "sealing.bad_partial"
 
 
-@pytest.mark.parametrize("field", ["point", "proof", "index"])
-async def test_a_false_partial_is_refused(care: MemoryNetwork, field: str) -> None:
+@pytest.mark.parametrize("point", [b"\x05" * 32, group.multiply_base(group.public_scalar(5))])
+async def test_a_false_partial_is_refused(care: MemoryNetwork, point: bytes) -> None:
     _, asked = await asked_for(care, 1)
     change = msgspec.structs.replace
 
     def falsify(release: Release, envelopes: tuple[bytes, ...]) -> tuple[Release, tuple[bytes, ...]]:
         (only,) = release.partials
-        false: Any = 2 if field == "index" else b"\x05" * len(getattr(only.partial, field))
-        partial = change(only.partial, **{field: false})
+        partial = change(only.partial, point=point)
         return change(release, partials=(change(only, partial=partial),)), envelopes
 
-    assert await lied_to(care, asked, falsify) in ("sealing.bad_partial", "sealing.bad_point")
+    assert await lied_to(care, asked, falsify) == "sealing.bad_partial"
 
 
 @pytest.mark.parametrize("how", ["missing", "another", "damaged", "cut"])
