@@ -16,7 +16,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey, Tag, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.merkle import merkle_root
-from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, Transaction, Verified, verify_transaction
+from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, Transaction, Verified, verify_transactions
 
 BATCH_VERSION: Final = 1
 BATCH_TRANSACTIONS_MAX: Final = 512
@@ -119,11 +119,16 @@ def verify_opened(
     batch: Batch, digest: Digest, raw: bytes, known: dict[bytes, Verified[Transaction]] | None = None
 ) -> VerifiedBatch:
     """Run the checks of `verify_batch` on the result of `open_batch` for the same bytes."""
-    chain_id = batch.chain_id
-    cache = known if known is not None else {}
-    return batch_of(
-        batch, digest, raw, [cache.get(t) or verify_transaction(t, chain_id) for t in batch.transactions]
-    )
+    cached = [known.get(one) if known else None for one in batch.transactions]
+    unknown = [one for one, hit in zip(batch.transactions, cached, strict=True) if hit is None]
+    results = iter(verify_transactions(unknown, batch.chain_id))
+    transactions: list[Verified[Transaction]] = []
+    for hit in cached:
+        result = hit or next(results)
+        if isinstance(result, Refused):
+            raise result
+        transactions.append(result)
+    return batch_of(batch, digest, raw, transactions)
 
 
 def batch_of(

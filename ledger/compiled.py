@@ -1,21 +1,27 @@
-"""Load the optional native extension that accelerates block hashing and the curve arithmetic of record encryption.
+"""Load the optional native extension that accelerates block hashing, signature verification and record encryption.
 
 The Python code is the reference. Each native hashing loop mirrors one in `crypto`, `merkle` or `trie` and produces
-the same bytes, so nodes with and without the extension agree and write the same files. The loops do not decode,
-verify or reject anything: unusual input raises `Irregular` and falls back to Python.
+the same bytes, so nodes with and without the extension agree and write the same files. The extension rejects
+nothing: for unusual input the loops raise `Irregular`, and `Verifier` leaves the decision to libsodium.
 
 Only `client.crypto.group` may use the curve functions. They validate untrusted bytes, so consensus must not depend
-on them. The source is in `compiled/`. docs/adr/0081-optional-rust-extension-for-hashing.md and
-docs/adr/0083-curve-arithmetic-in-the-rust-extension.md give the reasons.
+on them. The source is in `compiled/`, and its README links to the decision records.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-INTERFACE: Final = 3
+INTERFACE: Final = 4
 """The required interface version. An extension built for another version is ignored."""
+
+TABLES_MAX: Final = 64
+"""The number of keys that can have a verification table. A table takes 640 KiB."""
+TABLE_THRESHOLD_SIGNATURES: Final = 128
+"""The number of valid signatures that a key needs in one period to get a table, or to keep it."""
+TABLE_PERIOD_SIGNATURES: Final = 32_768
+"""The number of valid signatures after which the verifier evicts rarely used tables and resets its counters."""
 
 Nodes = dict[bytes, bytes | None]
 
@@ -38,11 +44,36 @@ class Point(Protocol):
         ...
 
 
+class Verifier(Protocol):
+    """An Ed25519 verifier that accepts only what libsodium accepts. Any other result means that libsodium must decide.
+
+    It caches a table of multiples for each frequent key. Threads can share it.
+    """
+
+    def accepts(self, key: bytes, message: bytes, signature: bytes, /) -> bool:
+        """Return whether the signature is certainly valid. Releases the GIL if the key has no table."""
+        ...
+
+    def accepts_claims(self, claims: bytes, /) -> bytes:
+        """Return one byte for each claim of 128 bytes: 1 if it is certainly valid. Releases the GIL once for all."""
+        ...
+
+    def keys_with_tables(self) -> list[bytes]:
+        """Return the keys that have a table."""
+        ...
+
+    def counted_keys(self) -> int:
+        """Return the number of keys that have signed in the current period."""
+        ...
+
+
 class Loops(Protocol):
-    """The module `consilium_compiled`."""
+    """The module `consilium.ledger._native`."""
 
     INTERFACE: int
     Irregular: type[Exception]
+    Verifier: Callable[[int, int, int], Verifier]
+    """Create a verifier from `TABLES_MAX`, `TABLE_THRESHOLD_SIGNATURES` and `TABLE_PERIOD_SIGNATURES`."""
 
     def digest(self, prefix: bytes, part: bytes, /) -> bytes:
         """Return the SHA-256 of `prefix` followed by `part`."""
@@ -80,12 +111,16 @@ class Loops(Protocol):
 
 def _installed() -> Loops | None:
     try:
-        import consilium_compiled
+        import consilium.ledger._native as native
     except ImportError:
         return None
-    found: Loops = consilium_compiled
+    found: Loops = native
     return found if found.INTERFACE == INTERFACE else None
 
 
 loops: Loops | None = _installed()
 """The native extension, or None if it is not available."""
+verifier: Verifier | None = (
+    None if loops is None else loops.Verifier(TABLES_MAX, TABLE_THRESHOLD_SIGNATURES, TABLE_PERIOD_SIGNATURES)
+)
+"""The process's native verifier, or None without the extension. Its cache affects speed, and never a result."""

@@ -1,8 +1,9 @@
 """Domain-separated SHA-256, Ed25519 signatures and group operations. No other consensus code uses PyNaCl.
 
 Every preimage starts with a domain tag, so bytes hashed or signed for one purpose are invalid for another.
-Signatures cover a 32-byte tagged digest, never raw input. Only libsodium verifies signatures, because verifiers
-differ on edge cases and mixing two could split a network.
+Signatures cover a 32-byte tagged digest, never raw input. libsodium defines which signatures are valid, because
+verifiers differ on edge cases and a disagreement would split a network. The optional native verifier only accepts
+signatures that libsodium also accepts, and leaves all others to it (ADR 128).
 
 Functions that take untrusted bytes return a result for any input. Contracts do not catch libsodium's exceptions, so
 one would stop every node at the same block.
@@ -103,7 +104,15 @@ def sign(seed: bytes, digest: Digest) -> bytes:
 
 
 def verify(key: bytes, digest: Digest, signature: bytes) -> bool:
-    """Whether libsodium accepts the signature. Frees the GIL while it computes: call it from a thread."""
+    """Return whether libsodium accepts the signature. `verify_claims` is faster for many signatures."""
+    # The extension takes only `bytes`. libsodium's binding decides what happens with other buffer types.
+    is_bytes = type(key) is type(digest) is type(signature) is bytes
+    if is_bytes and compiled.verifier is not None and compiled.verifier.accepts(key, digest, signature):
+        return True
+    return _verify_with_libsodium(key, digest, signature)
+
+
+def _verify_with_libsodium(key: bytes, digest: bytes, signature: bytes) -> bool:
     if len(key) != KEY_BYTES or len(signature) != SIGNATURE_BYTES:
         return False
     try:
@@ -120,16 +129,24 @@ CLAIM_BYTES: Final = KEY_BYTES + DIGEST_BYTES + SIGNATURE_BYTES
 def verify_claims(claims: bytes) -> bytes:
     """Verify concatenated 128-byte (key, digest, signature) entries. Return one byte each: 1 if valid, 0 if not.
 
-    Raises ValueError if the length is not a multiple of 128.
+    The extension releases the GIL once for all entries. Raises ValueError if the length is not a multiple of 128.
     """
     if len(claims) % CLAIM_BYTES:
         raise ValueError(f"the input must be a multiple of {CLAIM_BYTES} bytes, but has {len(claims)}")
-    answers = bytearray()
-    for at in range(0, len(claims), CLAIM_BYTES):
-        middle = at + KEY_BYTES + DIGEST_BYTES
-        digest = Digest(claims[at + KEY_BYTES : middle])
-        answers.append(verify(claims[at : at + KEY_BYTES], digest, claims[middle : at + CLAIM_BYTES]))
-    return bytes(answers)
+    verifier = compiled.verifier
+    results = bytearray(
+        len(claims) // CLAIM_BYTES if verifier is None else verifier.accepts_claims(bytes(claims))
+    )
+    index = -1
+    while (index := results.find(0, index + 1)) >= 0:
+        claim = claims[index * CLAIM_BYTES : (index + 1) * CLAIM_BYTES]
+        key, digest, signature = (
+            claim[:KEY_BYTES],
+            claim[KEY_BYTES:-SIGNATURE_BYTES],
+            claim[-SIGNATURE_BYTES:],
+        )
+        results[index] = _verify_with_libsodium(key, digest, signature)
+    return bytes(results)
 
 
 Verify: TypeAlias = Callable[[bytes, Digest, bytes], bool]

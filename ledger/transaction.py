@@ -10,12 +10,13 @@ bytes, including the signature.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Final, Generic, TypeVar
 
 import msgspec
 
 from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, SigningKey, Tag, verify
+from consilium.ledger.crypto import Digest, SigningKey, Tag, verify, verify_claims
 from consilium.ledger.errors import Refused
 
 TRANSACTION_VERSION: Final = 1
@@ -178,13 +179,31 @@ def verify_found(opened: Opened, good: bool) -> Verified[Transaction]:
 
 
 def verify_transaction(raw: bytes, chain_id: bytes) -> Verified[Transaction]:
-    """Decode and check a transaction as every node does. About 45 µs, most of it with the GIL released.
+    """Decode and check a transaction as every node does. `verify_transactions` is faster for many.
 
     Raises Refused: `codec.*`, `transaction.wrong_version`, `transaction.wrong_chain`, `transaction.bad_signature`.
     """
     opened = open_transaction(raw, chain_id)
     value = opened.value
     return verify_found(opened, verify(value.key, opened.id, value.signature))
+
+
+def verify_transactions(raws: Sequence[bytes], chain_id: bytes) -> list[Verified[Transaction] | Refused]:
+    """Return the result or the error of `verify_transaction` for each transaction, with one call to the verifier."""
+    decoded: list[Opened | Refused] = []
+    for raw in raws:
+        try:
+            decoded.append(open_transaction(raw, chain_id))
+        except Refused as error:
+            decoded.append(error)
+    valid = iter(verify_claims(b"".join([one.claim for one in decoded if isinstance(one, Opened)])))
+    results: list[Verified[Transaction] | Refused] = []
+    for one in decoded:
+        try:
+            results.append(verify_found(one, bool(next(valid))) if isinstance(one, Opened) else one)
+        except Refused as error:
+            results.append(error)
+    return results
 
 
 def check_time(transaction: Transaction, block_time_ms: int) -> None:

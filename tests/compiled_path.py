@@ -15,7 +15,8 @@ needs_compiled = pytest.mark.skipif(
 
 @contextmanager
 def in_python():
-    """Within it, this process is one without the wheel."""
+    """Run the block as if the extension were not installed."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(compiled, "loops", None)
+        patch.setattr(compiled, "verifier", None)
         yield

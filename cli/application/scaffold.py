@@ -65,7 +65,6 @@ def _require_available(name: str) -> None:
         raise Refused("cli.bad_value", f"{name[:80]!r} is not a valid application name: {NAME_RULE}")
     conflicts = {
         "ends with an underscore, which a package name must not": name.endswith("_"),
-        "would hide Consilium's own package consilium_compiled": name == "compiled",
         "is a Python keyword": keyword.iskeyword(name),
         "is an installed application": name in plugins.names(),
         "is a built-in command": is_built_in(name),

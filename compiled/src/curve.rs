@@ -17,7 +17,7 @@ use pyo3::types::PyBytes;
 const USES_BEFORE_TABLE: u32 = 64;
 
 /// An element of the group other than its identity.
-#[pyclass(frozen, module = "consilium_compiled")]
+#[pyclass(frozen, module = "consilium.ledger._native")]
 pub struct Point {
     value: EdwardsPoint,
     uses: AtomicU32,

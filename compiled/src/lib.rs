@@ -1,33 +1,29 @@
-//! The loops of a block that are mostly hashing, and the curve arithmetic of sealed records, as machine code. Each is
-//! the twin of a function in Python, which says what is right: `ledger/compiled.py` names them, and tests hold both to
-//! the same bytes.
+//! Native versions of block hashing, signature verification and the curve arithmetic of record encryption. Each has a
+//! reference in Python or libsodium. `ledger/compiled.py` declares them, and tests compare both on the same input.
 //!
-//! Nothing here refuses. What is not regular raises `Irregular` or gives None, and the twin in Python says why.
+//! This crate rejects nothing. For unusual input it raises `Irregular` or returns no result, and the reference decides.
 
 use pyo3::prelude::*;
 
 mod curve;
 mod hashing;
+mod signatures;
 mod trie;
 
-pyo3::create_exception!(
-    consilium_compiled,
-    Irregular,
-    pyo3::exceptions::PyException,
-    "This input is for the twin in Python."
-);
+pyo3::create_exception!(_native, Irregular, pyo3::exceptions::PyException, "The Python code must handle this input.");
 
 #[pymodule]
-mod consilium_compiled {
-    /// Grows with every change of what these functions take or give: `ledger.compiled.INTERFACE`.
+mod _native {
+    /// Increase this and `ledger.compiled.INTERFACE` if a function's arguments or result change.
     #[pymodule_export]
-    const INTERFACE: u32 = 3;
+    const INTERFACE: u32 = 4;
 
     #[pymodule_export]
     use crate::{
         Irregular,
         curve::{Point, point, times_base, weighted_sum},
         hashing::{digest, digests, merkle_root},
+        signatures::Verifier,
         trie::apply_sorted,
     };
 }

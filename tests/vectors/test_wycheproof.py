@@ -12,6 +12,8 @@ from consilium.client.crypto import boxes
 from consilium.ledger import crypto
 from consilium.ledger.crypto import Digest
 from consilium.ledger.errors import Refused
+from tests.compiled_path import needs_compiled
+from tests.signature_cases import compare
 
 
 def cases(document: Any) -> list[tuple[dict[str, Any], dict[str, Any]]]:
@@ -29,6 +31,14 @@ def test_wycheproof_ed25519(vectors) -> None:
         assert crypto.verify(key, Digest(message), signature) is expected, (
             f"case {case['tcId']}: {case['comment']}"
         )
+
+
+@needs_compiled
+def test_wycheproof_ed25519_with_the_native_verifier_alone(vectors) -> None:
+    found = cases(vectors("wycheproof/ed25519_test.json"))
+    texts = [(group["publicKey"]["pk"], case["msg"], case["sig"]) for group, case in found]
+    results = compare([tuple(map(bytes.fromhex, case)) for case in texts])
+    assert results == [case["result"] == "valid" for _, case in found]
 
 
 # RFC 8032 section 7.1, tests 1 to 3: seed, public key, message, signature.

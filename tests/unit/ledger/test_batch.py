@@ -29,7 +29,7 @@ from consilium.ledger.transaction import (
     Transaction,
     Verified,
     sign_transaction,
-    verify_transaction,
+    verify_transactions,
 )
 from tests.unit.ledger.world import some
 
@@ -168,11 +168,11 @@ def test_what_is_known_is_not_verified_again(monkeypatch: pytest.MonkeyPatch) ->
     made = sealed()
     seen: list[bytes] = []
 
-    def counted(raw: bytes, chain_id: bytes) -> Verified[Transaction]:
-        seen.append(raw)
-        return verify_transaction(raw, chain_id)
+    def counted(raws, chain_id):
+        seen.extend(raws)
+        return verify_transactions(raws, chain_id)
 
-    monkeypatch.setattr("consilium.ledger.batch.verify_transaction", counted)
+    monkeypatch.setattr("consilium.ledger.batch.verify_transactions", counted)
     first = made.transactions[0]
     opened = verify_batch(made.raw, CHAIN, {first.raw: first})
     assert opened.transactions[0] is first

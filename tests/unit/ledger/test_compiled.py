@@ -51,8 +51,15 @@ def block(draw: random.Random, stems: list[bytes], held: dict[bytes, bytes]) -> 
 def test_a_wheel_for_another_interface_is_left_alone(monkeypatch) -> None:
     fitting, other = (SimpleNamespace(INTERFACE=compiled.INTERFACE + more) for more in (0, 1))
     for module, found in ((fitting, fitting), (other, None), (None, None)):
-        monkeypatch.setitem(sys.modules, "consilium_compiled", module)
+        monkeypatch.setitem(sys.modules, "consilium.ledger._native", module)
+        monkeypatch.setattr("consilium.ledger._native", module, raising=False)
         assert compiled._installed() is found
+
+
+def test_the_former_separate_package_is_ignored(monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "consilium.ledger._native", None)
+    monkeypatch.setitem(sys.modules, "consilium_compiled", SimpleNamespace(INTERFACE=compiled.INTERFACE))
+    assert compiled._installed() is None
 
 
 @needs_compiled

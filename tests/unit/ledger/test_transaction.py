@@ -29,6 +29,7 @@ from consilium.ledger.transaction import (
     transaction_id,
     verify_found,
     verify_transaction,
+    verify_transactions,
 )
 from tests.unit.ledger.world import some
 
@@ -207,6 +208,21 @@ def test_what_is_opened_and_checked_elsewhere_is_what_is_verified_here() -> None
     assert (verified.value, verified.raw, verified.id) == (signed.value, signed.raw, signed.id)
     with pytest.raises(Refused, match=r"transaction\.bad_signature"):
         verify_found(other, bool(bad))
+
+
+def test_a_list_gives_each_transaction_its_own_result() -> None:
+    first, second = sign(Operation("a", b"1")), sign(Operation("a", b"2"))
+    forged = first.raw[:-1] + bytes([first.raw[-1] ^ 1])
+    results = verify_transactions(
+        [b"", first.raw, forged, sign(chain_id=some("other")).raw, second.raw], CHAIN
+    )
+    assert [one.code if isinstance(one, Refused) else one.id for one in results] == [
+        "codec.malformed",
+        first.id,
+        "transaction.bad_signature",
+        "transaction.wrong_chain",
+        second.id,
+    ]
 
 
 @pytest.mark.parametrize("raw", [b"", b"nonsense", sign(chain_id=some("other chain")).raw])

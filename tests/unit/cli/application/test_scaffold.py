@@ -38,7 +38,7 @@ def test_the_longest_name_gives_a_valid_contract():
 
 def test_an_unusable_name_is_refused(tmp_path):
     invalid = ["", "Notary", "../up", "two-words", "1st", "a" * 33, "notary\n", "notary_", "class"]
-    taken = ["recovery", "doctor", "shared", "identity", "history", "rpc", "compiled"]
+    taken = ["recovery", "doctor", "shared", "identity", "history", "rpc"]
     codes = {name: new(name).get("error", {}).get("code") for name in invalid + taken}
     assert codes == dict.fromkeys(codes, "cli.bad_value")
     assert list((tmp_path / "work").iterdir()) == []
