@@ -200,12 +200,12 @@ class Registry:
         spec = self.operations.get(operation.name)
         if spec is None:
             raise Refused("transaction.unknown_operation", operation.name)
-        if spec.founding != context.is_genesis:
+        if spec.founding != (context.height == 0):
             raise Refused("contract.founding_only", operation.name)
         body = codec.decode(operation.body, spec.body, OPERATION_BODY_BYTES_MAX)
         try:
             result = spec.handler(body, context)
-            raw = _encoded(spec, result)
+            raw = b"" if result is None and spec.result is None else _encoded(spec, result)
         except FAULTS as error:
             place = _place(error, spec.handler.__module__)
             raise Refused(
@@ -301,8 +301,6 @@ def operation(name: str, body: codec.Wire) -> Operation:
 
 
 def _encoded(spec: OperationSpec, result: codec.Wire | None) -> bytes:
-    if result is None and spec.result is None:
-        return b""
     if result is None or spec.result is None or not isinstance(result, spec.result):
         raise TypeError(f"the handler of {spec.name} did not return its declared result type")
     raw = codec.encode(result)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-INTERFACE: Final = 4
+INTERFACE: Final = 5
 """The required interface version. An extension built for another version is ignored."""
 
 TABLES_MAX: Final = 64
@@ -24,6 +24,9 @@ TABLE_PERIOD_SIGNATURES: Final = 32_768
 """The number of valid signatures after which the verifier evicts rarely used tables and resets its counters."""
 
 Nodes = dict[bytes, bytes | None]
+Cached = tuple[dict[bytes, bytes], dict[bytes, bytes]]
+"""The branches and the buckets that a trie's reader holds in memory, by position."""
+Pairs = list[tuple[bytes, bytes | None]]
 
 
 class Point(Protocol):
@@ -88,9 +91,31 @@ class Loops(Protocol):
         ...
 
     def apply_sorted(
-        self, reader: object, kind: int, keys: list[bytes], values: list[bytes | None], /
+        self, reader: object, kind: int, keys: list[bytes], values: list[bytes | None], cached: Cached, /
     ) -> tuple[tuple[bytes, int] | None, Nodes, Nodes, dict[bytes, bytes]]:
         """Native version of `trie._passed`. Raises Irregular, or any error from the reader."""
+        ...
+
+    def Overlay(self, base: object, require_fits: object, /) -> object:
+        """Native version of `state.Overlay`. It calls `require_fits` with an entry that exceeds the limits."""
+        ...
+
+    def KeyFilter(self, bytes_min: int, bytes_max: int, /) -> object:
+        """Native version of `storage.key_filter.KeyFilter`."""
+        ...
+
+    def sort_changes(
+        self, changes: Sequence[tuple[bytes, bytes | None]], /
+    ) -> tuple[list[bytes], list[bytes], list[bytes | None], list[bytes | None], Pairs]:
+        """Native version of `storage.changes.sort_changes`. Raises Irregular."""
+        ...
+
+    def subject_index(self, events: Sequence[object], /) -> list[tuple[bytes, bytes]]:
+        """Native version of `storage.events._subject_index`. Raises Irregular."""
+        ...
+
+    def replace_nodes(self, held: dict[bytes, bytes], nodes: dict[bytes, bytes] | Nodes, /) -> int:
+        """Native version of `storage.node_cache._replace_nodes`."""
         ...
 
     def point(self, encoding: bytes, /) -> Point | None:

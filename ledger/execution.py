@@ -23,7 +23,7 @@ from consilium.ledger.crypto import Digest
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.genesis import FOUNDER, Genesis
 from consilium.ledger.merkle import merkle_root
-from consilium.ledger.state import Change, Overlay, StateReader
+from consilium.ledger.state import Change, Overlay, StateReader, block_overlay
 from consilium.ledger.transaction import OPERATIONS_MAX, Operation, Transaction, Verified, check_time
 from consilium.ledger.validators import ValidatorSet
 from consilium.ledger.weight import BLOCK_WEIGHT_MAX, TRANSACTION_WEIGHT_MAX, transaction_weight
@@ -228,7 +228,7 @@ def execute(
 
     `validators` is the set of the height after this one.
     """
-    block_state = Overlay(state)
+    block_state = block_overlay(state)
     leaves: list[bytes] = []
     executed: list[Verified[Transaction]] = []
     skipped: list[tuple[Digest, str]] = []
@@ -237,21 +237,22 @@ def execute(
     in_block: set[bytes] = set()
     spent = 0
     meter = contracts.meter(block_state, time_ms)
-    for transaction in sorted(transactions, key=lambda t: max(map(contracts.rank, t.value.operations))):
+    for transaction in _by_rank(transactions, contracts.rank):
+        value, identifier = transaction.value, transaction.id
         try:
-            check_time(transaction.value, time_ms)
+            check_time(value, time_ms)
         except Refused as refusal:
-            skipped.append((transaction.id, refusal.code))
+            skipped.append((identifier, refusal.code))
             continue
-        if transaction.id in in_block or transaction.id in seen:
-            skipped.append((transaction.id, "transaction.duplicate"))
+        if identifier in in_block or identifier in seen:
+            skipped.append((identifier, "transaction.duplicate"))
             continue
-        value = transaction.value
         weight = transaction_weight(value, contracts.weight)
-        if spent + min(weight, TRANSACTION_WEIGHT_MAX) > BLOCK_WEIGHT_MAX:
-            skipped.append((transaction.id, POSTPONED))
+        if spent + (weight if weight < TRANSACTION_WEIGHT_MAX else TRANSACTION_WEIGHT_MAX) > BLOCK_WEIGHT_MAX:
+            skipped.append((identifier, POSTPONED))
             continue
-        in_block.add(transaction.id)
+        in_block.add(identifier)
+        # Positional arguments halve the cost of this call.
         context = OperationContext(
             block_state,
             height,
@@ -259,21 +260,21 @@ def execute(
             chain_id,
             value.sender,
             value.key,
-            transaction.id,
-            validators=validators,
-            ancestor=ancestor,
+            identifier,
+            0,
+            [],
+            validators,
+            ancestor,
         )
-        leaf = _run(value.operations, context, contracts, weight=weight, meter=meter)
-        spent += min(context.weight, TRANSACTION_WEIGHT_MAX)
-        if leaf.code == OK:
+        leaves.append(codec.encode(_run(value.operations, context, contracts, weight, meter)))
+        executed.append(transaction)
+        spent += context.weight if context.weight < TRANSACTION_WEIGHT_MAX else TRANSACTION_WEIGHT_MAX
+        if context.refusal is None:
             block_state.keep()
             events += context.events
         else:
             block_state.drop()
-        if context.refusal is not None:
-            refusals.append((transaction.id, context.refusal))
-        leaves.append(codec.encode(leaf))
-        executed.append(transaction)
+            refusals.append((identifier, context.refusal))
     meter.close()
     return Outcome(
         height=height,
@@ -321,11 +322,21 @@ def execute_genesis(genesis: Genesis, state: StateReader, contracts: Contracts) 
     )
 
 
+def _by_rank(
+    transactions: Sequence[Verified[Transaction]], rank: Callable[[Operation], int]
+) -> list[Verified[Transaction]]:
+    """Sort transactions by the highest rank of their operations, and otherwise keep their order."""
+    ranks = [
+        rank(operations[0]) if len(operations := one.value.operations) == 1 else max(map(rank, operations))
+        for one in transactions
+    ]
+    return [transactions[at] for at in sorted(range(len(ranks)), key=ranks.__getitem__)]
+
+
 def _run(
     operations: Sequence[Operation],
     context: OperationContext,
     contracts: Contracts,
-    *,
     weight: int | None,
     meter: Meter | None = None,
 ) -> ReceiptLeaf:
@@ -336,8 +347,8 @@ def _run(
         if weight is not None:
             context.charge(weight)
             contracts.authorise(context)
-        for index, operation in enumerate(operations):
-            context.operation = index
+        for operation in operations:
+            index = context.operation = len(results)
             result = contracts.run(operation, context)
             if len(result) > RESULT_BYTES_MAX:
                 raise InvariantBroken(
@@ -348,5 +359,5 @@ def _run(
             meter.charge(operations, context)
     except Refused as refusal:
         context.refusal = refusal.with_traceback(None)  # The traceback would keep the block's state alive.
-        return ReceiptLeaf(Digest(context.transaction), refusal.code, index, [])
-    return ReceiptLeaf(Digest(context.transaction), OK, None, results)
+        return ReceiptLeaf(context.transaction, refusal.code, index, [])
+    return ReceiptLeaf(context.transaction, OK, None, results)

@@ -7,8 +7,9 @@ iteration, so no result can depend on the order of a store, and every answer has
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, cast
 
+from consilium.ledger import compiled
 from consilium.ledger.errors import InvariantBroken
 
 STATE_KEY_BYTES_MAX: Final = 128
@@ -19,6 +20,8 @@ _UNREAD: Final = b"unread"
 
 _Answer = TypeVar("_Answer")
 _Arguments = TypeVarTuple("_Arguments")
+_Call = tuple[object, ...]
+"""A function and its arguments."""
 
 Change = tuple[bytes, bytes | None]
 """A key and its new value, or None where it is deleted."""
@@ -57,10 +60,10 @@ class Overlay:
     """A copy-on-write view of an unchanging state reader, used for one block or one query.
 
     `drop` rolls back the writes since the last `keep`, which makes transactions atomic. Cached reads survive a
-    rollback.
+    rollback. Keep the native version (`block_overlay`) in step with this class.
     """
 
-    __slots__ = ("_answers", "_base", "_before", "_grounds", "_undo", "_values")
+    __slots__ = ("_answers", "_base", "_before", "_readers", "_undo", "_values")
 
     def __init__(self, base: StateReader) -> None:
         self._base = base
@@ -69,13 +72,14 @@ class Overlay:
         """The base's value for each key that was written."""
         self._undo: dict[bytes, bytes | None] = {}
         """The previous value of each key written since the last `keep`."""
-        self._answers: dict[tuple[object, ...], Any] = {}
+        self._answers: dict[_Call, Any] = {}
         """The results memoised by `recall`."""
-        self._grounds: set[bytes] = set()
-        """The keys that the memoised results depend on."""
+        self._readers: dict[bytes, list[_Call]] = {}
+        """The memoised calls that read each key."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key` as written here, else the base's."""
+        _require_bytes(key)
         value = self._values.get(key, _UNREAD)
         if value is _UNREAD:
             value = self._values[key] = self._base.get(key)
@@ -92,17 +96,17 @@ class Overlay:
         asked = (question, arguments)
         answer: _Answer = self._answers.get(asked, _UNREAD)
         if answer is _UNREAD:
-            answer = self._answers[asked] = question(_Noting(self, self._grounds), *arguments)
+            answer = self._answers[asked] = question(_TrackingReader(self, self._readers, asked), *arguments)
         return answer
 
     def put(self, key: bytes, value: bytes) -> None:
         """Write a value. Contracts must respect the size limits, so exceeding them raises InvariantBroken."""
-        if not 0 < len(key) <= STATE_KEY_BYTES_MAX or len(value) > STATE_VALUE_BYTES_MAX:
-            raise InvariantBroken(f"a state entry of {len(key)} + {len(value)} bytes exceeds the limits")
+        _require_fits(key, value)
         self._write(key, value)
 
     def delete(self, key: bytes) -> None:
         """Remove a value; removing what is not there changes nothing."""
+        _require_bytes(key)
         self._write(key, None)
 
     def keep(self) -> None:
@@ -112,8 +116,8 @@ class Overlay:
 
     def drop(self) -> None:
         """Roll back the writes since the last `keep`."""
-        if not self._grounds.isdisjoint(self._undo):
-            self._forget()
+        for key in self._undo:
+            self._invalidate(key)
         self._values.update(self._undo)
         self._undo = {}
 
@@ -140,23 +144,45 @@ class Overlay:
         self._before.setdefault(key, old)
         self._undo.setdefault(key, old)
         self._values[key] = value
-        if key in self._grounds:
-            self._forget()
+        if key in self._readers:
+            self._invalidate(key)
 
-    def _forget(self) -> None:
-        self._answers.clear()
-        self._grounds.clear()
+    def _invalidate(self, key: bytes) -> None:
+        """Discard the memoised results that depend on a key."""
+        for call in self._readers.pop(key, ()):
+            self._answers.pop(call, None)
 
 
-class _Noting:
-    """A reader that notes which keys are read."""
+def block_overlay(base: StateReader) -> Overlay:
+    """Create the overlay for one block. If the extension is available, the overlay is its native version."""
+    if compiled.loops is not None:
+        return cast("Overlay", compiled.loops.Overlay(base, _require_fits))
+    return Overlay(base)
 
-    __slots__ = ("_keys", "_state")
 
-    def __init__(self, state: StateReader, keys: set[bytes]) -> None:
+def _require_bytes(data: object) -> None:
+    """Raise TypeError for any type but bytes, as the native overlay does, so that all nodes agree."""
+    if not isinstance(data, bytes):
+        raise TypeError(f"state keys and values must be bytes, not {type(data).__name__}")
+
+
+def _require_fits(key: bytes, value: bytes) -> None:
+    _require_bytes(key)
+    _require_bytes(value)
+    if not 0 < len(key) <= STATE_KEY_BYTES_MAX or len(value) > STATE_VALUE_BYTES_MAX:
+        raise InvariantBroken(f"a state entry of {len(key)} + {len(value)} bytes exceeds the limits")
+
+
+class _TrackingReader:
+    """A reader that records which keys a memoised call reads."""
+
+    __slots__ = ("_call", "_readers", "_state")
+
+    def __init__(self, state: StateReader, readers: dict[bytes, list[_Call]], call: _Call) -> None:
         self._state = state
-        self._keys = keys
+        self._readers = readers
+        self._call = call
 
     def get(self, key: bytes) -> bytes | None:
-        self._keys.add(key)
+        self._readers.setdefault(key, []).append(self._call)
         return self._state.get(key)

@@ -95,23 +95,30 @@ def apply_hashes(
 
 
 def apply_sorted(
-    reader: NodeReader, root: NodeRef | None, keys: list[bytes], values: list[bytes | None]
+    reader: NodeReader,
+    root: NodeRef | None,
+    keys: list[bytes],
+    values: list[bytes | None],
+    cached: compiled.Cached | None = None,
 ) -> TrieUpdate:
-    """Like `apply_hashes`, but takes ascending key hashes and their value hashes."""
+    """Like `apply_hashes`, but takes ascending key hashes and their value hashes.
+
+    The native pass looks for a node in `cached` before it calls the reader, so both must agree.
+    """
     kind = NOTHING if root is None else BRANCH if root.branch else BUCKET
-    after, branches, buckets, moves = _passed(reader, kind, keys, values)
+    after, branches, buckets, moves = _passed(reader, kind, keys, values, cached or ({}, {}))
     if after is not None:
         root = None if after[1] == NOTHING else NodeRef(after[0], after[1] == BRANCH)
     return TrieUpdate(root, root_hash_of(root), branches, buckets, moves)
 
 
 def _passed(
-    reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None]
+    reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None], cached: compiled.Cached
 ) -> tuple[Child | None, compiled.Nodes, compiled.Nodes, dict[bytes, bytes]]:
     """Run the update pass. Return the new root (None if unchanged), and the changed branches, buckets and moves."""
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
-            return compiled.loops.apply_sorted(reader, kind, keys, values)
+            return compiled.loops.apply_sorted(reader, kind, keys, values, cached)
     if any(map(bytes.__ge__, keys, keys[1:])):
         raise ValueError("keys are not ascending, or one is changed twice in one update")
     work = _Pass(reader, keys, values)

@@ -51,7 +51,8 @@ def require_light(weight: int) -> None:
 
 def transaction_weight(transaction: Transaction, weigh: Weigh) -> int:
     """Return a transaction's static weight, excluding state-dependent charges."""
-    return sum(map(weigh, transaction.operations))
+    operations = transaction.operations
+    return weigh(operations[0]) if len(operations) == 1 else sum(map(weigh, operations))
 
 
 def batch_weight(transactions: Iterable[Verified[Transaction]], weigh: Weigh) -> int:

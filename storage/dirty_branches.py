@@ -87,8 +87,12 @@ class DirtyBranches:
             return DirtySnapshot(self.height, branches)
 
     def _add(self, branches: Branches) -> None:
-        for place, node in branches.items():
-            self._groups[self._turn_of(place)][place] = node
+        groups, turns = self._groups, len(self._groups)
+        for (
+            place,
+            node,
+        ) in branches.items():  # This loop inlines `_turn_of`, because it runs for every branch.
+            groups[place[len(place) >> 1] % turns][place] = node
         if branches:
             self._deepest = max(self._deepest, max(branches)[0])
 

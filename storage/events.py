@@ -10,12 +10,13 @@ from __future__ import annotations
 import struct
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 
-from consilium.ledger import codec
+from consilium.ledger import codec, compiled
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.storage import schema
@@ -48,15 +49,20 @@ def event_writes(height: int, events: Sequence[Event]) -> list[Write]:
     for first in range(0, len(encoded), EVENTS_PER_ROW):
         row = msgspec.msgpack.encode(encoded[first : first + EVENTS_PER_ROW])
         writes.append((schema.event_key(height, first), row))
+    writes += [(schema.subject_key(subject, height), row) for subject, row in _subject_index(events)]
+    return writes
+
+
+def _subject_index(events: Sequence[Event]) -> list[tuple[bytes, bytes]]:
+    """Return each subject, in order of first appearance, with the packed indexes of its events."""
+    if compiled.loops is not None:
+        with suppress(compiled.loops.Irregular):
+            return compiled.loops.subject_index(events)
     about: defaultdict[bytes, dict[int, None]] = defaultdict(dict)
     for index, event in enumerate(events):
         for subject in event.subjects:
             about[subject][index] = None
-    writes += [
-        (schema.subject_key(subject, height), struct.pack(f">{len(indexes)}I", *indexes))
-        for subject, indexes in about.items()
-    ]
-    return writes
+    return [(subject, struct.pack(f">{len(indexes)}I", *indexes)) for subject, indexes in about.items()]
 
 
 def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[Place, Event]]:

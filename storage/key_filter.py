@@ -12,7 +12,10 @@ from __future__ import annotations
 import struct
 from array import array
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, cast
+
+from consilium.ledger import compiled
+from consilium.ledger.trie_proof import KEY_TAG
 
 FILTER_BYTES_MIN: Final = 256 * 1024
 FILTER_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -48,6 +51,11 @@ class KeyFilter:
         self._count = 0
         self.upto = b""
 
+    def locate(self, key: bytes) -> bytes | None:
+        """Return the hash of a state key, or None if the key is certainly absent."""
+        path = KEY_TAG.digest_of(key)
+        return None if self.lacks(path) else path
+
     def lacks(self, path: bytes) -> bool:
         """Return whether the key is certainly absent from the state."""
         if path >= self.upto:  # Check this first, because the writer adds keys before it advances `upto`.
@@ -81,6 +89,13 @@ class KeyFilter:
             # Both halves keep all bits, so a key is found whatever its new index bit is.
             self._table = self._table + self._table
             self._mask = len(self._table) - 1
+
+
+def new_key_filter(bytes_min: int = FILTER_BYTES_MIN, bytes_max: int = FILTER_BYTES_MAX) -> KeyFilter:
+    """Create an empty filter. If the extension is available, the filter is its native version."""
+    if compiled.loops is not None:
+        return cast("KeyFilter", compiled.loops.KeyFilter(bytes_min, bytes_max))
+    return KeyFilter(bytes_min, bytes_max)
 
 
 def _places(paths: Sequence[bytes]) -> Iterator[tuple[int, int, int]]:

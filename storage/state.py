@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -20,12 +20,13 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import Change
 from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import NodeRef
-from consilium.ledger.trie_proof import BUCKET_KEYS_MAX, KEY_TAG, VALUE_TAG, TrieProof
+from consilium.ledger.trie_proof import BUCKET_KEYS_MAX, KEY_TAG, TrieProof
 from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import GenerationCache
+from consilium.storage.changes import SortedChanges, sort_changes
 from consilium.storage.dirty_branches import DirtySnapshot
-from consilium.storage.key_filter import EVERYTHING, KeyFilter
+from consilium.storage.key_filter import EVERYTHING, new_key_filter
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, get_without_compaction
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.trie import Moves, TrieAt, TrieHistoryReaders, TrieStore, Undo, last_height, read_moves
@@ -43,17 +44,8 @@ LEARNT_PER_CHANGE: Final = 16
 """Extra keys loaded per changed key. One random lookup costs as much as scanning fifty keys."""
 
 _MISSING: Final = b"missing"
-_LENGTHS: Final = tuple(bytes((length,)) for length in range(256))
 _undo_decoder = msgspec.msgpack.Decoder(dict[bytes, bytes | None])
 _T = TypeVar("_T")
-
-
-class _Sorted(NamedTuple):
-    """A block's changes sorted by key hash, cached because they are needed three times."""
-
-    changes: Sequence[Change]
-    paths: list[bytes]
-    ordered: list[Change]
 
 
 class StateStore:
@@ -72,14 +64,15 @@ class StateStore:
         self._proof_heights = proof_heights
         self._trie = TrieStore(store, proof_heights, node_cache_bytes, ring)
         self._values = GenerationCache(value_cache_bytes)
-        self._known = KeyFilter()
+        self._known = new_key_filter()
         if self._trie.root is None:  # The state is empty, so there are no keys to load.
             self._known.upto = EVERYTHING
         else:
             self._known.make_room(store.size_bytes(schema.STATE) // ROW_BYTES)
         self._cut: list[tuple[bytes, bytes]] = []
         self._epoch = 0
-        self._block = _Sorted((), [], [])
+        self._block: tuple[Sequence[Change], SortedChanges] | None = None
+        """The current block's changes and their sorted form, which is needed three times."""
         self._new: list[bytes] = []
         self._lock = threading.Lock()
         self._undos: dict[int, Undo] = {}
@@ -97,8 +90,8 @@ class StateStore:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the current value of `key`, or None."""
-        path = KEY_TAG.digest_of(key)
-        return None if self._known.lacks(path) else self._stored(path, key)
+        path = self._known.locate(key)
+        return None if path is None else self._stored(path, key)
 
     def _stored(self, path: bytes, key: bytes) -> bytes | None:
         value = self._values.young.get(path, _MISSING)
@@ -117,22 +110,17 @@ class StateStore:
 
     def prepare(self, changes: Sequence[Change]) -> TrieUpdate:
         """Compute a block's trie update without writing anything. This may be called before the block is decided."""
-        _, paths, ordered = self._sorted(changes)
-        values = VALUE_TAG.digests([value for _, value in ordered])
-        return trie.apply_sorted(self._trie, self._trie.root, paths, values)
+        block = self._sorted(changes)
+        return self._trie.prepare(block.paths, block.value_hashes)
 
     def writes(self, height: int, changes: Sequence[Change], update: TrieUpdate) -> list[Write]:
         """Return the state's writes and deletions for a height, to include in that height's write batch."""
-        _, paths, ordered = self._sorted(changes)
-        state, before = schema.STATE, dict[bytes, bytes | None].fromkeys(paths)
+        block = self._sorted(changes)
+        paths, before = block.paths, dict[bytes, bytes | None].fromkeys(block.paths)
         for at in self._known.may_have(paths):
-            before[paths[at]] = self._stored(paths[at], ordered[at][0])
+            before[paths[at]] = self._stored(paths[at], block.keys[at])
         self._new = [path for path, value in before.items() if value is None]
-        writes: list[Write] = [
-            (state + path, None if value is None else b"".join((_LENGTHS[len(key)], key, value)))
-            for path, (key, value) in zip(paths, ordered, strict=True)
-        ]
-        writes += self._trie.writes(height, update)
+        writes = block.writes + self._trie.writes(height, update)
         if height > 0:  # Genesis has no earlier state to restore.
             writes.append((schema.at_height(schema.UNDO, height), msgspec.msgpack.encode(before)))
         oldest = height - self._proof_heights
@@ -144,13 +132,13 @@ class StateStore:
 
     def committed(self, changes: Sequence[Change], update: TrieUpdate) -> None:
         """Update the caches after a height's batch is durable, so that reads see it."""
-        _, paths, ordered = self._sorted(changes)
+        block = self._sorted(changes)
         self._known.note(self._new)
         self._trie.committed(update)
         with self._lock:
             self._epoch += 1
-            self._values.put_all(paths, [value for _, value in ordered])
-            self._block, self._new = _Sorted((), [], []), []
+            self._values.put_all(block.paths, block.values)
+            self._block, self._new = None, []
         if not self.is_warm:
             self.learn(LEARNT_PER_COMMIT + LEARNT_PER_CHANGE * len(changes))
 
@@ -263,15 +251,11 @@ class StateStore:
     def _moves_of(self, height: int, snapshot: KeyValueReader) -> Moves:
         return _remembered(self._moves, height, snapshot, read_moves)
 
-    def _sorted(self, changes: Sequence[Change]) -> _Sorted:
+    def _sorted(self, changes: Sequence[Change]) -> SortedChanges:
         block = self._block
-        if block.changes is not changes:
-            by_path = dict(zip(KEY_TAG.digests([key for key, _ in changes]), changes, strict=True))
-            paths = sorted(by_path)
-            if len(paths) != len(changes):
-                raise ValueError("a key is changed twice in one block")
-            block = self._block = _Sorted(changes, paths, [by_path[path] for path in paths])
-        return block
+        if block is None or block[0] is not changes:
+            block = self._block = changes, sort_changes(changes)
+        return block[1]
 
 
 class StateAt:

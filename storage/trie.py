@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium.ledger import trie_nodes
+from consilium.ledger import trie, trie_nodes
 from consilium.ledger.errors import InvariantBroken
 from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import BRANCH_HEAD, BUCKET_HEAD, NodeRef
@@ -82,6 +82,12 @@ class TrieStore:
         self._written = height
 
     # --- at the tip, for the thread that applies blocks ---------------------------------------------------------------
+
+    def prepare(self, paths: list[bytes], value_hashes: list[bytes | None]) -> TrieUpdate:
+        """Compute the update for ascending key hashes and their value hashes, without changing the trie."""
+        return trie.apply_sorted(
+            self, self.root, paths, value_hashes, (self._branches.nodes, self._buckets.nodes)
+        )
 
     def branch(self, key: bytes) -> bytes:
         """Return the branch (inner node) at a trie position. Raises InvariantBroken if it is missing."""

@@ -1,10 +1,27 @@
 //! SHA-256 under a prefix (`ledger/crypto.py`), and the root of RFC 6962 (`ledger/merkle.py`).
 
+use std::cmp::Ordering;
+
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use sha2::{Digest, Sha256};
 
+use crate::Irregular;
+
 pub type Hash = [u8; 32];
+
+/// The prefix under which a state key is hashed.
+pub const KEY_PREFIX: &[u8] = b"\x15consilium/state-key/1\x00";
+
+pub fn hash_in(value: &Bound<'_, PyBytes>) -> PyResult<Hash> {
+    value.as_bytes().try_into().map_err(|_| Irregular::new_err(()))
+}
+
+/// Compare the hashes at the start of two slices. The first eight bytes nearly always decide, which is fast.
+pub fn order(one: &[u8], other: &[u8]) -> Ordering {
+    let head = |hash: &[u8]| u64::from_be_bytes(std::array::from_fn(|at| hash[at]));
+    head(one).cmp(&head(other)).then_with(|| one[..32].cmp(&other[..32]))
+}
 
 pub fn sha256(parts: &[&[u8]]) -> Hash {
     let mut hasher = Sha256::new();

@@ -7,22 +7,33 @@ use pyo3::prelude::*;
 
 mod curve;
 mod hashing;
+mod key_filter;
+mod overlay;
+mod rows;
 mod signatures;
 mod trie;
 
 pyo3::create_exception!(_native, Irregular, pyo3::exceptions::PyException, "The Python code must handle this input.");
 
+/// Raise `Irregular` if the condition is false.
+fn regular(holds: bool) -> PyResult<()> {
+    if holds { Ok(()) } else { Err(Irregular::new_err(())) }
+}
+
 #[pymodule]
 mod _native {
     /// Increase this and `ledger.compiled.INTERFACE` if a function's arguments or result change.
     #[pymodule_export]
-    const INTERFACE: u32 = 4;
+    const INTERFACE: u32 = 5;
 
     #[pymodule_export]
     use crate::{
         Irregular,
         curve::{Point, point, times_base, weighted_sum},
         hashing::{digest, digests, merkle_root},
+        key_filter::KeyFilter,
+        overlay::Overlay,
+        rows::{replace_nodes, sort_changes, subject_index},
         signatures::Verifier,
         trie::apply_sorted,
     };

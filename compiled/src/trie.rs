@@ -6,8 +6,8 @@ use std::ops::Range;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
-use crate::Irregular;
-use crate::hashing::{Hash, sha256};
+use crate::hashing::{Hash, hash_in, order, sha256};
+use crate::{Irregular, regular};
 
 const BUCKET_HEAD: &[u8] = b"\x18consilium/state-bucket/1\x00";
 const BRANCH_HEAD: &[u8] = b"\x18consilium/state-branch/1\x00";
@@ -29,18 +29,22 @@ type Pair = [u8; PAIR_BYTES];
 type Slots = [Child; 16];
 type Bytes<'py> = Bound<'py, PyBytes>;
 type Dict<'py> = Bound<'py, PyDict>;
+/// Cached nodes by position, and the function that reads any other.
+type Source<'py> = (Dict<'py>, Bound<'py, PyAny>);
 
 /// What stands at the root afterwards, None where nothing changed; then branches, buckets and moves.
 type Update<'py> = (Option<(Bytes<'py>, u8)>, Dict<'py>, Dict<'py>, Dict<'py>);
 
-/// Apply ascending key hashes and their values' hashes to the trie whose root is of this kind.
+/// Apply ascending key hashes and their values' hashes to the trie whose root is of this kind. `cached` holds
+/// branches and buckets by position that the reader would return, which saves a call for each.
 #[pyfunction]
-#[pyo3(signature = (reader, kind, keys, values, /))]
+#[pyo3(signature = (reader, kind, keys, values, cached, /))]
 pub fn apply_sorted<'py>(
     reader: &Bound<'py, PyAny>,
     kind: u8,
     keys: Vec<Bytes<'py>>,
     values: Vec<Option<Bytes<'py>>>,
+    cached: (Dict<'py>, Dict<'py>),
 ) -> PyResult<Update<'py>> {
     let py = reader.py();
     let keys: Vec<Hash> = keys.iter().map(hash_in).collect::<PyResult<_>>()?;
@@ -49,8 +53,8 @@ pub fn apply_sorted<'py>(
     regular(keys.len() == values.len() && keys.is_sorted_by(|one, next| one < next))?;
     let pass = Pass {
         py,
-        read_branch: reader.getattr("branch")?,
-        read_bucket: reader.getattr("bucket")?,
+        read_branch: (cached.0, reader.getattr("branch")?),
+        read_bucket: (cached.1, reader.getattr("bucket")?),
         deletes: values.contains(&None),
         keys,
         values,
@@ -68,8 +72,8 @@ pub fn apply_sorted<'py>(
 
 struct Pass<'py> {
     py: Python<'py>,
-    read_branch: Bound<'py, PyAny>,
-    read_bucket: Bound<'py, PyAny>,
+    read_branch: Source<'py>,
+    read_bucket: Source<'py>,
     keys: Vec<Hash>,
     values: Vec<Option<Hash>>,
     deletes: bool,
@@ -94,7 +98,7 @@ impl<'py> Pass<'py> {
     fn branch(&self, key: &Bytes<'py>, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
         regular(depth < DEPTH_MAX)?;
         let mut slots = slots_in(read(&self.read_branch, key)?.as_bytes())?;
-        let mut changed = Vec::new();
+        let mut changed = Vec::with_capacity(changes.len().min(slots.len()));
         let mut low = changes.start;
         while low < changes.end {
             let slot = nibble(&self.keys[low], depth);
@@ -121,9 +125,10 @@ impl<'py> Pass<'py> {
     }
 
     fn bucket(&self, key: &Bytes<'py>, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
-        let before = pairs_in(read(&self.read_bucket, key)?.as_bytes())?;
+        let node = read(&self.read_bucket, key)?;
+        let before = pairs_in(node.as_bytes())?;
         let pairs = self.merged(&before, changes);
-        if pairs == before {
+        if pairs.len() == before.len() && pairs.iter().eq(before) {
             return Ok(None);
         }
         if pairs.is_empty() || pairs.len() > BUCKET_KEYS_MAX {
@@ -136,12 +141,12 @@ impl<'py> Pass<'py> {
     }
 
     /// Ascending pairs with some of the changes applied.
-    fn merged(&self, mut rest: &[Pair], changes: Range<usize>) -> Vec<Pair> {
-        let mut pairs = Vec::with_capacity(rest.len() + changes.len());
+    fn merged(&self, mut rest: &[&Pair], changes: Range<usize>) -> Vec<Pair> {
+        let mut pairs: Vec<Pair> = Vec::with_capacity(rest.len() + changes.len());
         for at in changes {
             let path = &self.keys[at];
-            let (lower, higher) = rest.split_at(rest.partition_point(|pair| pair[..HASH_BYTES] < path[..]));
-            pairs.extend_from_slice(lower);
+            let (lower, higher) = rest.split_at(rest.partition_point(|pair| order(*pair, path).is_lt()));
+            pairs.extend(lower.iter().copied());
             rest = match higher {
                 [same, others @ ..] if same.starts_with(path) => others,
                 others => others,
@@ -153,7 +158,7 @@ impl<'py> Pass<'py> {
                 pairs.push(pair);
             }
         }
-        pairs.extend_from_slice(rest);
+        pairs.extend(rest.iter().copied());
         pairs
     }
 
@@ -175,7 +180,7 @@ impl<'py> Pass<'py> {
 
     /// The pairs of the buckets below a branch; None where they are too many for one bucket.
     fn pairs_below(&self, key: &Bytes<'py>, slots: &Slots) -> PyResult<Option<Vec<Pair>>> {
-        let mut pairs = Vec::new();
+        let mut pairs: Vec<Pair> = Vec::new();
         for (child, _) in self.children(key, slots) {
             let node = match self.buckets.get_item(&child)? {
                 Some(changed) => bytes_in(changed)?,
@@ -258,31 +263,24 @@ impl<'py> Pass<'py> {
     }
 }
 
-fn regular(holds: bool) -> PyResult<()> {
-    if holds { Ok(()) } else { Err(Irregular::new_err(())) }
-}
-
 fn nibble(path: &[u8], depth: usize) -> usize {
     usize::from(if depth % 2 == 0 { path[depth / 2] >> 4 } else { path[depth / 2] & 15 })
 }
 
-fn read<'py>(reader: &Bound<'py, PyAny>, key: &Bytes<'py>) -> PyResult<Bytes<'py>> {
-    bytes_in(reader.call1((key,))?)
+fn read<'py>((cached, reader): &Source<'py>, key: &Bytes<'py>) -> PyResult<Bytes<'py>> {
+    bytes_in(cached.get_item(key)?.map_or_else(|| reader.call1((key,)), Ok)?)
 }
 
 fn bytes_in(value: Bound<'_, PyAny>) -> PyResult<Bytes<'_>> {
     value.cast_into().map_err(|_| Irregular::new_err(()))
 }
 
-fn hash_in(value: &Bytes<'_>) -> PyResult<Hash> {
-    value.as_bytes().try_into().map_err(|_| Irregular::new_err(()))
-}
-
-fn pairs_in(node: &[u8]) -> PyResult<Vec<Pair>> {
+fn pairs_in(node: &[u8]) -> PyResult<Vec<&Pair>> {
     let body = node.strip_prefix(BUCKET_HEAD).unwrap_or_default();
-    let pairs: Vec<Pair> = body.chunks(PAIR_BYTES).filter_map(|pair| pair.try_into().ok()).collect();
+    let mut pairs: Vec<&Pair> = Vec::with_capacity(BUCKET_KEYS_MAX);
+    pairs.extend(body.chunks(PAIR_BYTES).filter_map(|pair| <&Pair>::try_from(pair).ok()));
     regular((1..=BUCKET_KEYS_MAX).contains(&pairs.len()) && body.len() % PAIR_BYTES == 0)?;
-    regular(pairs.is_sorted_by(|one, next| one[..HASH_BYTES] < next[..HASH_BYTES]))?;
+    regular(pairs.is_sorted_by(|one, next| order(*one, *next).is_lt()))?;
     Ok(pairs)
 }
 

@@ -150,7 +150,13 @@ class Slot(Generic[_W]):
         return value
 
     def put(self, state: Overlay, value: _W, *parts: bytes) -> None:
-        """Write a value. Raises ValueError if it exceeds its bounds.
+        """Write a value. Raises ValueError if it exceeds its bounds."""
+        raw = self.encode(value)
+        one = len(parts) == 1 and len(parts[0]) == self.width
+        state.put(self.prefix + parts[0] if one else self.key(*parts), raw)
+
+    def encode(self, value: _W) -> bytes:
+        """Encode a value for the state. Raises ValueError if it exceeds its bounds.
 
         Constructing a Struct does not check bounds, so this decodes the value once. An invalid value would
         otherwise halt every node that reads it; here it fails only the writing transaction.
@@ -158,8 +164,7 @@ class Slot(Generic[_W]):
         raw = codec.encode(value)
         if len(raw) > self.bytes_max or not codec.fits(raw, self.kind):
             raise ValueError(f"a {self.kind.__name__} exceeds its bounds")
-        one = len(parts) == 1 and len(parts[0]) == self.width
-        state.put(self.prefix + parts[0] if one else self.key(*parts), raw)
+        return raw
 
 
 def application_slot(

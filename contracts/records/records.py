@@ -50,7 +50,7 @@ from consilium.contracts.records.rekeying import (
 )
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.ledger.execution import OperationContext
+from consilium.ledger.execution import Event, OperationContext
 from consilium.ledger.state import StateReader
 from consilium.ledger.weight import Weight
 
@@ -388,62 +388,76 @@ def _require_speaks_for(patient: bytes, context: OperationContext) -> None:
         raise Refused("records.not_yours", patient.hex())
 
 
-def _anchor(body: AnchorRecord, context: OperationContext) -> None:
-    anchor(body, context.sender, context)
+class Destination(msgspec.Struct, frozen=True, gc=False):
+    """What is the same for all records that one author anchors in one epoch of a compartment. A block memoises it."""
+
+    author: bytes
+    patient: bytes
+    is_erased: bool
+    subjects: list[bytes]
+    """The subjects of the events, which share this list."""
+    single_bundle: bytes
+    """The encoded state of a complete bundle of one record."""
 
 
-def anchor(body: AnchorRecord, author: bytes, context: OperationContext) -> Bundle:
-    """Anchor a record for `author` and return the bundle's progress. The caller must check that the sender may act for
-    the author.
-
-    Raises Refused `records.*`, `identity.*` or `erasure.erased`.
-    """
-    state = context.state
-    patient, was_erased = state.recall(_destination, author, body.compartment, body.epoch)
-    if RECORDS.get(state, body.record) is not None:
-        raise Refused("records.id_taken", body.record.hex())
-    if was_erased:
-        raise Refused("erasure.erased", body.compartment.hex())
-    if body.also:
-        _note_further(body, patient, author, context)
-    bundle = _with_position(body, patient, author, context)
-    BUNDLES.put(state, bundle, author, body.bundle)
-    record = Record(
-        compartment=body.compartment,
-        also=body.also,
-        epoch=body.epoch,
-        author=author,
-        bundle=body.bundle,
-        position=body.position,
-        anchor=body.anchor,
-        envelope=body.envelope,
-        anchored_ms=context.time_ms,
-    )
-    RECORDS.put(state, record, body.record)
-    note_keepers(state, [author], body.compartment, epoch_bytes(body.epoch))
-    subjects = [patient, author]
-    told = Anchored(body.record, body.compartment, body.also, body.bundle, body.position, body.count)
-    ANCHORED.emit(context, subjects, told)
-    if bundle.complete:
-        COMPLETED.emit(context, subjects, Completed(body.bundle, body.count))
-    return bundle
-
-
-def _destination(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> tuple[bytes, bool]:
-    """Validate an author's target compartment, and return its patient and whether it was erased.
-
-    Raises Refused `records.*` or `identity.*`.
-    """
+def destination_of(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> Destination:
+    """Validate an author's target compartment. Raises Refused `records.*` or `identity.*`."""
     identity.require_role(state, author, identity.AUTHOR)
     known = COMPARTMENTS.get(state, compartment)
     if known is None:
         raise Refused("records.unknown_compartment", compartment.hex())
     if epoch != known.epoch:
         raise Refused("records.epoch_ended", f"the current epoch is {known.epoch}, not {epoch}")
-    was_erased = tombstones.patient_erased(state, known.patient) or tombstones.epoch_erased(
-        state, compartment, epoch
-    )
-    return known.patient, was_erased
+    patient = known.patient
+    erased = tombstones.patient_erased(state, patient) or tombstones.epoch_erased(state, compartment, epoch)
+    single_bundle = codec.encode(Bundle(patient, 1, 1, b""))
+    return Destination(author, patient, erased, [patient, author], single_bundle)
+
+
+def _anchor(body: AnchorRecord, context: OperationContext) -> None:
+    anchor(body, context.state.recall(destination_of, context.sender, body.compartment, body.epoch), context)
+
+
+def anchor(body: AnchorRecord, to: Destination, context: OperationContext) -> bool:
+    """Anchor a record, and return whether its bundle is now complete. The caller must check that the sender may act
+    for the author. Raises Refused `records.*` or `erasure.erased`.
+
+    This is the most frequent operation, so it skips the checks of `Slot.put` and `EventKind.emit`. They cannot fail
+    here, because every field comes from the decoded body, the state or the block.
+    """
+    state, author, time_ms = context.state, to.author, context.time_ms
+    record, compartment, also, epoch = body.record, body.compartment, body.also, body.epoch
+    bundle, position, count = body.bundle, body.position, body.count
+    record_key, bundle_key = keys.RECORD + record, keys.BUNDLE + author + bundle
+    if state.get(record_key) is not None:
+        raise Refused("records.id_taken", record.hex())
+    if to.is_erased:
+        raise Refused("erasure.erased", compartment.hex())
+    if also:
+        _note_further(body, to.patient, author, context)
+    if count == 1 and position == 0 and state.get(bundle_key) is None:
+        is_complete = True
+        state.put(bundle_key, to.single_bundle)
+    else:
+        progress = _with_position(body, to.patient, author, context)
+        is_complete = progress.complete
+        state.put(bundle_key, codec.encode(progress))
+    stored = Record(compartment, also, epoch, author, bundle, position, body.anchor, body.envelope, time_ms)
+    state.put(record_key, codec.encode(stored))
+    if not state.recall(_is_keeper, author, compartment, epoch):
+        note_keepers(state, [author], compartment, epoch_bytes(epoch))
+    transaction, operation = context.transaction, context.operation
+    data = codec.encode(Anchored(record, compartment, also, bundle, position, count))
+    context.events.append(Event(ANCHORED.name, to.subjects, transaction, operation, time_ms, data))
+    if is_complete:
+        data = codec.encode(Completed(bundle, count))
+        context.events.append(Event(COMPLETED.name, to.subjects, transaction, operation, time_ms, data))
+    return is_complete
+
+
+def _is_keeper(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> bool:
+    keepers = KEEPERS.get(state, compartment, epoch_bytes(epoch))
+    return keepers is not None and author in keepers.institutions
 
 
 def _note_further(body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext) -> None:

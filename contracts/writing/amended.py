@@ -21,16 +21,16 @@ from consilium.ledger.state import StateReader
 
 def _anchor(body: records.AnchorRecord, context: OperationContext) -> None:
     """Anchor a record, for the employer if a practitioner sends it, and store the basis once the bundle is complete."""
-    author = context.state.recall(_author_for, context.sender)
-    bundle = records.anchor(body, author, context)
-    if bundle.complete:
+    to = context.state.recall(_destination_of, context.sender, body.compartment, body.epoch)
+    if records.anchor(body, to, context):
         context.charge(weights.REASON)
-        writing.record_reason(body.bundle, bundle.patient, author, context)
+        writing.record_reason(body.bundle, to.patient, to.author, context)
 
 
-def _author_for(state: StateReader, sender: bytes) -> bytes:
+def _destination_of(state: StateReader, sender: bytes, compartment: bytes, epoch: int) -> records.Destination:
     known = identity.require(state, sender)
-    return known.sponsor if known.kind == identity.PRACTITIONER and known.sponsor is not None else sender
+    author = known.sponsor if known.kind == identity.PRACTITIONER and known.sponsor is not None else sender
+    return records.destination_of(state, author, compartment, epoch)
 
 
 def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> None:

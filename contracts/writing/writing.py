@@ -37,7 +37,7 @@ from consilium.contracts.writing import reasons
 from consilium.contracts.writing.reasons import Kind
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OperationContext
+from consilium.ledger.execution import Event, OperationContext
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
 from consilium.ledger.weight import Weight
@@ -192,14 +192,27 @@ def unfounded_of(state: StateReader, author: bytes, time_ms: int) -> Unfounded:
 def record_reason(bundle: bytes, patient: bytes, author: bytes, context: OperationContext) -> None:
     """Store the author's basis for a bundle that has just been completed. Raises Refused `writing.stopped`."""
     state, time_ms = context.state, context.time_ms
-    reason = state.recall(reasons.reason_of, author, patient, time_ms)
-    practitioner = None if context.sender == author else context.sender
-    WRITTEN.put(state, Written(reason.kind, reason.ground, practitioner, time_ms), author, bundle)
-    if reason.kind == reasons.NONE:
+    written, raw, subjects = state.recall(_written_by, context.sender, author, patient, time_ms)
+    state.put(keys.WRITTEN + author + bundle, raw)
+    kind = RECORDED
+    if written.reason == reasons.NONE:
+        kind = WITHOUT_REASON
         _count_unfounded(author, context)
-    kind = WITHOUT_REASON if reason.kind == reasons.NONE else RECORDED
-    subjects = [patient, author] if practitioner is None else [patient, author, practitioner]
-    kind.emit(context, subjects, Recorded(bundle, reason.kind, reason.ground, practitioner))
+    data = codec.encode(Recorded(bundle, written.reason, written.ground, written.practitioner))
+    context.events.append(Event(kind.name, subjects, context.transaction, context.operation, time_ms, data))
+
+
+def _written_by(
+    state: StateReader, sender: bytes, author: bytes, patient: bytes, time_ms: int
+) -> tuple[Written, bytes, list[bytes]]:
+    """Return the basis of a sender's bundles for a patient in one block, its encoding, and its event's subjects."""
+    reason = reasons.reason_of(state, author, patient, time_ms)
+    written = Written(reason.kind, reason.ground, None if sender == author else sender, time_ms)
+    return (
+        written,
+        WRITTEN.encode(written),
+        [patient, author] if sender == author else [patient, author, sender],
+    )
 
 
 def _count_unfounded(author: bytes, context: OperationContext) -> None:

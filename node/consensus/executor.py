@@ -7,7 +7,7 @@ transaction ids is the same on every node, because it depends only on block time
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import KeysView, Sequence
 from dataclasses import dataclass
 
 from consilium.consensus.context import HeightContext
@@ -63,6 +63,11 @@ class SeenWindow:
         while self._blocks and self._blocks[0][0] + VALIDITY_MAX_MS <= time_ms:
             for identifier in self._blocks.popleft()[1]:
                 self._ids.pop(identifier, None)
+
+    @property
+    def ids(self) -> KeysView[bytes]:
+        """A live view of the ids, in which a lookup needs no Python call."""
+        return self._ids.keys()
 
     def __contains__(self, identifier: object) -> bool:
         return identifier in self._ids
@@ -145,7 +150,7 @@ class Executor:
             time_ms=block.header.time_ms,
             transactions=[transaction for batch in batches for transaction in batch.transactions],
             state=self.store.state,
-            seen=self.seen,
+            seen=self.seen.ids,
             contracts=self._contracts,
             validators=following,
             ancestor=self._ancestor,

@@ -18,6 +18,7 @@ from consilium.consensus.promise import Promise
 from consilium.consensus.restart import Memory, Verdict
 from consilium.ledger.batch import VerifiedBatch
 from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import Overlay
 from consilium.ledger.transaction import Operation
 from consilium.node.consensus.executor import SeenWindow
 from consilium.node.stores.promises import VoteLogWriter
@@ -358,6 +359,9 @@ def test_a_fault_that_all_hosts_have_alike_is_found(
 ) -> None:
     """Comparing hosts cannot find it: the model does."""
     monkeypatch.setattr(place, fault)
+    monkeypatch.setattr(
+        "consilium.ledger.execution.block_overlay", Overlay
+    )  # The native overlay has no fault.
     monkeypatch.setattr("tests.simulation.schedule.CAST", (StaleSealer,))
     violation = first_violation(Host)
     assert violation is not None
