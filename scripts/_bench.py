@@ -17,6 +17,7 @@ sys.path.insert(0, str(ROOT))
 
 from scripts.benchmark import (  # noqa: E402
     access,
+    bulk,
     delays,
     devices,
     fhir,
@@ -66,7 +67,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="cluster|peers|overload|steady|steps|rpc|access|fhir|files|repair|portal|sync|observers|devices|patients|state",
+        metavar="cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|patients|state",
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -81,6 +82,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     _steps(commands.add_parser("steps", help="CPU time of each stage of transaction processing"))
     _rpc(commands.add_parser("rpc", help="reading: status, state with proof, receipts, decisions"))
     _access(commands.add_parser("access", help="from a request to plaintext: decisions, releases, the log"))
+    bulk.options(commands.add_parser("bulk", help="loading many patients with `records import`"))
     _fhir(commands.add_parser("fhir", help="the FHIR endpoint, compared with a reference server"))
     _files(commands.add_parser("files", help="one large file, killed half-way: time and peak memory"))
     repair.options(commands.add_parser("repair", help="refilling a wiped vault, and verifying a full one"))
@@ -282,6 +284,8 @@ def main() -> int:
         found = asyncio.run(portal.run(options, progress))
     elif options.command == "access":
         found = asyncio.run(access.run(options, progress))
+    elif options.command == "bulk":
+        found = asyncio.run(bulk.run(options, progress))
     elif options.command == "devices":
         found = asyncio.run(devices.run(options, progress))
     elif options.command == "patients":
