@@ -48,6 +48,7 @@ COMMANDS: Final[dict[str, str]] = {
     "records.anchor": "records import",
     "records.begin_epoch": "keys renew",
     "records.open_compartments": "records import",
+    "allowance.propose": "governance allowance",
     "replication.propose": "governance replication",
     "representation.appoint": "representation appoint",
     "representation.dismiss": "representation dismiss",

@@ -42,6 +42,7 @@ from consilium.contracts.kernel.operation import (
 from consilium.contracts.network import (
     admission,
     adoption,
+    allowances,
     documents,
     governance,
     quotas,
@@ -131,6 +132,7 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     renewal.CONTRACT,  # key replacement after a theft or a departure
     research.CONTRACT,  # the vote on the rules for research
     replication.CONTRACT,  # the vote on the replication factor
+    allowances.CONTRACT,  # the vote on an allowance for an initial load
     resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())

@@ -229,6 +229,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "records.begin_epoch": epochs.begin_epoch,
     "records.open_compartments": records.open_compartments,
     "research.propose": governance.propose_research,
+    "allowance.propose": governance.propose_allowance,
     "replication.propose": governance.propose_replication,
     "representation.appoint": representation.appoint,
     "representation.dismiss": representation.dismiss,

@@ -66,14 +66,17 @@ class ShareVault:
 
     def put_share(self, compartment: bytes, epoch: int, parcel: bytes) -> None:
         """Durably store a share, replacing any earlier one."""
-        key = schema.share_key(compartment, epoch)
+        self.put_shares({(compartment, epoch): parcel})
+
+    def put_shares(self, parcels: Mapping[tuple[bytes, int], bytes]) -> None:
+        """Durably store shares by compartment and epoch in one write, replacing any earlier ones."""
         with self._lock:
-            fresh = self._store.get(key) is None
-            first = fresh and not self._has_any(compartment)
-            self._store.write([(key, parcel)], sync=True)
-            self._count += fresh
-            self._compartments += first
-            self.changes += fresh
+            fresh = [place for place in parcels if self.share(*place) is None]
+            first = {compartment for compartment, _ in fresh if not self._has_any(compartment)}
+            self._store.write([(schema.share_key(*place), one) for place, one in parcels.items()], sync=True)
+            self._count += len(fresh)
+            self._compartments += len(first)
+            self.changes += len(fresh)
 
     def share(self, compartment: bytes, epoch: int) -> bytes | None:
         """Return the encrypted share for a compartment's epoch, or None."""

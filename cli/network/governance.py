@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import msgspec
 import typer
@@ -39,6 +39,8 @@ from consilium.runtime.display_names import sanitise_name
 
 Amendment = Callable[[RpcClient], Awaitable[ballot.Change]]
 """A function that builds a change from the network's current values."""
+
+MIB: Final = 1024**2
 
 app = group()
 app.add_typer(upgrades.app)
@@ -269,6 +271,35 @@ async def replication(
     return _counted(*await governance.propose_replication(session, factor))
 
 
+@app.command("allowance", epilog=example("consilium governance allowance 60000 --node demo/node-0"))
+@signed(by=institution)
+async def allowance(
+    session: Session,
+    mebibytes: Annotated[
+        int,
+        argument("MIB", "The ledger state that the institution may add, in MiB. 0 withdraws an allowance."),
+    ],
+    recipient: Annotated[
+        bytes | None,
+        option(
+            "--for ID",
+            "The institution that loads its records.",
+            parser=identity_id,
+            show_default="the node's institution",
+        ),
+    ] = None,
+) -> Answer:
+    """Propose an allowance for an initial load as the node's institution, which counts as its approval.
+
+    The allowance is spent before the daily quota, and expires after 90 days. `records import` says how much it needs.
+    """
+    if not 0 <= mebibytes * MIB <= quotas.QUOTA_BYTES_MAX:
+        raise Refused("cli.bad_value", f"an allowance has 0 to {quotas.QUOTA_BYTES_MAX // MIB} MiB")
+    return _counted(
+        *await governance.propose_allowance(session, recipient or session.identity, mebibytes * MIB)
+    )
+
+
 @app.command("leaving", epilog=example("consilium governance leaving --node demo/node-0"))
 @signed(by=institution)
 async def leaving(
@@ -395,6 +426,10 @@ def _words(change: ballot.Votable, current: settings.Settings | None = None) -> 
         case ballot.ChangeResearch(opt_out, budget):
             use = "unless the patient objects" if opt_out else "only with consent"
             return f"allow research {use}, with a privacy budget of {budget} micro-rho for each person"
+        case ballot.GrantAllowance(institution, size):
+            return (
+                f"let {institution.hex()} add {size / MIB:,.0f} MiB of state beyond its quota within 90 days"
+            )
         case ballot.ChangeReplication(factor):
             return f"set the replication factor to {factor}"
         case ballot.RenewKeys(institution, renewer):

@@ -7,10 +7,12 @@ short grace period and are then reported so that they can be served later.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.rpc import RpcClient
+from consilium.client.rpc.client import PARCELS_PER_CALL_MAX
 from consilium.client.session import COMMIT_TIMEOUT_S
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -18,6 +20,8 @@ from consilium.runtime.retry import Retry
 LATE_S: Final = 5.0
 """The grace period for the remaining nodes after enough have confirmed."""
 SILENT: Final = frozenset({"rpc.behind", "rpc.timeout", "rpc.unreachable"})
+UNCERTIFIED: Final = frozenset({"custodian.not_ours", "sealing.bad_share"})
+"""The errors of a custodian that has not certified a share's epoch yet."""
 DEPOSIT_RETRY: Final = Retry(attempts=20, first_s=0.5)
 
 
@@ -57,18 +61,23 @@ async def send_to_all(
 async def deposit(custodian: RpcClient, parcels: Sequence[bytes], after: bytes | None = None) -> None:
     """Deposit encrypted key shares with a custodian, and raise its errors.
 
-    A custodian accepts shares only for certified compartments, so this first waits until its node has certified the
-    transaction `after`.
+    A custodian accepts shares only for certified compartments. If it rejects them, this waits until its node has
+    certified the transaction `after`, and tries again.
     """
-    if after is not None:
+    try:
+        await _deposit_all(custodian, parcels)
+    except Refused as refusal:
+        if after is None or refusal.code not in UNCERTIFIED:
+            raise
         await custodian.wait(after, COMMIT_TIMEOUT_S, certified=True)
-    for parcel in parcels:
-        await _deposited(custodian, parcel)
+        await _deposit_all(custodian, parcels)
 
 
-async def _deposited(custodian: RpcClient, parcel: bytes) -> None:
-    """Deposit one share, retrying while a newly started node catches up on erasures."""
-    await DEPOSIT_RETRY.call(lambda: custodian.deposit_share(parcel), "vault.behind")
+async def _deposit_all(custodian: RpcClient, parcels: Sequence[bytes]) -> None:
+    """Deposit the shares, retrying while a newly started node catches up on erasures."""
+    for start in range(0, len(parcels), PARCELS_PER_CALL_MAX):
+        some = parcels[start : start + PARCELS_PER_CALL_MAX]
+        await DEPOSIT_RETRY.call(partial(custodian.deposit_share, *some), "vault.behind")
 
 
 class Vaults:

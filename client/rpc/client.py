@@ -117,6 +117,7 @@ On a slower link, a node may be considered unresponsive while it receives a requ
 PUT_BYTES_MAX: Final = 8 * 1024 * 1024
 """The envelope bytes per request, before base64. A larger envelope is sent alone."""
 PUT_ENVELOPES_MAX: Final = 512
+PARCELS_PER_CALL_MAX: Final = 16
 TRANSACTIONS_PER_CALL: Final = 512
 STATES_PER_MESSAGE: Final = 50
 """A node's default limit on requests per batch."""
@@ -396,9 +397,19 @@ class RpcClient:
         found = await self._call("vault.get", {"digest": digest.hex()}, values.EnvelopeValue, privileged=True)
         return found.envelope
 
-    async def deposit_share(self, parcel: bytes) -> None:
-        """Deposit an encrypted key share with the custodian at the first URL. This needs no token."""
-        await self._call("custodian.deposit", {"parcel": parcel}, dict[str, Any], privileged=True)
+    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
+        """Deposit up to PARCELS_PER_CALL_MAX encrypted key shares with the custodian at the first URL.
+
+        This needs no token.
+        """
+        params: dict[str, Any] = {"parcel": parcel, "more": more} if more else {"parcel": parcel}
+        try:
+            await self._call("custodian.deposit", params, dict[str, Any], privileged=True)
+        except Refused as refusal:
+            if not more or refusal.code != "rpc.invalid_params":
+                raise
+            for one in (parcel, *more):  # Nodes of earlier releases take one share per call.
+                await self.deposit_share(one)
 
     async def release(
         self,

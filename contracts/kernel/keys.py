@@ -68,6 +68,7 @@ ERASED_COMPARTMENT: Final = b"Y"  # compartment:16 -> tombstones.Tombstones
 ERASED_PATIENT: Final = b"Z"  # patient:16 -> tombstones.Tombstones
 QUOTAS: Final = b"t"  # -> quotas.Quotas, how much state a member, and a patient, may add
 ADDED: Final = b"0"  # identity:16 -> quotas.Added, recent state growth of an institution or patient
+ALLOWANCE: Final = b"}"  # institution:16 -> quotas.LoadAllowance, what is left of its allowance for a load
 OWN_KEY: Final = b"s"  # compartment:16 -> rekeying.OwnKey, marks a key that the patient generated
 PREFERENCES: Final = b"P"  # patient:16 -> preferences.Preferences, network-wide preferences
 RELATIONSHIP: Final = b"R"  # relationship:16 -> treatment.Relationship, who treated whom (permanent)

@@ -19,7 +19,7 @@ from consilium.contracts.kernel.operation import (
     Slot,
 )
 from consilium.contracts.kernel.settings import Settings
-from consilium.contracts.network.quotas import Quotas
+from consilium.contracts.network.quotas import AllowanceBytes, Quotas
 from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
@@ -133,6 +133,16 @@ class ChangeResearch(codec.Wire, frozen=True, tag=40):
     person_budget: Annotated[int, msgspec.Meta(ge=1, le=PERSON_BUDGET_MAX), fields.RULE]
 
 
+class GrantAllowance(codec.Wire, frozen=True, tag=41):
+    """A change that lets an institution add `bytes` of state beyond its quota, to load its existing records.
+
+    The allowance lasts 90 days and replaces an earlier one, so an allowance of 0 withdraws it.
+    """
+
+    institution: fields.Who
+    bytes: Annotated[AllowanceBytes, fields.RULE]
+
+
 class AdmitMember(codec.Wire, frozen=True, tag=9):
     """A change that admits an institution and, if `validator` is set, makes its node a candidate.
 
@@ -192,7 +202,7 @@ Change: TypeAlias = (
     | ChangeSettings
     | ChangeQuotas
 )
-Votable: TypeAlias = Change | AdmitMember | KeyChange | ChangeReplication | ChangeResearch
+Votable: TypeAlias = Change | AdmitMember | KeyChange | ChangeReplication | ChangeResearch | GrantAllowance
 """Any change that can be voted on. `governance.propose` proposes a `Change`; the others have their own operations."""
 
 

@@ -78,6 +78,7 @@ from consilium.contracts.network.ballot import (
     DecidedSet,
     FaultProved,
     Faults,
+    GrantAllowance,
     LastReturn,
     OpenProposals,
     Proposal,
@@ -273,6 +274,8 @@ def _check(change: Votable, current: ValidatorSet, context: OperationContext) ->
                 _require_room(current, context)
         case ChangeRoles(institution, roles):
             check_roles(institution, roles, context)
+        case GrantAllowance():
+            identity.require_institution(state, change.institution, "active")
         case ChangeSettings(settled):
             settings.require_sound(settled)
         case RenewKeys() | ReplaceValidator() | RestoreKeys():
@@ -323,6 +326,8 @@ def _enact(change: Votable, current: ValidatorSet, context: OperationContext) ->
         case ChangeResearch():
             RESEARCH.put(context.state, change)
             RESEARCH_CHANGED.emit(context, [context.sender], change)
+        case GrantAllowance():
+            quotas.grant(change.institution, change.bytes, context)
         case ChangeQuotas(allowed):
             quotas.change(allowed, context)
         case RenewKeys() | ReplaceValidator() | RestoreKeys():

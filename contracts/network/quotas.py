@@ -3,7 +3,8 @@
 Requests, consents and anchors stay in state permanently. Each institution has a daily quota, shared with everyone
 it enrolled except patients. A patient has a thirty-day quota, which is charged to the institution at enrolment, so
 creating patients gains nothing. Usage decays linearly over the period. The network changes quotas by vote
-(`ballot.ChangeQuotas`).
+(`ballot.ChangeQuotas`). It can also grant one institution an allowance for an initial load (`ballot.GrantAllowance`),
+which is spent before the quota.
 
 All growth is counted, but the limit depends on the operation. Imports stop at the quota and care (`CARE`) at twice
 the quota, so that a large import cannot block a ward. A patient's reads (`READING`) stop at the quota and their
@@ -45,10 +46,12 @@ QUOTA_BYTES_MIN: Final = 4 * 1024
 QUOTA_BYTES_MAX: Final = 1024**4
 CARE_FACTOR: Final = 2
 GUEST_DIVISOR: Final = 2
+ALLOWANCE_MS: Final = 90 * DAY_MS
 
 ENROLMENT: Final = "identity.enrol"
 
 Bytes = Annotated[int, msgspec.Meta(ge=QUOTA_BYTES_MIN, le=QUOTA_BYTES_MAX)]
+AllowanceBytes = Annotated[int, msgspec.Meta(ge=0, le=QUOTA_BYTES_MAX)]
 
 
 class Quotas(codec.Wire, frozen=True):
@@ -67,6 +70,13 @@ class Added(codec.Wire, frozen=True):
     at_ms: fields.Time
 
 
+class LoadAllowance(codec.Wire, frozen=True):
+    """What is left of an institution's allowance, and the data of `allowance.granted`."""
+
+    bytes: Annotated[AllowanceBytes, fields.GROWTH]
+    expires_ms: fields.Instant
+
+
 class _Allowance(NamedTuple):
     payer: bytes
     quota: int
@@ -81,6 +91,8 @@ DEFAULTS: Final = Quotas(member_bytes=1024**3, patient_bytes=64 * 1024)
 QUOTAS: Final = Slot(keys.QUOTAS, (), Quotas, 32)
 ADDED: Final = Slot(keys.ADDED, (ID_BYTES,), Added, 32)
 CHANGED: Final = EventKind("quotas.changed", Quotas)
+ALLOWANCES: Final = Slot(keys.ALLOWANCE, (ID_BYTES,), LoadAllowance, 32)
+GRANTED: Final = EventKind("allowance.granted", LoadAllowance)
 
 
 def current(state: StateReader) -> Quotas:
@@ -92,6 +104,26 @@ def change(quotas: Quotas, context: OperationContext) -> None:
     """Replace the network's quotas. The caller must authorise the change."""
     QUOTAS.put(context.state, quotas)
     CHANGED.emit(context, [context.sender], quotas)
+
+
+def grant(institution: bytes, size: int, context: OperationContext) -> None:
+    """Replace an institution's allowance by one of `size` bytes. The caller must authorise the change."""
+    granted = LoadAllowance(size, context.time_ms + ALLOWANCE_MS)
+    ALLOWANCES.put(context.state, granted, institution)
+    GRANTED.emit(context, [institution], granted)
+
+
+def allowance_left(state: StateReader, institution: bytes, time_ms: int) -> int:
+    """Return how many bytes of an institution's allowance are left at `time_ms`."""
+    known = ALLOWANCES.get(state, institution)
+    return 0 if known is None or known.expires_ms <= time_ms else known.bytes
+
+
+def available(state: StateReader, institution: bytes, time_ms: int) -> int:
+    """Return how many bytes an institution's imports may add at `time_ms`, from its allowance and its quota."""
+    quota = current(state).member_bytes
+    unused = max(0, quota - added_by(state, institution, quota, MEMBER_MS, time_ms))
+    return allowance_left(state, institution, time_ms) + unused
 
 
 def added_by(state: StateReader, payer: bytes, quota: int, period_ms: int, time_ms: int) -> int:
@@ -114,6 +146,9 @@ class Meter:
         self._added: dict[bytes, int] = {}
         self._allowances: dict[bytes, _Allowance] = {}
         """A cache by sender, which is safe because an identity's payer never changes."""
+        self._granted: dict[bytes, int] = {}
+        """What was left of each paying institution's allowance when the block first charged it, if anything was."""
+        self._spent: dict[bytes, int] = {}
 
     def charge(self, operations: Sequence[Operation], context: OperationContext) -> None:
         """Charge the current transaction's state growth.
@@ -126,12 +161,18 @@ class Meter:
                 grown += self._quotas.patient_bytes
         if grown > 0:
             allowance = self._allowance(context.sender)
-            grown += self._added_by(allowance)
-            if grown > allowance.strict:
-                limit = self._limit(operations, allowance)
-                if limit is not None and grown > limit:
-                    raise Refused(allowance.code, f"{grown} of {limit} bytes would be used")
-            self._added[allowance.payer] = grown
+            payer, covered = allowance.payer, 0
+            if payer in self._granted:
+                covered = min(grown, self._granted[payer] - self._spent.get(payer, 0))
+            if grown > covered:
+                grown += self._added_by(allowance) - covered
+                if grown > allowance.strict:
+                    limit = self._limit(operations, allowance)
+                    if limit is not None and grown > limit:
+                        raise Refused(allowance.code, f"{grown} of {limit} bytes would be used")
+                self._added[payer] = grown
+            if covered:
+                self._spent[payer] = self._spent.get(payer, 0) + covered
         for asker, size in context.caused.items():
             allowance = self._allowance(asker)
             if allowance.period_ms == MEMBER_MS:
@@ -141,6 +182,11 @@ class Meter:
         """Write the accumulated usage to state at the end of the block."""
         for payer, added in self._added.items():
             ADDED.put(self._state, Added(added, self._time_ms), payer)
+        for payer, spent in self._spent.items():
+            # A vote in this block may have replaced the allowance.
+            if (known := ALLOWANCES.get(self._state, payer)) is not None:
+                left = LoadAllowance(max(0, known.bytes - spent), known.expires_ms)
+                ALLOWANCES.put(self._state, left, payer)
 
     def _limit(self, operations: Sequence[Operation], allowance: _Allowance) -> int | None:
         """Return the usage limit of the most restricted operation, or None if none of them is ever rejected."""
@@ -175,6 +221,8 @@ class Meter:
         else:
             room = self._quotas.member_bytes
             allowance = _Allowance(payer, room, MEMBER_MS, "quota.member_full", room)
+            if payer not in self._granted and (left := allowance_left(self._state, payer, self._time_ms)):
+                self._granted[payer] = left
         self._allowances[sender] = allowance
         return allowance
 

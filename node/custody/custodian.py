@@ -12,7 +12,7 @@ Key shares are stored as received, encrypted for the institution's key.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
@@ -87,9 +87,9 @@ class Ledger(Protocol):
 
 
 class ShareStore(Protocol):
-    """Stores encrypted key shares by compartment and epoch. `put_share` is durable on return."""
+    """Stores encrypted key shares by compartment and epoch. `put_shares` is durable on return."""
 
-    def put_share(self, compartment: bytes, epoch: int, parcel: bytes) -> None: ...
+    def put_shares(self, parcels: Mapping[tuple[bytes, int], bytes]) -> None: ...
 
     def share(self, compartment: bytes, epoch: int) -> bytes | None: ...
 
@@ -199,30 +199,37 @@ class Custodian:
         self._opened = ShareCache() if opened is None else opened
         self._require_current = require_current or self._require_recent
 
-    def deposit(self, parcel: bytes) -> None:
-        """Store a key share, if the chain assigns it to this institution and it matches the committed polynomial.
+    def deposit(self, *parcels: bytes) -> None:
+        """Store key shares, if the chain assigns them to this institution and they match the committed polynomials.
 
-        It is durable on return. A share of a sharing that has since been replaced is accepted and discarded. A
+        They are durable on return. A share of a sharing that has since been replaced is accepted and discarded. A
         `WalletShare` is staged for the next re-sharing. Raises Refused `custodian.not_ours`, and the errors of
         `sharing.decrypt_key_share`.
         """
+        new = [(parcel, opened) for parcel in parcels if (opened := self._new_share(parcel)) is not None]
+        if new:
+            self._shares.put_shares({(one.key.compartment, one.key.epoch): parcel for parcel, one in new})
+        for _, one in new:
+            self._opened.remember(one.key.compartment, one.key.epoch, one)
+
+    def _new_share(self, parcel: bytes) -> ShareParcel | None:
+        """Verify a deposit, and return its share if that must be stored."""
         if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
             raise Refused("codec.oversized", f"an encrypted key share has at most {PARCEL_BYTES_MAX} bytes")
         deposited = wallet_shares.decode_deposit(boxes.open_sealed(self._wallet.encryption, parcel))
         if isinstance(deposited, wallet_shares.WalletShare):
             self._stage(deposited)
-            return
+            return None
         claimed = deposited.key
         if self._is_replaced(claimed):
-            return
+            return None
         opened = sharing.decrypt_key_share(
             parcel, self._wallet.encryption, *self._assigned(claimed.compartment, claimed.epoch)
         )
         place = (claimed.compartment, claimed.epoch)
         if self._opened.get(*place) == opened and self._contains(self._shares.share(*place), opened):
-            return  # Deposits are unauthenticated, so a duplicate must not cost a write.
-        self._shares.put_share(claimed.compartment, claimed.epoch, parcel)
-        self._opened.remember(claimed.compartment, claimed.epoch, opened)
+            return None  # Deposits are unauthenticated, so a duplicate must not cost a write.
+        return opened
 
     def _stage(self, share: wallet_shares.WalletShare) -> None:
         """Keep a wallet's share next to the stored one, replacing any that a wallet delivered earlier."""

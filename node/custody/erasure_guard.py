@@ -7,7 +7,7 @@ erased is neither served nor accepted, even if it is not deleted yet.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -151,7 +151,7 @@ class GuardedVault:
 class ShareStore(Protocol):
     """Stores encrypted key shares by compartment and epoch."""
 
-    def put_share(self, compartment: bytes, epoch: int, parcel: bytes) -> None: ...
+    def put_shares(self, parcels: Mapping[tuple[bytes, int], bytes]) -> None: ...
 
     def share(self, compartment: bytes, epoch: int) -> bytes | None: ...
 
@@ -165,9 +165,10 @@ class GuardedShares:
         self._shares = shares
         self._guard = guard
 
-    def put_share(self, compartment: bytes, epoch: int, parcel: bytes) -> None:
-        self._guard.require_share(compartment, epoch)
-        self._shares.put_share(compartment, epoch, parcel)
+    def put_shares(self, parcels: Mapping[tuple[bytes, int], bytes]) -> None:
+        for compartment, epoch in parcels:
+            self._guard.require_share(compartment, epoch)
+        self._shares.put_shares(parcels)
 
     def share(self, compartment: bytes, epoch: int) -> bytes | None:
         self._guard.require_current()

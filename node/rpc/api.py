@@ -249,8 +249,8 @@ class NodeApi(Protocol):
         """An envelope by digest, for the node's own institution only. Raises Refused `vault.unknown`."""
         ...
 
-    async def deposit_share(self, parcel: bytes) -> None:
-        """Store a share of a compartment's key, encrypted for this institution."""
+    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
+        """Store shares of compartments' keys, encrypted for this institution."""
         ...
 
     async def deposit_conditions(self, consent: bytes, sealed: bytes) -> None:

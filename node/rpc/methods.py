@@ -197,7 +197,7 @@ async def vault_get(context: Context, params: GetParams) -> Any:
 
 
 async def deposit(context: Context, params: DepositParams) -> Any:
-    await context.api.deposit_share(params.parcel)
+    await context.api.deposit_share(params.parcel, *params.more)
     return {}
 
 

@@ -11,6 +11,7 @@ import msgspec
 
 from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX
 from consilium.client.crypto.obligations import SEALED_BYTES_MAX
+from consilium.client.rpc.client import PARCELS_PER_CALL_MAX
 from consilium.client.rpc.values import (
     CursorText,
     Hex16,
@@ -135,6 +136,7 @@ class GetParams(_Params, frozen=True):
 
 class DepositParams(_Params, frozen=True):
     parcel: Annotated[bytes, msgspec.Meta(max_length=PARCEL_BYTES_MAX)]
+    more: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=PARCELS_PER_CALL_MAX - 1)] = ()
 
 
 class ConditionsParams(_Params, frozen=True):

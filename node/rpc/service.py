@@ -287,9 +287,9 @@ class Service:
             raise Refused("vault.unknown", digest.hex())
         return envelope
 
-    async def deposit_share(self, parcel: bytes) -> None:
+    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
         """See `NodeApi.deposit_share`."""
-        await asyncio.to_thread(self._require_custodian().deposit, parcel)
+        await asyncio.to_thread(self._require_custodian().deposit, parcel, *more)
 
     async def deposit_conditions(self, consent: bytes, sealed: bytes) -> None:
         """See `NodeApi.deposit_conditions`."""

@@ -13,10 +13,10 @@ import asyncio
 import contextlib
 import json
 import resource
-import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
@@ -29,9 +29,9 @@ from consilium.client.operations.charts import charts
 from consilium.client.operations.consent import consent
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.contracts.records import records
 from consilium.database import open_database
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.contracts.records import records
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
@@ -42,7 +42,6 @@ from scripts.benchmark.report import given
 
 NODES: Final = [0, 1, 2, 3]
 TARGET_PER_S: Final = 1_000
-REFERENCE_VERIFY_US: Final = 75
 SAMPLE_EVERY_S: Final = 0.5
 OPENED_PATIENTS: Final = 3
 REPLICATED: Final = Retry(first_s=0.2, max_s=1.0, within_s=1_800.0)
@@ -104,7 +103,9 @@ async def _measure(
     progress("checking the ledger")
     imported = msgspec.json.decode((folder / "result.json").read_bytes(), type=list[_Imported])
     imported = [one for one in imported if one.bundle]
-    times_ms = await _anchored_ms(cluster.session(waits.READER), cluster.institution(waits.HOME).identity, imported)
+    times_ms = await _anchored_ms(
+        cluster.session(waits.READER), cluster.institution(waits.HOME).identity, imported
+    )
     if sum(len(one.records) for one in imported) != total or len(imported) != chosen.patients:
         raise RuntimeError(f"the command did not import {total} resources of {chosen.patients} patients")
     for one in imported[:: max(len(imported) // OPENED_PATIENTS, 1)]:
@@ -112,7 +113,7 @@ async def _measure(
     return {
         "seconds": took_s,
         "resources_per_s": total / took_s,
-        "target_per_s": TARGET_PER_S * REFERENCE_VERIFY_US / machine.verify_cpu_us,
+        "target_per_s": TARGET_PER_S * ceiling.REFERENCE_US / machine.verify_cpu_us,
         "verify_cpu_us": machine.verify_cpu_us,
         "first_record_s": (times_ms[0] - begun_ms) / 1e3,
         "replicated_s": replicated_s,
@@ -128,7 +129,7 @@ def tenths(times_ms: Sequence[int], resources: int, memory: Sequence[_Memory]) -
     """Return the rate and the peak memory of each tenth, given the sorted times at which patients were recorded."""
     edges = [round(tenth * (len(times_ms) - 1) / 10) for tenth in range(11)]
     found: dict[str, list[int]] = {"tenths_per_s": [], "tenths_importer_mib": [], "tenths_nodes_mib": []}
-    for first, last in zip(edges, edges[1:], strict=False):
+    for first, last in pairwise(edges):
         start_ms, end_ms = times_ms[first], times_ms[last]
         during = [one for one in memory if start_ms <= one.at_ms <= end_ms]
         during = during or [min(memory, key=lambda one: abs(one.at_ms - end_ms))]
@@ -152,7 +153,9 @@ def _generate(folder: Path, chosen: argparse.Namespace) -> None:
             for one in resources:
                 kind, line = one["resourceType"], json.dumps(one)
                 for target in resources:
-                    line = line.replace(f"urn:uuid:{target['id']}", f"{target['resourceType']}/{target['id']}")
+                    line = line.replace(
+                        f"urn:uuid:{target['id']}", f"{target['resourceType']}/{target['id']}"
+                    )
                 if kind not in files:
                     files[kind] = stack.enter_context((folder / f"{kind}.ndjson").open("w", encoding="utf-8"))
                 files[kind].write(f"{line}\n")

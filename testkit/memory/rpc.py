@@ -206,10 +206,10 @@ class MemoryRpcClient:
         self._called("get_envelope")
         return await self.service.get_envelope(digest)
 
-    async def deposit_share(self, parcel: bytes) -> None:
+    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
         self._called("deposit_share")
         await self._certified()
-        await self.service.deposit_share(parcel)
+        await self.service.deposit_share(parcel, *more)
 
     async def release(
         self, transaction: bytes, operation: int, signature: bytes, start: int = 0, **options: int

@@ -17,6 +17,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
 from consilium.contracts.network import ballot, quotas
 from consilium.contracts.network.admission import Admit
+from consilium.contracts.network.allowances import ProposeAllowance
 from consilium.contracts.network.ballot import (
     AdmitInstitution,
     AdmitMember,
@@ -112,6 +113,27 @@ async def propose_replication(session: Session, factor: int) -> tuple[bytes, Vot
     proposal = new_id()
     body = ProposeReplication(proposal, ballot.ChangeReplication(factor))
     done = await session.act("replication.propose", body)
+    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+
+
+async def propose_allowance(session: Session, institution: bytes, size: int) -> tuple[bytes, VoteCounted]:
+    """Propose an allowance for an initial load, which also counts as the proposer's approval.
+
+    It lasts 90 days, is spent before the daily quota, and replaces an earlier allowance. Requires protocol version 5.
+
+    Args:
+        institution: The institution that loads its records.
+        size: The bytes of ledger state that it may add beyond its quota, up to 1 TiB.
+
+    Returns:
+        The proposal's id and its vote count.
+
+    Raises:
+        Refused: `identity.*` if that is not an active institution, and as `Session.submit`.
+    """
+    proposal = new_id()
+    body = ProposeAllowance(proposal, ballot.GrantAllowance(institution, size))
+    done = await session.act("allowance.propose", body)
     return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 

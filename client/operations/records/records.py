@@ -264,23 +264,20 @@ async def _deliver_shares(
     parcels: dict[bytes, list[bytes]] = {}
     epochs: list[records.Epoch] = []
     keys: dict[bytes, bytes] = {}
-    for identifier in (await _opened(session, session.identity)).compartments:
-        number, epoch = await current_epoch(session, identifier)
+    for identifier, (number, epoch) in (await _current_epochs(session, session.identity)).items():
         secret = patient.compartment_secret(identifier, number)
         if secret is None:
             continue
         # A sharing with a threshold of 1 keeps its commitments when it gets other custodians.
-        original = (secret.commitments, secret.custodians) == (
-            tuple(epoch.commitments),
-            len(epoch.custodians),
-        )
-        is_reshared = secret.point == epoch.point and not original
+        own = secret.commitments
+        original = (own, secret.custodians) == (tuple(epoch.commitments), len(epoch.custodians))
+        is_reshared = own[0] == epoch.point and not original
         if is_reshared and not reshared:
             continue
         for one in epoch.custodians:
             if one not in keys:  # most compartments have the same custodians
                 keys[one] = (await session.identity_of(one)).encryption_key
-        commitments = tuple(epoch.commitments) if is_reshared else secret.commitments
+        commitments = tuple(epoch.commitments) if is_reshared else own
         key = CompartmentKey(session.chain_id, identifier, number, commitments)
         encrypt = encrypt_wallet_shares if is_reshared else encrypt_key_shares
         sealed = encrypt(secret, key, tuple(keys[one] for one in epoch.custodians))
@@ -513,6 +510,18 @@ async def current_epoch(session: Session, compartment: bytes) -> tuple[int, reco
     if epoch is None:
         raise Refused("records.unknown_compartment", compartment.hex())
     return number, epoch
+
+
+async def _current_epochs(session: Session, patient: bytes) -> dict[bytes, tuple[int, records.Epoch]]:
+    """Return the result of `current_epoch` for each of a patient's compartments, with batched reads."""
+    numbers = {one: known.epoch for one, known in (await _compartments(session, patient)).items()}
+    keys = [records.EPOCHS.key(one, records.epoch_bytes(number)) for one, number in numbers.items()]
+    found = {}
+    for (one, number), raw in zip(numbers.items(), await session.rpc.states(keys), strict=True):
+        if raw is None:
+            raise Refused("records.unknown_compartment", one.hex())
+        found[one] = number, records.EPOCHS.decode(raw)
+    return found
 
 
 async def _opened(session: Session, patient: bytes) -> records.PatientCompartments:

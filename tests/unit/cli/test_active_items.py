@@ -253,7 +253,7 @@ async def test_custodians_that_have_their_shares_are_named_though_the_next_refus
         async def here() -> AsyncIterator[Any]:
             yield care.rpc, care.harness.genesis
 
-        async def refuse(parcel: bytes) -> None:
+        async def refuse(*parcels: bytes) -> None:
             raise Refused("custodian.not_ours")
 
         @asynccontextmanager

@@ -20,12 +20,14 @@ from consilium.contracts.kernel.classes import (
 )
 from consilium.contracts.kernel.settings import DEFAULTS
 from consilium.contracts.network.adoption import Adopt
+from consilium.contracts.network.allowances import ProposeAllowance
 from consilium.contracts.network.ballot import (
     AddValidator,
     ChangeReplication,
     ChangeResearch,
     ChangeRoles,
     ChangeSettings,
+    GrantAllowance,
     RemoveValidator,
     ReportEvidence,
     Returned,
@@ -173,6 +175,7 @@ def _case(
             "documents.adopt",
             "governance.",
             "keys.",
+            "allowance.",
             "replication.",
             "research.",
             "rules.",
@@ -285,6 +288,10 @@ def _forged(world: ContractHarness) -> codec.Wire:
 
 def _opting_out(world: object) -> ProposeResearch:
     return ProposeResearch(w.some("proposal/research"), ChangeResearch(True, 1_000_000))
+
+
+def _allowing(institution: bytes) -> ProposeAllowance:
+    return ProposeAllowance(w.some("proposal/allowance"), GrantAllowance(institution, 1024**3))
 
 
 def _replicating(factor: int) -> ProposeReplication:
@@ -505,6 +512,11 @@ CASES: dict[str, list[Case]] = {
         ("without one", _as(NORTH, lambda world: w.admitting(world, NEW, None))),
         ("whose validator is another's", _as(NORTH, lambda world: w.admitting(world, NEW, NORTH))),
         ("by who runs no validator", _as(SOUTH, lambda world: w.admitting(world, NEW, SECOND))),
+    ],
+    "allowance.propose": [
+        ("accepted by its proposer alone", _as(NORTH, lambda world: _allowing(SOUTH.id))),
+        ("for a patient", _as(NORTH, lambda world: _allowing(PETRA.id))),
+        ("by an institution without a validator", _as(SOUTH, lambda world: _allowing(SOUTH.id))),
     ],
     "research.propose": [
         ("accepted by its proposer alone", _as(NORTH, _opting_out)),

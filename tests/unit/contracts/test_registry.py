@@ -67,6 +67,7 @@ def test_ranks() -> None:
     first = [name for name in ranks if ranks[name] == Rank.TAKES_RIGHTS]
     last = [name for name in ranks if ranks[name] == Rank.USES_RIGHTS]
     assert sorted(first) == [
+        "allowance.propose",
         "consent.revoke",
         "credential.revoke",
         "emergency.close",

@@ -366,7 +366,7 @@ async def test_a_second_hospital_with_a_validator_adds_to_the_chart(
     async def status() -> dict[str, Any]:
         return {**care.rpc.service.status(), "validators": validators}
 
-    async def deposited(parcel: bytes) -> None:
+    async def deposited(*parcels: bytes) -> None:
         """The second hospital's own node would take its share; there is one node here."""
 
     monkeypatch.setattr(care.rpc, "status", status)

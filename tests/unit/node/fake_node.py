@@ -219,8 +219,8 @@ class FakeNode:
             raise Refused("vault.deleted", digest.hex())
         return self.envelopes[digest]
 
-    async def deposit_share(self, parcel: bytes) -> None:
-        self.parcels.append(parcel)
+    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
+        self.parcels += [parcel, *more]
 
     async def release(
         self,

@@ -11,7 +11,8 @@ from consilium.contracts.access.disclosures import (
     AttestReleases,
 )
 from consilium.contracts.network import quotas
-from consilium.contracts.network.ballot import ChangeQuotas
+from consilium.contracts.network.allowances import ProposeAllowance
+from consilium.contracts.network.ballot import ChangeQuotas, GrantAllowance
 from consilium.contracts.network.quotas import (
     Added,
     Quotas,
@@ -226,3 +227,31 @@ def test_members_vote_on_quotas(world: ContractHarness) -> None:
 
 def test_what_is_named_exists() -> None:
     assert quotas.ENROLMENT in plugins.registry().operations
+
+
+def allow(world: ContractHarness, who: w.Actor, size: int) -> None:
+    world.ok(NORTH, ProposeAllowance(some(f"allowance {size}"), GrantAllowance(who.id, size)))
+
+
+def test_an_allowance_is_spent_before_the_quota_and_only_by_its_institution(world: ContractHarness) -> None:
+    allow(world, SOUTH, 50_000)
+    assert quotas.available(world.state, SOUTH.id, world.time_ms) == 50_000 + SMALL.member_bytes
+    assert quotas.available(world.state, WEST.id, world.time_ms) == SMALL.member_bytes
+    before = size(world)
+    world.ok(SOUTH, w.anchoring("first", PETRA, bundle="first"))
+    assert used(world, SOUTH) == 0
+    assert 50_000 - quotas.allowance_left(world.state, SOUTH.id, world.time_ms) == size(world) - before
+    assert fill(world) == "quota.member_full"
+    assert quotas.allowance_left(world.state, SOUTH.id, world.time_ms) == 0
+    assert size(world) - before == pytest.approx(50_000 + SMALL.member_bytes, abs=1_000)
+
+
+def test_an_allowance_expires_and_can_be_withdrawn(world: ContractHarness) -> None:
+    allow(world, SOUTH, 50_000)
+    allow(world, SOUTH, 0)
+    assert quotas.available(world.state, SOUTH.id, world.time_ms) == SMALL.member_bytes
+    allow(world, SOUTH, 60_000)
+    world.time_ms += quotas.ALLOWANCE_MS
+    before = size(world)
+    assert fill(world) == "quota.member_full"
+    assert size(world) - before == pytest.approx(SMALL.member_bytes, abs=1_000)

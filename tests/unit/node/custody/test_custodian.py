@@ -779,13 +779,13 @@ async def test_a_share_that_is_kept_costs_no_second_write(
     care.custodian.deposit(parcel_of(care, imported))
     shares: Any = care.custodian._shares
     writes: list[bytes] = []
-    put = shares.put_share
+    put = shares.put_shares
 
-    def counted(compartment: bytes, epoch: int, parcel: bytes) -> None:
-        writes.append(compartment)
-        put(compartment, epoch, parcel)
+    def counted(parcels) -> None:
+        writes.extend(compartment for compartment, _ in parcels)
+        put(parcels)
 
-    monkeypatch.setattr(shares, "put_share", counted)
+    monkeypatch.setattr(shares, "put_shares", counted)
     care.custodian.deposit(parcel_of(care, imported))
     assert writes == []
     care.custodian._opened._opened.clear()

@@ -142,7 +142,10 @@ async def test_nobody_brings_it_back(chain: Chain, nodes: list[Node]) -> None:
         assert refused.value.code == "vault.deleted"
     guard = ErasureGuard(custodian.index, lambda: chain.state, lambda: True)
     shares = GuardedShares(custodian.shares, guard)
-    for use in (lambda: shares.put_share(COMPARTMENT, 0, b"parcel"), lambda: shares.share(COMPARTMENT, 0)):
+    for use in (
+        lambda: shares.put_shares({(COMPARTMENT, 0): b"parcel"}),
+        lambda: shares.share(COMPARTMENT, 0),
+    ):
         with pytest.raises(Refused) as refused:
             use()
         assert refused.value.code == "erasure.erased"

@@ -24,7 +24,7 @@ class Api:
     def __init__(self) -> None:
         self.parcels: list[bytes] = []
 
-    async def deposit_share(self, parcel: bytes) -> None:
+    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
         self.parcels.append(parcel)
 
     async def release_piece(self, *asked: Any) -> Any:

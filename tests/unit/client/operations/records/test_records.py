@@ -331,11 +331,35 @@ class Behind:
         self.left, self.code = calls, code
         self.taken: list[bytes] = []
 
-    async def deposit_share(self, parcel: bytes) -> None:
+    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
         if self.left:
             self.left -= 1
             raise Refused(self.code)
-        self.taken.append(parcel)
+        self.taken += [parcel, *more]
+
+    async def wait(self, transaction: bytes, timeout_s: float, certified: bool) -> None:
+        self.left = 0
+
+
+async def test_shares_are_sent_again_after_a_custodian_has_certified_their_compartments() -> None:
+    parcels = [bytes([number]) for number in range(20)]
+    lagging = Behind(5, "custodian.not_ours")
+    await fanout.deposit(cast(RpcClient, lagging), parcels, bytes(32))
+    assert lagging.taken == parcels
+
+
+async def test_a_node_of_an_earlier_release_gets_one_share_per_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    taken = []
+
+    async def call(method, params, kind, privileged):
+        if "more" in params:
+            raise Refused("rpc.invalid_params")
+        taken.append(params["parcel"])
+
+    client = RpcClient("http://127.0.0.1:1")
+    monkeypatch.setattr(client, "_call", call)
+    await client.deposit_share(b"a", b"b", b"c")
+    assert taken == [b"a", b"b", b"c"]
 
 
 async def test_a_node_that_has_just_started_is_given_a_moment(monkeypatch: pytest.MonkeyPatch) -> None:
