@@ -376,7 +376,7 @@ export const state = {
   "added": ["30", [16], "Added"],
   "added_custodians": ["7b", [16], "Keepers"],
   "adopted": ["24", [], "AllAdopted"],
-  "allowance": ["7a", [16], "LoadAllowance"],
+  "allowance": ["7d", [16], "LoadAllowance"],
   "answers": ["40b25406c3c4c6b291", [16, 1], "Answers"],
   "askedtable": ["40e50b29f44c5e4d26", [16], "AskedTable"],
   "billed": ["406c7b977e090a76f1", [16, 16], "Billed"],
