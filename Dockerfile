@@ -4,8 +4,17 @@
 #   docker run --rm consilium --help
 #
 # `scripts/image` builds it without Docker and without a registry. BASE is any Linux with a Python from 3.11 to 3.14, its venv
-# module and `useradd`.
+# module and `useradd`. RUST is a Linux with cargo 1.85 or newer, a linker, and a C library that is no newer than BASE's.
 ARG BASE=docker.io/library/python:3.13-slim-bookworm
+ARG RUST=docker.io/library/rust:1.95-slim-bookworm
+
+FROM ${RUST} AS extension
+# Extra CA certificates for a package proxy.
+ARG CARGO_HTTP_CAINFO
+WORKDIR /compiled
+COPY compiled/ ./
+# The extension uses Python's stable ABI, so this stage needs no Python.
+RUN PYO3_BUILD_EXTENSION_MODULE=1 PYO3_NO_PYTHON=1 cargo build --release --locked
 
 FROM ${BASE} AS build
 # Extra CA certificates for a package proxy. They are available during the build, and are not kept in the image.
@@ -20,9 +29,13 @@ RUN python3 -m venv /opt/consilium \
  && python3 -m venv /opt/build \
  && /opt/build/bin/pip install --require-hashes -r requirements/build.lock
 COPY . .
-RUN /opt/build/bin/pip wheel --no-deps --no-build-isolation --no-index --wheel-dir /wheels . \
+COPY --from=extension /compiled/target/release/libconsilium_compiled.so /extension/
+# The build fails if the installed program cannot use the extension.
+RUN CONSILIUM_COMPILED=0 /opt/build/bin/pip wheel --no-deps --no-build-isolation --no-index --wheel-dir /wheels . \
  && /opt/consilium/bin/pip install --no-deps --no-index /wheels/*.whl \
  && /opt/consilium/bin/pip check \
+ && cp /extension/libconsilium_compiled.so "$(echo /opt/consilium/lib/python3*/site-packages/consilium/ledger)/_native.abi3.so" \
+ && /opt/consilium/bin/python -I -c 'from consilium.ledger.compiled import loops; exit(None if loops else "the extension does not load")' \
  && /opt/consilium/bin/python -m pip uninstall --yes pip
 
 FROM ${BASE}

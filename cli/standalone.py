@@ -7,7 +7,7 @@ from typing import Annotated
 
 import consilium
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument
 from consilium.appkit.cli.runner import reported
 from consilium.cli.demo import command as demo
@@ -18,6 +18,7 @@ from consilium.cli.node import top
 from consilium.cli.patients import portal
 from consilium.cli.records import convert
 from consilium.cli.support import command as support
+from consilium.ledger import compiled
 from consilium.ledger.errors import Refused
 
 app = group()
@@ -56,7 +57,11 @@ def explain_error(
 
 @app.command("version", epilog=example("consilium version"))
 @reported
-def show_version() -> Answer:
-    """Show the version of this program."""
+def show_version(report: Report) -> None:
+    """Show the version of this program.
+
+    A note on standard error says whether it uses the compiled extension.
+    """
     number = consilium.__version__
-    return Answer({"version": number}, f"consilium {number}")
+    report.answer(Answer({"version": number, "compiled": compiled.loops is not None}, f"consilium {number}"))
+    report.note(compiled.describe())

@@ -134,6 +134,13 @@ class Loops(Protocol):
         ...
 
 
+def describe() -> str:
+    """Return a sentence that tells an operator whether this process uses the extension."""
+    if loops is None:
+        return "The compiled extension is not in use. For more speed, install Rust and reinstall Consilium."
+    return "The compiled extension is in use."
+
+
 def _installed() -> Loops | None:
     try:
         import consilium.ledger._native as native

@@ -13,6 +13,7 @@ from rich.console import Console
 from consilium.appkit.cli.output import ExitStatus, Report, example, say
 from consilium.appkit.cli.parameters import argument
 from consilium.appkit.cli.runner import reported_lookup
+from consilium.ledger import compiled
 from consilium.ledger.catalogue import CATALOGUE
 
 if TYPE_CHECKING:
@@ -38,8 +39,10 @@ def doctor(
     from consilium.cli.doctor.examined import Examined
 
     found = examine(Examined(folder))
-    value = {"folder": str(folder), "findings": [one.value for one in found]}
+    findings = [one.value for one in found]
+    value = {"folder": str(folder), "findings": findings, "compiled": compiled.loops is not None}
     report.result(value, partial(show, found))
+    report.note(compiled.describe())
     if found:
         raise typer.Exit(ExitStatus.REFUSED)
 

@@ -11,7 +11,8 @@ def test_the_image_is_given_all_that_it_copies() -> None:
     given = set(re.findall(r"^!(\S+)$", (PROJECT / ".dockerignore").read_text("utf-8"), re.M))
     packages = {one.name for one in (PROJECT / "src" / "consilium").iterdir() if one.is_symlink()}
     recipe = (PROJECT / "Dockerfile").read_text("utf-8")
-    builds = {"scripts/_portal.py", "scripts/_wheel.py", "web"}
+    builds = {"scripts/_extension.py", "scripts/_portal.py", "scripts/_wheel.py", "web"}
+    builds |= {"compiled/Cargo.lock", "compiled/Cargo.toml", "compiled/src"}
     assert given >= packages | builds | {
         "src",
         "pyproject.toml",

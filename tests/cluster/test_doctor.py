@@ -22,7 +22,7 @@ NAMES = ("west", "east", "north", "south")
 
 def run(*arguments: str) -> tuple[int, str]:
     done = CliRunner().invoke(main.app, [*arguments])
-    return done.exit_code, done.output
+    return done.exit_code, done.stdout
 
 
 def test_who_is_missed_is_named_and_comes_back_as_typed(
