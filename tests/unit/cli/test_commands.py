@@ -60,6 +60,18 @@ def test_the_version_is_shown() -> None:
     assert run("version")["version"].count(".") == 2
 
 
+@pytest.mark.parametrize(("extension", "note"), [(object(), "is in use"), (None, "is not in use")])
+@pytest.mark.parametrize(("command", "output"), [("version", "consilium "), ("doctor", "nothing found")])
+def test_the_use_of_the_extension_is_reported(monkeypatch, command, output, extension, note) -> None:
+    monkeypatch.setattr("consilium.cli.doctor.examination.examine", lambda node: [])
+    monkeypatch.setattr("consilium.ledger.compiled.loops", extension)
+    done = CliRunner().invoke(app, [command])
+    (line,) = done.stdout.splitlines()
+    assert line.startswith(output)
+    assert note in done.stderr
+    assert run(command)["compiled"] is (extension is not None)
+
+
 def test_a_wallet_is_made_and_shown() -> None:
     made = run("keys", "create", "--out", "ada.wallet", "--role", "patient", "--label", "Ada")
     shown = run("keys", "show", "ada.wallet")

@@ -41,4 +41,6 @@ def test_an_option_that_it_does_not_have_is_refused(tmp_path: Path, arguments: t
 def test_help_names_every_option(tmp_path: Path) -> None:
     done = _run(tmp_path, "--help")
     assert done.returncode == 0
-    assert all(name in done.stdout for name in ("--base", "--rust", "--suite", "--tag", "--isolation", "Status 3"))
+    assert all(
+        name in done.stdout for name in ("--base", "--rust", "--suite", "--tag", "--isolation", "Status 3")
+    )
