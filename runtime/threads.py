@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import os
 import socket
 import sys
@@ -54,6 +55,8 @@ AGREEMENT: Final = "agreement"
 VAULT: Final = "vault"
 VAULT_THREADS: Final = 8
 
+_PR_SET_NAME: Final = 15
+
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
@@ -64,9 +67,19 @@ class InThread(Protocol):
     async def __call__(self, work: Callable[[], _T], /) -> _T: ...
 
 
-_durable = ThreadPoolExecutor(DURABLE_THREADS, thread_name_prefix="durable")
-_checking = ThreadPoolExecutor(max(2, os.cpu_count() or 1), thread_name_prefix="checking")
-_parts: dict[str, ThreadPoolExecutor] = {VAULT: ThreadPoolExecutor(VAULT_THREADS, thread_name_prefix=VAULT)}
+def _name_thread(name: str) -> None:
+    """Tell Linux the calling thread's name, so that `top -H` shows which component uses the processor."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(_PR_SET_NAME, name.encode(), 0, 0, 0)
+
+
+def _pool(name: str, size: int) -> ThreadPoolExecutor:
+    return ThreadPoolExecutor(size, name, _name_thread, (name,))
+
+
+_durable = _pool("durable", DURABLE_THREADS)
+_checking = _pool("checking", max(2, os.cpu_count() or 1))
+_parts: dict[str, ThreadPoolExecutor] = {VAULT: _pool(VAULT, VAULT_THREADS)}
 _whose: ContextVar[str] = ContextVar("whose threads", default="")
 
 
@@ -83,7 +96,7 @@ def own_threads(part: str) -> Iterator[None]:
 def _threads_of(part: str) -> ThreadPoolExecutor:
     threads = _parts.get(part)
     if threads is None:
-        threads = _parts.setdefault(part, ThreadPoolExecutor(OWN_THREADS, thread_name_prefix=part))
+        threads = _parts.setdefault(part, _pool(part, OWN_THREADS))
     return threads
 
 
@@ -91,7 +104,7 @@ class ComponentExecutor(ThreadPoolExecutor):
     """An event loop's default executor, which sends each call to its component's pool or else to a shared one."""
 
     def __init__(self) -> None:
-        super().__init__(thread_name_prefix="shared")
+        super().__init__(None, "shared", _name_thread, ("shared",))
 
     def submit(self, work: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
         """Submit a call to the current component's pool. Raises OSError if that pool's queue is full."""

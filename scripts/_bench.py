@@ -18,6 +18,7 @@ sys.path.insert(0, str(ROOT))
 from scripts.benchmark import (  # noqa: E402
     access,
     bulk,
+    cometbft,
     delays,
     devices,
     fhir,
@@ -74,11 +75,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     )
     _peers(commands.add_parser("peers", help="CPU time per transaction, compared with CometBFT"))
     _overload(commands.add_parser("overload", help="throughput under several times the peak load"))
-    _steady(
-        commands.add_parser(
-            "steady", help="an hour at half the peak: rate, latency and memory as state grows"
-        )
-    )
+    _steady(commands.add_parser("steady", help="whether memory reaches a plateau while the state grows"))
     _steps(commands.add_parser("steps", help="CPU time of each stage of transaction processing"))
     _rpc(commands.add_parser("rpc", help="reading: status, state with proof, receipts, decisions"))
     _access(commands.add_parser("access", help="from a request to plaintext: decisions, releases, the log"))
@@ -111,8 +108,8 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
 
 def _peers(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--rounds", type=int, default=3, help="rounds, each measuring both systems (default 3)")
-    add("--seconds", type=float, default=10.0, help="length of a window; a round has four (default 10)")
+    add("--rounds", type=int, default=5, help="rounds, each measuring both systems (default 5)")
+    add("--seconds", type=float, default=5.0, help="length of a window under full load (default 5)")
     add("--clients", type=int, default=32, help="concurrent clients (default 32)")
     add("--batch", type=int, default=64, help="transactions in one call (default 64)")
     add(
@@ -133,11 +130,18 @@ def _overload(parser: argparse.ArgumentParser) -> None:
 
 def _steady(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
+    add("--nodes", type=int, default=1, help="validators (default 1, whose state grows fastest)")
     add("--rounds", type=int, default=12, help="windows, without a pause between them (default 12)")
-    add("--seconds", type=float, default=300.0, help="length of a window (default 300)")
-    add("--rate", type=float, default=0.0, help="transactions per second offered (default: half the peak)")
+    add("--seconds", type=float, default=35.0, help="length of a window (default 35)")
+    add("--rate", type=float, default=0.0, help="transactions per second offered (default: the peak)")
     add("--batch", type=int, default=64, help="transactions in one call (default 64)")
-    add("--prefilled", type=int, default=0, metavar="KEYS", help="keys that the state has at the start")
+    add(
+        "--prefilled",
+        type=int,
+        default=steady.PREFILLED_KEYS,
+        metavar="KEYS",
+        help=f"keys that the state has at the start (default {steady.PREFILLED_KEYS:,}, which fill the caches)",
+    )
     add(
         "--trie-cache",
         type=int,
@@ -261,7 +265,7 @@ def main() -> int:
         if options.plot is not None:
             report.plot(found, options.plot)
     elif options.command == "peers":
-        reason = peers.missing()
+        reason = cometbft.missing()
         if reason is not None:
             print(json.dumps({"left_out": reason}) if options.json else f"left out: {reason}")
             return 0

@@ -9,12 +9,13 @@ from __future__ import annotations
 import hashlib
 import shutil
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from consilium.appkit import plugins
 from consilium.consensus.context import make_block
 from consilium.consensus.promise import no_promise
+from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.block import CommitCertificate, Seal, sign_seal
 from consilium.ledger.crypto import SigningKey
@@ -36,6 +37,7 @@ from consilium.storage.state import NODE_CACHE_BYTES
 from consilium.testkit.local_cluster import LocalCluster
 
 KEYS_PER_BLOCK: Final = 20_000
+PROGRESS_KEYS: Final = 25 * KEYS_PER_BLOCK
 VALUE_BYTES: Final = 120
 CACHE_KEY_BYTES: Final = 200
 """With so much cache for a key, nothing is read back while the state is written."""
@@ -55,6 +57,24 @@ def value_of(number: int) -> bytes:
 
 def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> None:
     """Write a state with the given number of keys to the stores of all founding nodes."""
+    _prefill(cluster, keys, lambda number: (key_of(number), value_of(number)), progress)
+
+
+def authorise_keys(cluster: LocalCluster, keys: Sequence[Sequence[SigningKey]]) -> None:
+    """Authorise a list of signing keys for each node's institution.
+
+    The rules give an institution only a few keys, but nodes check one of these exactly like any other key.
+    """
+    changes: list[Change] = []
+    for index, own in enumerate(keys):
+        entry = codec.encode(identity.KeyEntry(cluster.institution(index).identity, 0, None))
+        changes += [(identity.KEYS.key(key.public), entry) for key in own]
+    _prefill(cluster, len(changes), changes.__getitem__, lambda text: None)
+
+
+def _prefill(
+    cluster: LocalCluster, keys: int, change_of: Callable[[int], Change], progress: Callable[[str], None]
+) -> None:
     first = cluster.nodes[0].config()
     folder = first.data_dir / CHAIN_FOLDER
     kv = LevelKV(folder)
@@ -71,9 +91,9 @@ def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> N
         at_ms = max(cluster.genesis.time_ms + 1, time.time_ns() // 1_000_000 - blocks)
         for number in range(blocks):
             low, high = number * KEYS_PER_BLOCK, min(keys, (number + 1) * KEYS_PER_BLOCK)
-            changes: list[Change] = [(key_of(n), value_of(n)) for n in range(low, high)]
-            _decide(executor, signing, at_ms + number, changes)
-            progress(f"{high:,} of {keys:,} keys")
+            _decide(executor, signing, at_ms + number, list(map(change_of, range(low, high))))
+            if low < high and high % PROGRESS_KEYS == 0:
+                progress(f"{high:,} of {keys:,} keys")
         nothing_said = no_promise(executor.context.height)
     finally:
         kv.close()

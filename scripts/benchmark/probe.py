@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import re
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import aiohttp
@@ -17,6 +19,8 @@ from consilium.testkit.local_cluster import LocalCluster
 _LINE = re.compile(r"^([a-z_]+)(?:\{([^}]*)\})? ([-+0-9.eEinfNa]+)$", re.MULTILINE)
 _PRIVATE = re.compile(r"^RssAnon:\s+(\d+) kB$", re.MULTILINE)
 _BOUND = re.compile(r'le="([^"]+)"')
+_THREAD_GROUPS = {"durable": "commit", "checking": "signatures", "agreement": "event_loop"}
+"""The part of the profile to which a thread pool belongs. The other pools follow the chain in the background."""
 
 Series = dict[str, float]
 
@@ -43,6 +47,8 @@ class ClusterSample:
     private_bytes: Mapping[int, int]
     series: Mapping[int, Series]
     own_cpu_s: float
+    thread_cpu_s: Mapping[str, float] = field(default_factory=dict)
+    """The CPU time of all nodes together, by group of threads."""
 
     def grown(self, earlier: ClusterSample, name: str) -> dict[int, float]:
         """Return each node's increase in a counter since an earlier sample. Name the counter with its labels, as in
@@ -80,6 +86,7 @@ async def glance(cluster: LocalCluster, session: aiohttp.ClientSession, nodes: l
         {node: one.private_bytes for node, one in used.items()},
         series,
         own.user + own.system,
+        thread_cpu_s([pid for node in nodes if (pid := cluster.pid(node)) is not None]),
     )
 
 
@@ -99,6 +106,26 @@ def usage(pid: int) -> Usage:
             rss_bytes += one.memory_info().rss
             private_bytes += _private_bytes(one.pid)
     return Usage(cpu_s, rss_bytes, private_bytes)
+
+
+def thread_cpu_s(pids: Iterable[int]) -> dict[str, float]:
+    """Return the CPU seconds of these nodes by group of threads, or nothing if the system does not name threads.
+
+    LevelDB's compaction thread has the name of the thread that started it, which is usually the commit thread.
+    """
+    total: defaultdict[str, float] = defaultdict(float)
+    for pid in pids:
+        for process in family(pid):
+            for thread in process.threads():
+                with suppress(OSError):
+                    name = Path(f"/proc/{process.pid}/task/{thread.id}/comm").read_text(encoding="utf-8")
+                    group = (
+                        "event_loop" if thread.id == pid else _THREAD_GROUPS.get(name.strip(), "background")
+                    )
+                    total[group if process.pid == pid else "signatures"] += (
+                        thread.user_time + thread.system_time
+                    )
+    return dict(total)
 
 
 def cpu_s(cluster: LocalCluster, nodes: Iterable[int]) -> float:

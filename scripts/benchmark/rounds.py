@@ -10,17 +10,20 @@ from __future__ import annotations
 import argparse
 import asyncio
 import gc
+import os
 import statistics
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
 import aiohttp
 
+from consilium.ledger.crypto import SigningKey
 from consilium.testkit.local_cluster import LocalCluster
-from scripts.benchmark import ceiling, delays, probe
+from scripts.benchmark import ceiling, delays, grown, probe
 from scripts.benchmark.load import Client, Tally
 from scripts.benchmark.relay import Relay
 from scripts.benchmark.report import given
@@ -68,6 +71,7 @@ class Bench:
         options, cluster = self._options, self._cluster
         self._progress("enrolling patients")
         self._signer = Signer(cluster.session(0), await settle_in(cluster), options.operations)
+        self._signer.fresh_keys = [iter(keys) for keys in fresh_keys(options)]
         for _ in range(options.dead):
             await self._kill(self._live[-1])
         rounds = []
@@ -89,7 +93,7 @@ class Bench:
 
     async def _round(self, number: int, delayed: bool) -> dict[str, Any]:
         options = self._options
-        before = await asyncio.to_thread(ceiling.measure)
+        before = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
         expected = self._expected_tps or FIRST_GUESS * before.tps(self._cluster.size)
         pools = await self._prepare(number, expected)
         gc.collect()
@@ -97,7 +101,7 @@ class Bench:
         self._progress(f"round {number + 1} of {options.rounds}: load")
         window = await self._measure(pools, number)
         gc.unfreeze()
-        after = await asyncio.to_thread(ceiling.measure)
+        after = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
         counted = await self._count(window)
         found = figures(options.operations, window, counted, before, after)
         found["delayed"] = delayed
@@ -270,6 +274,10 @@ def figures(
             "node_mean": statistics.fmean(cpu.values()) if cpu else None,
             "load_generator": (ended.own_cpu_s - begun.own_cpu_s) * per_tx,
         },
+        "checks_per_transaction": {
+            group: (spent_s - begun.thread_cpu_s.get(group, 0.0)) * per_tx / nodes / verify_us
+            for group, spent_s in sorted(ended.thread_cpu_s.items())
+        },
         "rss_mib": {f"node-{node}": value / 2**20 for node, value in ended.rss_bytes.items()},
         "private_mib": {f"node-{node}": value / 2**20 for node, value in ended.private_bytes.items()},
         "event_loop_lag_ms_p99": scaled(probe.quantile(lag, 0.99)),
@@ -358,13 +366,33 @@ def median(rounds: list[dict[str, Any]]) -> dict[str, Any]:
     return found
 
 
+def fresh_keys(options: argparse.Namespace) -> list[list[SigningKey]]:
+    """Return, for each node, enough keys to sign each transaction of one round with another, or no lists."""
+    if not options.fresh_keys:
+        return []
+    each = -(-options.clients // options.nodes) * (options.pool // options.clients + options.batch)
+    return [[_key(node, number) for number in range(each)] for node in range(options.nodes)]
+
+
+@cache
+def _key(node: int, number: int) -> SigningKey:
+    """Return a random key, which is the same for every cluster of this program."""
+    return SigningKey(os.urandom(32))
+
+
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
     settings = (
         {"consensus": {"view_timeout_ms": options.view_timeout_ms}} if options.view_timeout_ms else None
     )
     relay = Relay()
-    prepare = relay.prepare if options.relay else lambda cluster: None
+
+    def prepare(cluster: LocalCluster) -> None:
+        if options.relay:
+            relay.prepare(cluster)
+        if options.fresh_keys:
+            grown.authorise_keys(cluster, fresh_keys(options))
+
     try:
         async with LocalCluster(options.nodes, settings=settings, prepare=prepare) as cluster:
             return await Bench(cluster, options, progress, relay).run()
@@ -410,4 +438,5 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--delay-ms", type=float, default=0.0, help="every second round: delay between validators, each way")
     add("--view-timeout-ms", type=int, default=0, help="override the view timeout")
     add("--plot", type=Path, metavar="FILE.png", help="draw throughput and latency (needs matplotlib)")
-    parser.set_defaults(relay=False)  # main says whether delay takes a relay here
+    # `main` decides whether a delay needs a relay here, and `peers` sets the others.
+    parser.set_defaults(relay=False, fresh_keys=False, ceiling_s=ceiling.MEASURED_S)

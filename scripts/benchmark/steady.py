@@ -1,9 +1,13 @@
-"""`scripts/bench steady`: one load for an hour, without a pause in which LevelDB could catch up.
+"""`scripts/bench steady`: show whether a node's memory reaches a plateau while its state keeps growing.
 
-The peak is measured first, on a new cluster. Then half of it is offered to another, scaled by how fast the machine is
-at that moment (`speedometer`). Calls leave at their times whatever became of the earlier ones, and are signed just
-before. Every window says what was offered and committed, how long it took, what it cost, and how large state and nodes
-are by then.
+The load never pauses, so LevelDB cannot catch up in between. Two things make a short run behave like a long one. The
+state is prefilled, so that the caches fill early. And the network's clock runs fast enough to fill the ten-minute
+window of replay protection within the first third of the run.
+
+Memory rises and falls with LevelDB's write buffer, so the rule compares peaks. Memory has reached a plateau if its
+peak in the last third of the run is at most GROWTH_MAX above its peak in the middle third, while the state grew by at
+least KEYS_GROWTH_MIN. The rule uses private memory. The resident size also counts the mapped tables of LevelDB, which
+are page cache that the kernel reclaims.
 """
 
 from __future__ import annotations
@@ -12,13 +16,15 @@ import argparse
 import asyncio
 import statistics
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
 import aiohttp
 
+from consilium.ledger.transaction import VALIDITY_MAX_MS
+from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import grown, probe, rounds
 from scripts.benchmark.load import Client, Tally
@@ -27,11 +33,12 @@ from scripts.benchmark.rounds import Progress, at
 from scripts.benchmark.speedometer import Speedometer
 from scripts.benchmark.workload import Request, Signer, settle_in
 
-NODES: Final = 4
 CLIENTS: Final = 32
-PEAK_SHARE: Final = 0.5
-PEAK_WARM_UP_S: Final = 3.0
-PEAK_S: Final = 20.0
+PREFILLED_KEYS: Final = 5_000_000
+GROWTH_MAX: Final = 0.03
+KEYS_GROWTH_MIN: Final = 0.06
+SAMPLE_S: Final = 0.25
+CLOCK_STEP_S: Final = 5.0
 WARM_POLL_S: Final = 1.0
 WARM_MAX_S: Final = 3_600.0
 KEYS_PER_TRANSACTION: Final = 3
@@ -43,32 +50,20 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
     machine = Speedometer()
     measuring = asyncio.create_task(machine.run())
     try:
-        if options.rate:
-            return await _steady(options, progress, machine, lambda: options.rate)
-        peak = await _peak(options.batch, machine)
-        progress(f"peak: {peak}")
-        share = PEAK_SHARE * peak["committed_tps"] * peak["check_us"]
-        return {"peak": peak} | await _steady(options, progress, machine, lambda: share / machine.check_us)
+        return await _steady(options, progress, machine)
     finally:
         measuring.cancel()
 
 
-async def _peak(batch: int, machine: Speedometer) -> dict[str, Any]:
-    async with LocalCluster(NODES) as cluster, _loaded(cluster, batch, machine, None) as load:
-        await load.window(PEAK_WARM_UP_S)
-        return await load.window(PEAK_S)
-
-
-async def _steady(
-    options: argparse.Namespace, progress: Progress, machine: Speedometer, rate: Callable[[], float]
-) -> dict[str, Any]:
+async def _steady(options: argparse.Namespace, progress: Progress, machine: Speedometer) -> dict[str, Any]:
     prefill = partial(grown.grow, keys=options.prefilled, progress=progress)
     windows: list[dict[str, Any]] = []
     settings = {"storage": {"trie_cache_bytes": options.trie_cache * 2**20}} if options.trie_cache else {}
     prepare = prefill if options.prefilled else lambda cluster: None
-    async with LocalCluster(NODES, settings=settings, prepare=prepare) as cluster:
+    clock_speed = max(1.0, 3 * VALIDITY_MAX_MS / 1_000 / (options.rounds * options.seconds))
+    async with LocalCluster(options.nodes, settings=settings, prepare=prepare) as cluster:
         warm_s = await _until_warm(cluster)
-        async with _loaded(cluster, options.batch, machine, rate) as load:
+        async with _loaded(cluster, options.batch, machine, options.rate, clock_speed) as load:
             load.keys = options.prefilled
             for number in range(1, options.rounds + 1):
                 windows.append(await load.window(options.seconds))
@@ -76,9 +71,32 @@ async def _steady(
     return {
         "options": given(options),
         "warm_after_s": warm_s,
+        "clock_speed": clock_speed,
         "clients_lost": load.lost,
         "rounds": windows,
         "median": rounds.median(windows),
+    } | plateau(windows)
+
+
+def plateau(windows: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Apply the module's rule. `plateau` is None if the run was too short to tell."""
+    third = len(windows) // 3
+    if not third:
+        return {"plateau": None, "summary": "No verdict: the rule needs at least three windows."}
+    middle, last = windows[-2 * third : -third], windows[-third:]
+    before_mib, after_mib = (max(one["peak_private_mib"] for one in part) for part in (middle, last))
+    if not before_mib:
+        return {"plateau": None, "summary": "No verdict: this system does not report private memory."}
+    growth, keys_growth = after_mib / before_mib - 1, last[-1]["keys"] / max(1, middle[-1]["keys"]) - 1
+    reached = None if keys_growth < KEYS_GROWTH_MIN else growth <= GROWTH_MAX
+    verdict = {True: "Memory reached a plateau", False: "Memory is still growing", None: "No verdict"}[
+        reached
+    ]
+    return {
+        "plateau": reached,
+        "summary": f"{verdict}: a node's peak was {before_mib:,.0f} MiB in the middle third and {after_mib:,.0f} MiB "
+        f"in the last ({growth:+.1%}; at most {GROWTH_MAX:+.0%}), while the state grew to {last[-1]['keys']:,} keys "
+        f"({keys_growth:+.1%}; at least {KEYS_GROWTH_MIN:+.0%}).",
     }
 
 
@@ -102,22 +120,35 @@ class _Load:
         self._begun: probe.ClusterSample | None = None
         self.tally = Tally()
         self.keys = self.offered = 0
+        self._ahead_ms = 0
         self.lost: list[str] = []
 
     def requests(self, signer: Signer, node: int, batch: int) -> Iterator[Request]:
         """Yield calls indefinitely, signing each one after the previous one is sent."""
         while True:
-            signer.begin(time.time_ns() // 1_000_000)
+            signer.begin(wall_ms() + self._ahead_ms)
             yield from signer.requests(node, batch, batch)
             self.offered += batch
 
+    async def speed_up_clock(self, speed: float) -> None:
+        """Make the network's time pass `speed` times as fast, until cancelled."""
+        while speed > 1:
+            await asyncio.sleep(CLOCK_STEP_S / speed)
+            step_s = CLOCK_STEP_S * (1 - 1 / speed)
+            self._ahead_ms = await self._cluster.pass_time(seconds=step_s, nodes=[]) - wall_ms()
+
     async def window(self, seconds: float) -> dict[str, Any]:
         """Measure the load for the next `seconds`, and return the figures."""
-        nodes, samples = list(range(NODES)), len(self._machine.samples_us)
+        nodes, samples = list(range(self._cluster.size)), len(self._machine.samples_us)
         begun = self._begun or await probe.glance(self._cluster, self._session, nodes)
-        await asyncio.sleep(seconds)
+        pids, peak_bytes = [pid for pid in map(self._cluster.pid, nodes) if pid is not None], 0
+        while time.perf_counter() < begun.at_s + seconds:
+            await asyncio.sleep(SAMPLE_S)
+            peak_bytes = max(peak_bytes, *(probe.usage(pid).private_bytes for pid in pids))
         ended = self._begun = await probe.glance(self._cluster, self._session, nodes)
         found = figures(begun, ended, self.tally, self.keys)
+        found["peak_private_mib"] = max(found["private_mib"], peak_bytes / 2**20)
+        found["resident_mib"] = max(ended.rss_bytes.values()) / 2**20
         found["offered_tps"] = self.offered / (ended.at_s - begun.at_s)
         found["check_us"] = statistics.fmean(self._machine.samples_us[samples - 1 :])
         self.tally.answers.clear()
@@ -128,20 +159,21 @@ class _Load:
 
 @asynccontextmanager
 async def _loaded(
-    cluster: LocalCluster, batch: int, machine: Speedometer, rate: Callable[[], float] | None
+    cluster: LocalCluster, batch: int, machine: Speedometer, rate: float, clock_speed: float
 ) -> AsyncIterator[_Load]:
-    """Offer so many transactions a second; without a `rate`, each client a call as soon as its last is answered."""
+    """Offer `rate` transactions a second. If it is 0, each client sends a call as soon as its last is answered."""
     signer, stop = Signer(cluster.session(0), await settle_in(cluster), 1), asyncio.Event()
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
         load, first_s = _Load(cluster, session, machine), time.perf_counter()
-        offering = []
+        offering = [asyncio.create_task(load.speed_up_clock(clock_speed))]
         for place in range(CLIENTS):
-            url = f"{cluster.nodes[place % NODES].url()}/rpc"
-            client = Client(session, url, load.requests(signer, place % NODES, batch), load.tally)
+            node = place % cluster.size
+            url = f"{cluster.nodes[node].url()}/rpc"
+            client = Client(session, url, load.requests(signer, node, batch), load.tally)
             offer = (
-                client.closed(stop)
-                if rate is None
-                else client.paced(stop, lambda: batch * CLIENTS / rate(), first_s + place * batch / rate())
+                client.paced(stop, lambda: batch * CLIENTS / rate, first_s + place * batch / rate)
+                if rate
+                else client.closed(stop)
             )
             offering.append(asyncio.create_task(offer))
         try:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -21,6 +21,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
+from consilium.ledger.crypto import SigningKey
 from consilium.ledger.transaction import VALIDITY_MAX_MS, Operation, sign_transaction
 from consilium.testkit.local_cluster import LocalCluster
 
@@ -110,6 +111,8 @@ class Signer:
         self._operations = operations
         self.valid_until = 0
         self.transaction_bytes = 0
+        self.fresh_keys: list[Iterator[SigningKey]] = []
+        """For each institution, keys that sign one transaction each. Without them, its wallet signs all."""
 
     def begin(self, tip_time_ms: int) -> None:
         """Start a round at this block time."""
@@ -130,7 +133,7 @@ class Signer:
     def _signed(self, institution: int, place: int) -> bytes:
         own = self._institutions[institution]
         signed = sign_transaction(
-            own.wallet.signing,
+            next(self.fresh_keys[institution]) if self.fresh_keys else own.wallet.signing,
             chain_id=self._chain_id,
             sender=own.wallet.identity,
             nonce=os.urandom(ID_BYTES),

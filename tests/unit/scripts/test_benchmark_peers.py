@@ -8,25 +8,30 @@ import sys
 import pytest
 
 from scripts import _bench
-from scripts.benchmark import overload, peers, probe, rounds, steady
+from scripts.benchmark import cometbft, overload, peers, probe, rounds, steady
 from scripts.benchmark.load import CompletedCall, Tally
 
 DRIVER = f"""#!{sys.executable}
 import json, os, sys
-assert os.environ["SIGNATURES"] == "once" and os.environ["STATE"] == "plain" and "INDEX" not in os.environ
+settings = [os.environ[name] for name in ("SIGNATURES", "STATE", "TX_BYTES", "INDEX", "APP_SYNC")]
+assert settings == ["once", "plain", "327", "kv", "1"] and "MEMPOOL" not in os.environ
 slow = os.environ["BATCH"] == "64" and sys.argv[2] == "32"
+fresh = "total+batch" in open(os.path.join(os.path.dirname(sys.argv[0]), "load.go")).read()
 latency = dict(p50=900 if slow else 80, p99=1_000 if slow else 150)
-print(json.dumps(dict(committed_tps=2_000 if slow else 50, cpu_s_per_tx=0.0008 if slow else 0.01, latency_ms=latency)))
+cpu_s = 0.001 if fresh else 0.0008 if slow else 0.01
+print(json.dumps(dict(committed_tps=2_000 if slow else 50, cpu_s_per_tx=cpu_s, latency_ms=latency)))
 """
 
 
 @pytest.fixture
 def driver(tmp_path, monkeypatch):
-    monkeypatch.setenv("INDEX", "kv")
-    monkeypatch.setattr(peers, "PEERS", tmp_path)
-    monkeypatch.setattr(peers, "_go", lambda: str(tmp_path))
-    path = tmp_path / peers.PEER / "run"
+    monkeypatch.setenv("MEMPOOL", "1")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(cometbft, "PEERS", tmp_path)
+    monkeypatch.setattr(cometbft, "_go", lambda: str(tmp_path))
+    path = tmp_path / cometbft.NAME / "run"
     path.parent.mkdir()
+    path.with_name("load.go").write_text(f"keys := {cometbft.REPEATED_KEYS}")
     path.write_text(DRIVER)
     path.chmod(0o700)
     return path
@@ -43,27 +48,32 @@ def round_of(tps, node_us, p50_ms=1_000):
         "latency_ms": {"p50": p50_ms, "p99": 2 * p50_ms},
         "private_mib": {"a": 100},
         "refused": {},
+        "verify_cpu_us": 75,
+        "checks_per_transaction": {"commit": 1},
     }
 
 
 def test_it_is_left_out_with_the_reason_where_peer_or_go_is_absent(driver, monkeypatch, capsys) -> None:
-    assert peers.missing() is None
-    monkeypatch.setattr(peers, "_go", lambda: None)
+    assert cometbft.missing() is None
+    monkeypatch.setattr(cometbft, "_go", lambda: None)
     monkeypatch.setattr(sys, "argv", ["bench", "peers", "--json"])
     assert _bench.main() == 0
     assert "Go is neither" in json.loads(capsys.readouterr().out)["left_out"]
     driver.unlink()
-    assert "CONSILIUM_PEERS" in peers.missing()
+    assert "CONSILIUM_PEERS" in cometbft.missing()
 
 
 @pytest.mark.integration
 async def test_cpu_is_of_all_nodes_under_load_and_latency_of_few_clients(driver, monkeypatch) -> None:
-    async def one_round(progress, *, clients, **_):
-        return round_of(3_000, 150) if clients == 32 else round_of(100, 3_000, p50_ms=20)
+    async def one_round(progress, *, clients, fresh_keys=False, **_):
+        return (
+            round_of(3_000, 225 if fresh_keys else 150) if clients == 32 else round_of(100, 3_000, p50_ms=20)
+        )
 
     monkeypatch.setattr(rounds, "one_round", one_round)
     found = await peers.run(_bench.parse(["peers"]), lambda text: None)
-    assert len(found["rounds"]) == 3
+    assert len(found["rounds"]) == 5
+    assert found["median"]["fresh_keys_cpu_to_peer"] == pytest.approx(0.9)
     assert (found["median"]["cpu_to_peer"], found["median"]["p50_to_peer"]) == pytest.approx((0.75, 0.25))
     assert "0.75 of CometBFT's CPU time" in found["summary"]
 
@@ -83,6 +93,32 @@ async def test_a_peer_that_fails_is_quoted(driver) -> None:
     driver.write_text(f"#!{sys.executable}\nraise SystemExit('no free ports')\n")
     with pytest.raises(RuntimeError, match="no free ports"):
         await peers.run(_bench.parse(["peers"]), lambda text: None)
+
+
+async def test_a_peer_whose_keys_cannot_be_changed_is_not_compared(driver) -> None:
+    driver.with_name("load.go").write_text("keys := other()")
+    load = {"state": "plain", "seconds": 1, "warm_up": 1, "clients": 1, "batch": 1, "pool": 1}
+    with pytest.raises(RuntimeError, match="does not create its keys"):
+        await cometbft.measure(lambda text: None, fresh_keys=True, **load)
+
+
+@pytest.mark.parametrize(
+    ("peaks_mib", "added_keys", "expected"),
+    [
+        ([500, 900, 1_000, 980, 990, 1_020], 100, True),
+        ([500, 900, 1_000, 980, 1_040, 990], 100, False),
+        ([2_000, 2_000, 1_000, 1_000, 1_100, 1_100], 100, False),
+        ([1_000] * 6, 10, None),
+        ([1_000] * 2, 100, None),
+        ([0] * 6, 100, None),
+    ],
+)
+def test_a_plateau_needs_level_peaks_and_a_growing_state(peaks_mib, added_keys, expected) -> None:
+    windows = [
+        {"peak_private_mib": peak, "keys": 1_000 + number * added_keys}
+        for number, peak in enumerate(peaks_mib)
+    ]
+    assert steady.plateau(windows)["plateau"] is expected
 
 
 async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypatch) -> None:
