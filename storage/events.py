@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from consilium.ledger import codec, compiled
-from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.ledger.errors import InvariantBroken
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.storage import schema
 from consilium.storage.kv import KeyValueReader, Write
@@ -32,6 +32,8 @@ _INDEX_BYTES: Final = 4
 _EVENT_HEAD: Final = bytes((0x90 + len(Event.__struct_fields__),))
 """The prefix of an encoded event: the array header, which `kind` follows."""
 _row_decoder = msgspec.msgpack.Decoder(list[bytes])
+# This skips the canonical encoding check, because this node wrote the data and checksums protect it.
+_event_decoder = msgspec.msgpack.Decoder(Event)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -144,9 +146,9 @@ def _places_of(store: KeyValueReader, subject: bytes, following: Place) -> Itera
 
 def _event_in(raw: bytes) -> Event:
     try:
-        return codec.decode(raw, Event, STORED_EVENT_BYTES_MAX)
-    except Refused as refusal:
-        raise InvariantBroken(f"a stored Event is damaged: {refusal}") from refusal
+        return _event_decoder.decode(raw)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise InvariantBroken(f"a stored Event is damaged: {error}") from error
 
 
 def _following(cursor: Place) -> Place:

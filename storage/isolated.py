@@ -25,8 +25,12 @@ class IsolatedStore:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None. Raises Refused `vault.unavailable`, or StoreFailed if it is damaged."""
-        with self._told(damage=not self._has_copies):
+        try:
             return self._store.get(key)
+        except StoreFailed as failed:
+            if failed.code == "store.corrupt" and self._has_copies:
+                raise
+            raise self._unavailable(failed) from None
 
     def iterate(
         self, prefix: bytes, *, start: bytes | None = None, reverse: bool = False, limit: int | None = None
@@ -59,12 +63,13 @@ class IsolatedStore:
         self._store.close()
 
     @contextmanager
-    def _told(self, *, damage: bool = True) -> Iterator[None]:
+    def _told(self) -> Iterator[None]:
         try:
             yield
         except StoreFailed as failed:
-            if failed.code == "store.corrupt" and not damage:
-                raise
-            self.failure = self.failure or f"{failed.code}: {failed}"
-            # Remote callers see this error, so only the node's status includes the path.
-            raise Refused("vault.unavailable", f"{failed.code}, on the disk below the node's vault") from None
+            raise self._unavailable(failed) from None
+
+    def _unavailable(self, failed: StoreFailed) -> Refused:
+        self.failure = self.failure or f"{failed.code}: {failed}"
+        # Remote callers see this error, so only the node's status includes the path.
+        return Refused("vault.unavailable", f"{failed.code}, on the disk below the node's vault")
