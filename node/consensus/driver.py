@@ -68,6 +68,11 @@ SEAL_DELAY_S_MAX: Final = 0.1
 
 Transactions would wait for their block anyway, and a batch costs each validator as much as three transactions.
 """
+BACKLOG_TRANSACTIONS: Final = 256
+"""If this many transactions are already in batches, even the first batch waits for half that interval.
+
+The clients of one block submit again almost together, and their transactions then share a batch.
+"""
 SEALS_AT_ONCE_MAX: Final = 8
 """The maximum number of batches created in one turn, because each hashes up to a megabyte on the event loop."""
 
@@ -129,7 +134,9 @@ class Driver:
         if self._sealing is None:
             loop = asyncio.get_running_loop()
             delay_s = max(self._seal_delay_s, min(SEAL_DELAY_S_MAX, SEAL_SHARE * self._commit_took_s))
-            self._sealing = loop.call_at(max(loop.time(), self._sealed_s + delay_s), self._seal)
+            batched = self._mempool.transaction_count - self._mempool.pending_count
+            earliest_s = loop.time() + (delay_s / 2 if batched >= BACKLOG_TRANSACTIONS else 0.0)
+            self._sealing = loop.call_at(max(earliest_s, self._sealed_s + delay_s), self._seal)
 
     def batch_arrived(self) -> None:
         """A batch was added to the mempool: a proposal may have waited for it."""

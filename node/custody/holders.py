@@ -8,7 +8,7 @@ import msgspec
 
 from consilium.contracts.kernel import keys
 from consilium.contracts.network.replication import Placement
-from consilium.contracts.records import records
+from consilium.contracts.records import records, tombstones
 from consilium.ledger.state import Overlay, StateReader
 
 # This skips the canonical encoding check, because this node wrote the data and checksums protect it.
@@ -44,6 +44,7 @@ class HolderLookup:
         self._state = state
         self._cached = Overlay(state)
         self._placements: dict[tuple[bytes, int], Placement] = {}
+        self._erased: dict[tuple[bytes, int, bytes], bool] = {}
 
     def of(self, identifier: bytes) -> Holders | None:
         """Return a record's holders, or None if the chain has no such record."""
@@ -52,13 +53,22 @@ class HolderLookup:
             return None
         record = _record_in.decode(raw)
         place = record.compartment, record.epoch
-        if place not in self._placements:
+        placement = self._placements.get(place)
+        if placement is None:
             epoch = records.EPOCHS.get(self._state, record.compartment, records.epoch_bytes(record.epoch))
-            self._placements[place] = (
+            placement = self._placements[place] = (
                 Placement((), 1) if epoch is None else Placement(tuple(epoch.custodians), epoch.threshold)
             )
-        return Holders(identifier, record, self._placements[place])
+        return Holders(identifier, record, placement)
 
     def is_erased(self, holders: Holders) -> bool:
         """Return whether the ledger has erased the record."""
-        return records.is_erased(self._cached, holders.record)
+        record = holders.record
+        if record.also or record.envelope == tombstones.BLANK:
+            return records.is_erased(self._cached, record)
+        # Nothing else decides for a record that is in one compartment and was not erased individually.
+        key = record.compartment, record.epoch, record.author
+        erased = self._erased.get(key)
+        if erased is None:
+            erased = self._erased[key] = records.is_erased(self._cached, record)
+        return erased

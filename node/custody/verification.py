@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 import structlog
@@ -89,12 +89,11 @@ class Verification:
         """The approximate number of missing envelopes that do not fit in the repair queue."""
         return self._unfound + self._repair.dropped
 
-    def count_new(self, anchored: Iterable[Holders]) -> None:
+    def count_new(self, anchored: Sequence[Holders]) -> None:
         """Count newly anchored records that belong here."""
-        for one in anchored:
-            self.placements[one.placement] += 1
-            if one.digest <= self._after:
-                self._counting[one.placement] += 1
+        self.placements.update(one.placement for one in anchored)
+        if self._after:
+            self._counting.update(one.placement for one in anchored if one.digest <= self._after)
 
     @property
     def is_complete(self) -> bool:
@@ -150,14 +149,11 @@ class Verification:
         """Check records against the vault, and delete the envelopes of erased ones. Blocks on disk I/O."""
         findings, erased = Findings([], []), []
         for one in found:
-            is_own, is_stored = one.includes(self._institution), self._vault.has(one.digest)
-            if not is_own and not is_stored:
-                continue
             if lookup.is_erased(one):
-                erased += [one.digest] if is_stored else []
-            elif is_own:
+                erased += [one.digest] if self._vault.has(one.digest) else []
+            elif one.includes(self._institution):
                 findings.own.append(one)
-                is_good = is_stored and (not reads or self._is_whole(one.digest))
+                is_good = self._vault.has(one.digest) and (not reads or self._is_whole(one.digest))
                 if not is_good and not self._vault.erased(one.digest):
                     findings.missing.append(one)
         self._eraser.destroy(erased)

@@ -443,6 +443,10 @@ class Mempool:
         author.batches += 1
         author.batch_bytes += len(batch.raw)
         author.transactions += len(batch.transactions)
+        expiries = {transaction.id: transaction.value.valid_until for transaction in batch.transactions}
+        if len(expiries) == len(batch.transactions) and self._known.keys().isdisjoint(expiries):
+            self._known.update(expiries)
+            return
         for transaction in batch.transactions:
             self._hold(transaction)
 
@@ -456,8 +460,9 @@ class Mempool:
         author.transactions -= len(batch.transactions)
         if not author.batches:
             del self._authors[batch.author]
+        release = self._release if self._holders else self._known.pop
         for transaction in batch.transactions:
-            self._release(transaction.id)
+            release(transaction.id)
 
     def _drop_pending(self, identifier: bytes) -> None:
         transaction = self._pending.pop(identifier, None)

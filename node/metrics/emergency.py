@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -33,10 +34,8 @@ class EmergencyMetrics:
 
     def committed(self, events: Iterable[Event]) -> None:
         """Count a block's emergency events."""
-        for event in events:
-            kind = COUNTED.get(event.kind)
-            if kind is not None:
-                self._events.labels(kind).inc()
+        for kind in filter(COUNTED.__contains__, map(attrgetter("kind"), events)):
+            self._events.labels(COUNTED[kind]).inc()
 
     def looked(self, alarms: Alarms) -> None:
         """Update the gauges from the current alarms."""

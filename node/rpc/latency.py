@@ -6,12 +6,13 @@ Memory is bounded by dropping the oldest entries, and large blocks are sampled. 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import Final
 
 from consilium.runtime.clock import monotonic_s
 
 REMEMBERED_MAX: Final = 65_536
-OBSERVED_PER_BLOCK_MAX: Final = 256
+OBSERVED_PER_BLOCK_MAX: Final = 32
 """The sample size per block, because each observation costs a microsecond or two on the event loop."""
 
 
@@ -26,18 +27,15 @@ class Latency:
     def __len__(self) -> int:
         return len(self._admitted_s)
 
-    def admitted(self, transaction: bytes) -> None:
-        """Record a transaction's admission time."""
-        if len(self._admitted_s) >= REMEMBERED_MAX:
-            del self._admitted_s[next(iter(self._admitted_s))]
-        self._admitted_s[transaction] = self._clock_s()
+    def admitted(self, *transactions: bytes) -> None:
+        """Record that transactions were admitted now."""
+        self._admitted_s.update(dict.fromkeys(transactions, self._clock_s()))
+        for oldest in list(islice(self._admitted_s, max(0, len(self._admitted_s) - REMEMBERED_MAX))):
+            del self._admitted_s[oldest]
 
     def committed(self, transactions: Iterable[bytes]) -> None:
-        """Observe the latency of a committed block's transactions."""
-        now_s = self._clock_s()
-        observed = 0
-        for transaction in transactions:
-            since_s = self._admitted_s.pop(transaction, None)
-            if since_s is not None and observed < OBSERVED_PER_BLOCK_MAX:
-                observed += 1
-                self._observe(now_s - since_s)
+        """Observe the latency of an evenly spaced sample of a committed block's transactions."""
+        now_s, admitted_s = self._clock_s(), self._admitted_s
+        times_s = list(map(admitted_s.pop, filter(admitted_s.__contains__, transactions)))
+        for since_s in times_s[:: len(times_s) // (OBSERVED_PER_BLOCK_MAX + 1) + 1][:OBSERVED_PER_BLOCK_MAX]:
+            self._observe(now_s - since_s)

@@ -64,7 +64,7 @@ class Submissions:
     def committed(self, commit: Commit) -> None:
         """Notify the callers that are waiting for this block's transactions."""
         self._waiters.committed(commit)
-        self._latency.committed(transaction.id for transaction in commit.outcome.transactions)
+        self._latency.committed([transaction.id for transaction in commit.outcome.transactions])
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
         """See `NodeApi.submit`."""
@@ -81,7 +81,8 @@ class Submissions:
             answers += [
                 self._turned_away(None, Refused("mempool.full", "the transaction was not processed"), beyond)
             ] * beyond
-        if any(answer.code is None for answer in answers):
+        if admitted := [answer.id for answer in answers if answer.code is None and answer.id is not None]:
+            self._latency.admitted(*admitted)
             self._driver.work_arrived()
         return answers
 
@@ -96,7 +97,6 @@ class Submissions:
             self._mempool.admit(verified, self._store.tip.time_ms)
         except Refused as refusal:
             return self._turned_away(identifier, refusal)
-        self._latency.admitted(verified.id)
         self._admitted[verified.id] = verified.value.valid_until
         if len(self._admitted) > ADMITTED_MAX:
             self._admitted.popitem(last=False)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+import msgspec
+
 from consilium.contracts.access import consent
 from consilium.contracts.custody import placement, resharing
 from consilium.contracts.kernel import keys
@@ -44,6 +46,9 @@ _FOLLOWED: Final = (
     sharings.RESHARED.name,
 )
 
+# This skips the canonical encoding check, because this node wrote the data and checksums protect it.
+_anchored_in: Final = msgspec.msgpack.Decoder(records.Anchored)
+
 
 class Survey:
     """Fills the backlog. Methods block. A new epoch is left alone for `delay_ms`, while its shares are delivered."""
@@ -63,6 +68,8 @@ class Survey:
         self._scan_ended_s = 0.0
         self._counted_before = 0
         self._circumstances: object = None
+        self._reshared: dict[bytes, bool] = {}
+        """For each compartment with a new record on the current page, whether its epoch has been re-shared."""
         self.height = 0
         """The height up to which the events have been examined."""
         self.is_in_force = False
@@ -85,6 +92,7 @@ class Survey:
         page, upto = self._chain.events_of_kinds(self._cursor, EVENTS_PAGE, _FOLLOWED)
         view = self._holder.view()
         self._notice_changes(view)
+        self._reshared.clear()
         for _, event in page:
             self._examine_event(event, view)
         is_behind, self._cursor = upto != self._cursor, upto
@@ -161,8 +169,7 @@ class Survey:
         elif self._backlog.is_full:
             self.rescan()
         elif event.kind == records.ANCHORED.name:
-            anchored = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
-            self._examine_anchor(anchored, view)
+            self._examine_anchor(_anchored_in.decode(event.data), view)
         elif event.kind == consent.GRANTED.name:
             granted = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
             self._examine_consent(granted.consent, view, DELIVERY_S)
@@ -182,16 +189,23 @@ class Survey:
 
     def _examine_anchor(self, anchored: records.Anchored, view: LedgerView) -> None:
         """Examine a new record, whose writer may have encrypted its header before the last re-sharing."""
-        compartment = records.COMPARTMENTS.get(view.state, anchored.compartment)
+        is_reshared = self._reshared.get(anchored.compartment)
+        if is_reshared is None:
+            is_reshared = self._reshared[anchored.compartment] = self._note_use(anchored.compartment, view)
+        if is_reshared:
+            self._examine_record(anchored.record, view)
+
+    def _note_use(self, identifier: bytes, view: LedgerView) -> bool:
+        """Note that a compartment's current epoch has records, and return whether it has been re-shared."""
+        compartment = records.COMPARTMENTS.get(view.state, identifier)
         if compartment is None:
-            return
-        task = self._backlog.epochs.get((anchored.compartment, compartment.epoch))
+            return False
+        task = self._backlog.epochs.get((identifier, compartment.epoch))
         if task is not None and task.is_unused:
             task.due_s = monotonic_s()
         if task is not None:
             task.has_records = True
-        if sharings.generation(view.state, anchored.compartment, compartment.epoch):
-            self._examine_record(anchored.record, view)
+        return bool(sharings.generation(view.state, identifier, compartment.epoch))
 
     def _examine_patient(self, patient: bytes, compartment: bytes, view: LedgerView) -> None:
         """Examine a patient's consents, and the records of one compartment."""
