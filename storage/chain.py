@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
 import msgspec
@@ -36,6 +36,7 @@ from consilium.storage.events import (
 )
 from consilium.storage.height import TIP_BYTES_MAX, SeenAt, Tip, height_writes, place_in, seen_in
 from consilium.storage.kv import KeyValue, Write, get_without_compaction
+from consilium.storage.recent_events import RecentEvents
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.state import NODE_CACHE_BYTES, VALUE_CACHE_BYTES, StateAt, StateStore
 
@@ -67,6 +68,7 @@ class ChainStore:
         self._store = store
         self.chain_id = chain_id
         self._applying = threading.Lock()
+        self._recent_events = RecentEvents()
         self._validators: ValidatorSet | None = None
         """A cache of the last requested validator set, which rarely changes."""
         schema.check_format(store, schema.STORE_FORMAT)
@@ -122,6 +124,7 @@ class ChainStore:
             writes += self._state.writes(block.height, outcome.changes, update)
             self._store.write(writes, sync=sync)
             self._state.committed(outcome.changes, update)
+            self._recent_events.add(block.height, outcome.events)
             self._tip = tip
         return tip
 
@@ -318,17 +321,15 @@ class ChainStore:
         self._check_after_base(after)
         return self._up_to_tip(read_events(self._store, after, limit))
 
-    def events_of_kinds(
-        self, after: Place, limit: int, kinds: Iterable[str]
-    ) -> tuple[list[tuple[Place, Event]], Place]:
+    def events_of_kinds(self, after: Place, limit: int, kinds: Sequence[str]) -> tuple[list[Event], Place]:
         """Scan the next `limit` events, and return those of the given kinds with the last scanned position.
 
         Raises like `events`.
         """
         self._check_after_base(after)
-        found, upto = read_events_of_kinds(self._store, after, limit, kinds)
-        upto = max(after, min(upto, Place(self._tip.height, EVENT_INDEX_LAST)))
-        return [one for one in found if one[0] <= upto], upto
+        tip = self._tip.height
+        recent = self._recent_events.of_kinds(after, limit, kinds, tip)
+        return recent or read_events_of_kinds(self._store, after, limit, kinds, tip)
 
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
         """Like `events`, but only for one 16-byte subject id."""

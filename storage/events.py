@@ -85,26 +85,24 @@ def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[P
 
 
 def read_events_of_kinds(
-    store: KeyValueReader, after: Place, limit: int, kinds: Iterable[str]
-) -> tuple[list[tuple[Place, Event]], Place]:
-    """Scan the next `limit` events, and return those of the given kinds with the last scanned position, or the cursor
-    if there are none left. Other kinds are not decoded.
+    store: KeyValueReader, after: Place, limit: int, kinds: Iterable[str], tip: int
+) -> tuple[list[Event], Place]:
+    """Scan the next `limit` events up to the height `tip`, and return those of the given kinds with the last scanned
+    position, or the cursor if there are none left. Other kinds are not decoded.
     """
     following, upto = _following(after), after
     begins = tuple(_EVENT_HEAD + codec.encode(kind) for kind in kinds)
     start = schema.event_key(following.height, following.index - following.index % EVENTS_PER_ROW)
-    found: list[tuple[Place, Event]] = []
+    found: list[Event] = []
     left = min(limit, EVENTS_READ_MAX)
     for key, row in store.iterate(schema.EVENT, start=start):
         height, first = schema.height_in(key), int.from_bytes(key[9:13], "big")
+        if height > tip:
+            break
         skipped = following.index - first if height == following.height else 0
         events = _row_decoder.decode(row)[max(0, skipped) :][:left]
         first += max(0, skipped)
-        found += [
-            (Place(height, index), _event_in(raw))
-            for index, raw in enumerate(events, first)
-            if raw.startswith(begins)
-        ]
+        found += [_event_in(raw) for raw in events if raw.startswith(begins)]
         if events:
             upto = Place(height, first + len(events) - 1)
         left -= len(events)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -15,7 +15,7 @@ from consilium.ledger.state import Overlay, StateReader
 _record_in: Final = msgspec.msgpack.Decoder(records.Record)
 
 
-class Holders(NamedTuple):
+class Holders(msgspec.Struct, frozen=True, gc=False):
     """A record's id and state entry, and the placement of the key to which it is encrypted."""
 
     identifier: bytes

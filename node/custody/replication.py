@@ -47,7 +47,7 @@ from consilium.storage.vault.anchors import AnchoredInState, AnchorIndex
 from consilium.storage.vault.port import EnvelopeStore
 
 FOLLOWED: Final = (records.ANCHORED.name, sharings.RESHARED.name, erasure_types.CARRIED.name)
-EVENTS_PAGE: Final = 1_000
+EVENTS_PAGE: Final = 4_000
 STATE_PAGE: Final = 2_000
 COLLECT_DIGESTS: Final = 1_000
 SUSPECTS_MAX: Final = 1_000
@@ -303,7 +303,7 @@ class Replicator:
         lookup = HolderLookup(self._chain.state)
         anchored: list[Holders] = []
         gained: list[Holders] = []
-        for _, event in page:
+        for event in page:
             if event.kind == erasure_types.CARRIED.name:
                 self._eraser.apply(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
                 continue
@@ -315,9 +315,9 @@ class Replicator:
                     )
                 continue
             holders = lookup.of(_anchored_in.decode(event.data).record)
-            if holders is not None and holders.digest != tombstones.BLANK:
+            if holders is not None and holders.record.envelope != tombstones.BLANK:
                 anchored.append(holders)
-        self._index.follow([(one.digest, one.identifier) for one in anchored], upto)
+        self._index.follow([(one.record.envelope, one.identifier) for one in anchored], upto)
         own = [one for one in anchored if one.includes(self._institution)]
         found = self.verification.examine(lookup, own, reads=False)
         return Findings(found.own, [*gained, *found.missing])

@@ -70,7 +70,7 @@ class LicenceWatch:
         """Read the licences that were issued since the last call, and judge all members. Blocks on disk I/O."""
         while True:
             page, upto = self._chain.events_of_kinds(self._followed, EVENTS_PAGE, [credentials.ISSUED.name])
-            for _, event in page:
+            for event in page:
                 issued = codec.decode(event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
                 if self._is_relevant(issued.kind, issued.subject):
                     self._licences.setdefault(issued.subject, set()).add(issued.credential)

@@ -1,7 +1,7 @@
 """Verify client signatures in separate processes, so that they do not slow down the node.
 
-A check takes 40 µs without the GIL and about 3 µs with it. A thread would reacquire the GIL after each check and
-interrupt block execution. The node therefore sends *claims* (key, digest and signature, 128 bytes) to a dedicated
+A thread would have to take the GIL from block execution before and after its work, and after each check without the
+Rust extension. The node therefore sends *claims* (key, digest and signature, 128 bytes) to a dedicated
 process, which returns one byte for each.
 
 A process that exits or stalls is replaced, and its outstanding claims are verified in a thread by the same
@@ -32,7 +32,7 @@ from consilium.ledger.transaction import (
     Verified,
     open_transaction,
     verify_found,
-    verify_transaction,
+    verify_transactions,
 )
 from consilium.node.mempool.signature_process import (
     CLAIMS_MAX,
@@ -230,13 +230,17 @@ class Checker:
         self, raws: Sequence[bytes], chain_id: bytes, queue: deque[_VerifyRequest], turns: _DecodeBudget
     ) -> list[Verified[Transaction] | Refused]:
         if len(raws) <= INLINE_TRANSACTIONS_MAX:
-            return verify_all(raws, chain_id)
+            return verify_transactions(raws, chain_id)
         if not self._alive:
-            return await in_verification_thread(verify_all, raws, chain_id)
+            return await in_verification_thread(verify_transactions, raws, chain_id)
         opened = await turns.opened(raws, chain_id)
-        claims = [one.claim for one in opened if isinstance(one, Opened)]
+        decoded = [one for one in opened if isinstance(one, Opened)]
+        claims = [one.claim for one in decoded]
         pieces = [b"".join(claims[at : at + CLAIMS_MAX]) for at in range(0, len(claims), CLAIMS_MAX)]
-        good = iter(await self._check(pieces, queue))
+        results = await self._check(pieces, queue)
+        if results.count(1) == len(opened):
+            return [verify_found(one, True) for one in decoded]
+        good = iter(results)
         return [one if isinstance(one, Refused) else _found(one, bool(next(good))) for one in opened]
 
     async def _check(self, claims: Sequence[bytes], queue: deque[_VerifyRequest]) -> bytes:
@@ -357,14 +361,3 @@ async def _until(event: asyncio.Event, timeout_s: float) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             await event.wait()
-
-
-def verify_all(raws: Sequence[bytes], chain_id: bytes) -> list[Verified[Transaction] | Refused]:
-    """Verify raw transactions in the calling thread, and return each one or its error."""
-    answers: list[Verified[Transaction] | Refused] = []
-    for raw in raws:
-        try:
-            answers.append(verify_transaction(raw, chain_id))
-        except Refused as refusal:
-            answers.append(refusal)
-    return answers

@@ -19,7 +19,7 @@ from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
-from consilium.storage.events import EVENT_INDEX_LAST, Place
+from consilium.storage.events import EVENT_INDEX_LAST, EVENTS_READ_MAX, Place
 
 PAGE: Final = 1_000
 IDLE_S: Final = 2.0
@@ -55,8 +55,8 @@ class ClaimedAccounts:
         """Examine one page of events and one of state, and return whether more are waiting. This blocks."""
         if self._cursor is None or self._cursor.height < self._chain.base:
             self._cursor, self._scanned = Place(self._chain.tip.height, EVENT_INDEX_LAST), b""
-        events, upto = self._chain.events_of_kinds(self._cursor, PAGE, (takeover.COMPLETED.name,))
-        for _, event in events:
+        events, upto = self._chain.events_of_kinds(self._cursor, EVENTS_READ_MAX, (takeover.COMPLETED.name,))
+        for event in events:
             self._drop_secrets(event.subjects[0])
         is_behind, self._cursor = upto.height < self._chain.tip.height and upto != self._cursor, upto
         if self._scanned is not None:

@@ -24,7 +24,7 @@ from consilium.runtime.clock import monotonic_s
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place as Cursor
 
-EVENTS_PAGE: Final = 1_000
+EVENTS_PAGE: Final = 4_000
 STATE_PAGE: Final = 2_000
 RESCAN_S: Final = 24 * 3600.0
 """The interval of routine scans, which find a share that was damaged on disk."""
@@ -93,7 +93,7 @@ class Survey:
         view = self._holder.view()
         self._notice_changes(view)
         self._reshared.clear()
-        for _, event in page:
+        for event in page:
             self._examine_event(event, view)
         is_behind, self._cursor = upto != self._cursor, upto
         if not is_behind:
@@ -158,7 +158,9 @@ class Survey:
         self._scanned, self._scan_ended_s, self._counted_before = None, monotonic_s(), 0
 
     def _examine_event(self, event: Event, view: LedgerView) -> None:
-        if event.kind in _MEMBERSHIP:
+        if event.kind == records.ANCHORED.name:
+            self._examine_anchor(_anchored_in.decode(event.data), view)
+        elif event.kind in _MEMBERSHIP:
             known = identity.IDENTITIES.get(view.state, event.subjects[0])
             if known is not None and known.kind == identity.INSTITUTION:
                 self.rescan()
@@ -168,8 +170,6 @@ class Survey:
             )
         elif self._backlog.is_full:
             self.rescan()
-        elif event.kind == records.ANCHORED.name:
-            self._examine_anchor(_anchored_in.decode(event.data), view)
         elif event.kind == consent.GRANTED.name:
             granted = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
             self._examine_consent(granted.consent, view, DELIVERY_S)
@@ -192,7 +192,9 @@ class Survey:
         is_reshared = self._reshared.get(anchored.compartment)
         if is_reshared is None:
             is_reshared = self._reshared[anchored.compartment] = self._note_use(anchored.compartment, view)
-        if is_reshared:
+        if is_reshared and self._backlog.is_full:
+            self.rescan()
+        elif is_reshared:
             self._examine_record(anchored.record, view)
 
     def _note_use(self, identifier: bytes, view: LedgerView) -> bool:

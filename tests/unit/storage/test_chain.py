@@ -446,7 +446,8 @@ def test_a_blocks_events_appear_only_once_the_state_includes_the_block(run, monk
 
     def follow(after):
         page, upto = run.chain.events_of_kinds(after, 100, ["test.kind"])
-        pages = (page, run.chain.events(after, 100), run.chain.events_of(PATIENTS[1], after, 100))
+        pages = (run.chain.events(after, 100), run.chain.events_of(PATIENTS[1], after, 100))
+        assert page == [event for _, event in pages[0]]
         return [{place.height for place, _ in one} for one in pages], upto
 
     def write_and_follow(store, writes, sync):
@@ -456,5 +457,5 @@ def test_a_blocks_events_appear_only_once_the_state_includes_the_block(run, monk
     monkeypatch.setattr(type(run.store), "write", write_and_follow)
     run.add([(b"new", b"value")])
     ((heights, upto),) = seen
-    assert heights == [{1}] * 3
-    assert follow(upto) == ([{2}] * 3, Place(2, 1))
+    assert heights == [{1}] * 2
+    assert follow(upto) == ([{2}] * 2, Place(2, 1))

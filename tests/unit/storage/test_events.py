@@ -45,9 +45,9 @@ def test_against_a_list(told: list[list[list[bytes]]], after: Place, limit: int)
     following = [(place, one) for place, one in everything if after.height < 0 or place > after]
     assert read_events(store, after, limit) == following[:limit]
     for kinds in (["test.told"], ["test.told_else"], ["test.told", "test.told_else"], ["test"], []):
-        wanted = [(place, one) for place, one in following[:limit] if one.kind in kinds]
+        wanted = [one for _, one in following[:limit] if one.kind in kinds]
         upto = following[:limit][-1][0] if following else after
-        assert read_events_of_kinds(store, after, limit, kinds) == (wanted, upto)
+        assert read_events_of_kinds(store, after, limit, kinds, len(told)) == (wanted, upto)
     for person in PEOPLE:
         about = [(place, one) for place, one in following if person in one.subjects]
         assert read_events_of(store, person, after, limit) == about[:limit]

@@ -142,6 +142,21 @@ async def test_a_batch_fills_for_longer_where_commits_take_long(solo: ChainHarne
     driver._sealing.cancel()
 
 
+async def test_behind_a_backlog_even_the_first_batch_waits_for_company(
+    solo: ChainHarness, monkeypatch
+) -> None:
+    monkeypatch.setattr(drivers, "BACKLOG_TRANSACTIONS", 2)
+    node, loop = HostedNode(solo), asyncio.get_running_loop()
+    driver = node.driver
+    admit(node, 2)
+    driver._seal()
+    driver._seal_delay_s, driver._sealed_s = 7_200, loop.time() - 7_200
+    before_s = loop.time()
+    driver.work_arrived()
+    assert before_s + 3_600 <= driver._sealing.when() <= loop.time() + 3_600
+    driver._sealing.cancel()
+
+
 async def test_what_a_block_has_no_weight_for_goes_into_later_ones(
     solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -153,13 +153,9 @@ class Chain:
     def events(self, after: Place, limit: int) -> list[tuple[Place, Event]]:
         return [(place, event) for place, event in self._events if place > after][:limit]
 
-    def events_of_kinds(
-        self, after: Place, limit: int, kinds: Sequence[str]
-    ) -> tuple[list[tuple[Place, Event]], Place]:
+    def events_of_kinds(self, after: Place, limit: int, kinds: Sequence[str]) -> tuple[list[Event], Place]:
         page = self.events(after, limit)
-        return [(place, event) for place, event in page if event.kind in kinds], page[-1][
-            0
-        ] if page else after
+        return [event for _, event in page if event.kind in kinds], page[-1][0] if page else after
 
 
 ERASURE = b"e" * 16
