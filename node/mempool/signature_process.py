@@ -19,8 +19,8 @@ from typing import BinaryIO, Final
 from consilium.ledger.crypto import CLAIM_BYTES, verify_claims
 
 COUNT_BYTES: Final = 2
-CLAIMS_MAX: Final = 256
-"""The signatures per request: about 5 ms of work with the Rust extension, and 20 ms without it.
+CLAIMS_MAX: Final = 64
+"""The signatures per request: about 1 ms of work with the Rust extension, and 5 ms without it.
 
 Small requests spread across processes and keep urgent ones from waiting.
 """

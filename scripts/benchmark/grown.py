@@ -130,4 +130,4 @@ def _decide(
     )
     certificate = CommitCertificate(block.height, 0, block.hash, seals)
     tip = executor.store.commit(block, certificate, [], outcome)
-    executor._heights = executor._follow(tip)
+    executor._heights = executor._follow(tip, certificate)

@@ -1,9 +1,10 @@
 """`scripts/bench peers`: compare Consilium with CometBFT on the same machine, in alternating runs.
 
 Each round puts three loads on four validators of each system: large calls for CPU time, the same with a new signing
-key for every transaction, and four clients with single transactions for latency. Every load gets a new network. Both
+key for every transaction, and four clients with single transactions for latency. Both
 systems verify every client signature once per node and sync their blocks, and only what all four nodes have counts.
 
+Consilium runs the three loads on one network, whose state therefore grows. CometBFT gets a new network for each.
 The comparison uses CPU time per transaction, which is stable, whereas throughput varies by half between equal short
 rounds.
 """
@@ -27,7 +28,8 @@ LATENCY_SHARE: Final = 0.5
 LATENCY_TPS_MAX: Final = 1_000
 FIRST_TPS_MAX: Final = 8_000
 """The number of transactions to sign for each second of a load in the first round. Later rounds know its rate."""
-POOL_SPARE: Final = 1.6
+POOL_SPARE: Final = 1.5
+CEILING_S: Final = 0.15
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
@@ -52,7 +54,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 async def _round(
     options: argparse.Namespace, progress: Progress, earlier: list[dict[str, Any]]
 ) -> dict[str, Any]:
-    """Run each load on one system directly after the other. A ratio below 1 favours Consilium."""
+    """Run each load on both systems. A ratio below 1 favours Consilium."""
     full = {
         "seconds": options.seconds,
         "warm_up": WARM_UP_S,
@@ -65,18 +67,27 @@ async def _round(
         "clients": LATENCY_CLIENTS,
         "batch": 1,
     }
-    found: dict[str, Any] = {}
-    for name, load in (("full", full), ("fresh_keys", {**full, "fresh_keys": True}), ("light", light)):
-        found[name] = {}
-        # The systems take turns at going first, so that a machine that slows down favours neither.
-        for system in (cometbft.NAME, "consilium")[:: -1 if len(earlier) % 2 else 1]:
-            rates = [one[name][system]["committed_tps"] * POOL_SPARE for one in earlier]
-            tps_max = LATENCY_TPS_MAX if load is light else max(rates, default=FIRST_TPS_MAX)
-            pool = int(tps_max * (load["warm_up"] + load["seconds"]))
-            if system == cometbft.NAME:
-                found[name][system] = await _peer(progress, state=options.state, pool=pool, **load)
-            else:
-                found[name][system] = await _own(progress, pool=pool, **load)
+    loads = {"full": full, "fresh_keys": {**full, "fresh_keys": True}, "light": light}
+
+    def load_for(system: str, name: str) -> dict[str, Any]:
+        rates = [one[name][system]["committed_tps"] * POOL_SPARE for one in earlier]
+        tps_max = LATENCY_TPS_MAX if name == "light" else max(rates, default=FIRST_TPS_MAX)
+        return {**loads[name], "pool": int(tps_max * (loads[name]["warm_up"] + loads[name]["seconds"]))}
+
+    async def peer(name: str) -> dict[str, Any]:
+        measured = await cometbft.measure(progress, state=options.state, **load_for(cometbft.NAME, name))
+        return _figures(measured, measured["cpu_s_per_tx"] * 1e6)
+
+    # This order keeps the two runs of a load close together, because a machine's speed changes over time.
+    peers = {"full": await peer("full")}
+    own = await rounds.run_loads(
+        progress, [load_for("consilium", name) for name in loads], ceiling_s=CEILING_S
+    )
+    peers |= {name: await peer(name) for name in ("fresh_keys", "light")}
+    found: dict[str, Any] = {
+        name: {"consilium": _own_figures(measured), cometbft.NAME: peers[name]}
+        for name, measured in zip(loads, own, strict=True)
+    }
 
     def ratio(name: str, figure: str) -> Any:
         return found[name]["consilium"][figure] / found[name][cometbft.NAME][figure]
@@ -88,15 +99,9 @@ async def _round(
     }
 
 
-async def _own(progress: Progress, **load: Any) -> dict[str, Any]:
-    found = await rounds.one_round(progress, ceiling_s=0.1, **load)
+def _own_figures(found: dict[str, Any]) -> dict[str, Any]:
     figures = _figures(found, sum(found["cpu_us_per_transaction"]["nodes"].values()))
     return figures | {"check_us": found["verify_cpu_us"], "node_checks": found["checks_per_transaction"]}
-
-
-async def _peer(progress: Progress, **load: Any) -> dict[str, Any]:
-    found = await cometbft.measure(progress, **load)
-    return _figures(found, found["cpu_s_per_tx"] * 1e6)
 
 
 def _figures(found: dict[str, Any], cpu_us: float) -> dict[str, Any]:

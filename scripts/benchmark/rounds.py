@@ -13,7 +13,7 @@ import gc
 import os
 import statistics
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -71,7 +71,6 @@ class Bench:
         options, cluster = self._options, self._cluster
         self._progress("enrolling patients")
         self._signer = Signer(cluster.session(0), await settle_in(cluster), options.operations)
-        self._signer.fresh_keys = [iter(keys) for keys in fresh_keys(options)]
         for _ in range(options.dead):
             await self._kill(self._live[-1])
         rounds = []
@@ -79,6 +78,9 @@ class Bench:
         async with aiohttp.ClientSession(connector=connector) as session:
             self._session = session
             for number in range(options.rounds):
+                if options.loads:
+                    self._options = _with(options, options.loads[number])
+                self._signer.fresh_keys = [iter(keys) for keys in fresh_keys(self._options)]
                 delayed = options.delay_ms > 0 and number % 2 == 1
                 if options.delay_ms:
                     await asyncio.to_thread(self._delay, options.delay_ms if delayed else 0.0)
@@ -366,6 +368,10 @@ def median(rounds: list[dict[str, Any]]) -> dict[str, Any]:
     return found
 
 
+def _with(options: argparse.Namespace, changed: Mapping[str, float]) -> argparse.Namespace:
+    return argparse.Namespace(**{**vars(options), **changed})
+
+
 def fresh_keys(options: argparse.Namespace) -> list[list[SigningKey]]:
     """Return, for each node, enough keys to sign each transaction of one round with another, or no lists."""
     if not options.fresh_keys:
@@ -390,8 +396,9 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
     def prepare(cluster: LocalCluster) -> None:
         if options.relay:
             relay.prepare(cluster)
-        if options.fresh_keys:
-            grown.authorise_keys(cluster, fresh_keys(options))
+        for load in options.loads:
+            if keys := fresh_keys(_with(options, load)):
+                grown.authorise_keys(cluster, keys)
 
     try:
         async with LocalCluster(options.nodes, settings=settings, prepare=prepare) as cluster:
@@ -401,18 +408,28 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 async def one_round(progress: Progress, **changed: float) -> dict[str, Any]:
-    """Run one round on a new cluster with these options, and return its figures.
+    """Run one round on a new cluster with these options, and return its figures. Raises like `run_loads`."""
+    return (await run_loads(progress, [{}], **changed))[0]
+
+
+async def run_loads(
+    progress: Progress, loads: Sequence[Mapping[str, float]], **changed: float
+) -> list[dict[str, Any]]:
+    """Run a round for each load on one new cluster, and return their figures. A load changes some options further.
 
     Raises RuntimeError if nothing was committed, or if the ledger rejected transactions, because rejections are
     cheaper.
     """
     parser = argparse.ArgumentParser()
     add_options(parser)
-    parser.set_defaults(rounds=1, **changed)
-    found: dict[str, Any] = (await run(parser.parse_args([]), progress))["rounds"][0]
-    if found["failed"] or not found["committed_tps"] or found["latency_ms"]["p50"] is None:
-        raise RuntimeError(f"{found['committed_tps']:.0f} tx/s were committed, and {found['failed']} failed")
-    return found
+    parser.set_defaults(rounds=len(loads), loads=loads, **changed)
+    measured: list[dict[str, Any]] = (await run(parser.parse_args([]), progress))["rounds"]
+    for found in measured:
+        if found["failed"] or not found["committed_tps"] or found["latency_ms"]["p50"] is None:
+            raise RuntimeError(
+                f"{found['committed_tps']:.0f} tx/s were committed, and {found['failed']} failed"
+            )
+    return measured
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -439,4 +456,4 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--view-timeout-ms", type=int, default=0, help="override the view timeout")
     add("--plot", type=Path, metavar="FILE.png", help="draw throughput and latency (needs matplotlib)")
     # `main` decides whether a delay needs a relay here, and `peers` sets the others.
-    parser.set_defaults(relay=False, fresh_keys=False, ceiling_s=ceiling.MEASURED_S)
+    parser.set_defaults(relay=False, loads=(), fresh_keys=False, ceiling_s=ceiling.MEASURED_S)

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import json
 import sys
+from types import SimpleNamespace
 
 import pytest
 
+from consilium.contracts.people import identity
+from consilium.ledger.crypto import SigningKey
+from consilium.node.stores.disk import open_chain
+from consilium.testkit.cluster import cluster_genesis, create_cluster
 from scripts import _bench
-from scripts.benchmark import cometbft, overload, peers, probe, rounds, steady
+from scripts.benchmark import cometbft, grown, overload, peers, probe, rounds, steady
 from scripts.benchmark.load import CompletedCall, Tally
 
 DRIVER = f"""#!{sys.executable}
@@ -65,12 +70,15 @@ def test_it_is_left_out_with_the_reason_where_peer_or_go_is_absent(driver, monke
 
 @pytest.mark.integration
 async def test_cpu_is_of_all_nodes_under_load_and_latency_of_few_clients(driver, monkeypatch) -> None:
-    async def one_round(progress, *, clients, fresh_keys=False, **_):
-        return (
-            round_of(3_000, 225 if fresh_keys else 150) if clients == 32 else round_of(100, 3_000, p50_ms=20)
-        )
+    def measured(*, clients, fresh_keys=False, **_):
+        if clients == 32:
+            return round_of(3_000, 225 if fresh_keys else 150)
+        return round_of(100, 3_000, p50_ms=20)
 
-    monkeypatch.setattr(rounds, "one_round", one_round)
+    async def run_loads(progress, loads, **_):
+        return [measured(**load) for load in loads]
+
+    monkeypatch.setattr(rounds, "run_loads", run_loads)
     found = await peers.run(_bench.parse(["peers"]), lambda text: None)
     assert len(found["rounds"]) == 5
     assert found["median"]["fresh_keys_cpu_to_peer"] == pytest.approx(0.9)
@@ -119,6 +127,24 @@ def test_a_plateau_needs_level_peaks_and_a_growing_state(peaks_mib, added_keys, 
         for number, peak in enumerate(peaks_mib)
     ]
     assert steady.plateau(windows)["plateau"] is expected
+
+
+@pytest.mark.integration
+def test_prefilled_keys_may_sign_for_their_institution_at_every_node(tmp_path) -> None:
+    nodes = create_cluster(tmp_path / "cluster", 2, ports=[7_001, 7_002, 7_003, 7_004])
+    genesis = cluster_genesis(tmp_path / "cluster")
+    keys = [SigningKey(bytes([number]) * 32) for number in range(2)]
+    cluster = SimpleNamespace(
+        nodes=nodes, genesis=genesis, institution=lambda index: nodes[index].institution()
+    )
+    grown.authorise_keys(cluster, [[key] for key in keys])
+    sender = nodes[0].institution().identity
+    for node in nodes:
+        with open_chain(node.config()) as chain:
+            found = [
+                identity.key_standing(chain.state, sender, key.public, chain.tip.time_ms) for key in keys
+            ]
+        assert found == [None, "identity.key_not_authorised"]
 
 
 async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypatch) -> None:
