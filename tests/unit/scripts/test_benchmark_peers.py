@@ -11,7 +11,7 @@ import pytest
 from consilium.contracts.people import identity
 from consilium.ledger.crypto import SigningKey
 from consilium.node.stores.disk import open_chain
-from consilium.testkit.cluster import cluster_genesis, create_cluster
+from consilium.testkit.cluster.folder import cluster_genesis, create_cluster
 from scripts import _bench
 from scripts.benchmark import cometbft, grown, overload, peers, probe, rounds, steady
 from scripts.benchmark.load import CompletedCall, Tally
