@@ -38,7 +38,7 @@ from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.runtime.clock import ForwardClock, stopwatch_s, wall_ms
 from consilium.runtime.net.ports import Reservation
 from consilium.runtime.retry import Retry
-from consilium.testkit.cluster import folder as cluster, processes
+from consilium.testkit.cluster import folder as cluster, processes, readiness
 from consilium.testkit.cluster.folder import START_TIMEOUT_S, NodeFolder
 from consilium.testkit.cluster.links import Network, dial_through
 from consilium.testkit.cluster.observers import add_observers
@@ -156,6 +156,7 @@ class LocalCluster:
                 await self._ready(starting)
             for node in self.nodes:
                 self.clients.append(await self._client(node))
+            await self._connected([node.index for node in self.nodes if self._waits_for(node)])
         except BaseException as error:
             await self._end(error)
             raise
@@ -335,10 +336,11 @@ class LocalCluster:
         await self.wait_height(top + blocks, waiting, timeout_s)
 
     async def wait_level(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
-        """Wait until every running, unpaused node has caught up with all nodes that it can reach.
+        """Wait until every running, unpaused node has connected to and caught up with all nodes that it can reach.
 
-        Call this between a write at one node and a read at another, because nodes commit a block at slightly
-        different times.
+        If these nodes are a quorum, their certified state then includes every committed transaction. Call this
+        between a write through one client and a read through another, because nodes commit a block at slightly
+        different times and certify it one block later.
 
         Raises:
             TimeoutError: A node did not catch up.
@@ -346,8 +348,10 @@ class LocalCluster:
         """
         awake = {index for index in self._awake() if index < len(self.clients) and self.pid(index)}
         for group in [awake] if self._groups is None else self._groups:
-            if len(together := sorted(group & awake)) > 1:
-                await self.wait_progress(0, together, timeout_s)
+            if together := sorted(group & awake):
+                clients = [self.clients[index] for index in together]
+                height = await readiness.level_height(clients, await self._connected(together))
+                await self.wait_height(height, together, timeout_s)
 
     async def commit(self, index: int = 0, timeout_s: float = WAIT_TIMEOUT_S) -> Committed:
         """Commit a harmless transaction through a node: its institution enrols an unused application identity.
@@ -389,6 +393,12 @@ class LocalCluster:
     async def _wait(self, node: NodeFolder) -> None:
         mark = self._children[node.index].mark
         await cluster.wait_healthy(node, mark, only_answering=not self._waits_for(node))
+
+    async def _connected(self, indexes: Sequence[int]) -> Sequence[readiness.Status]:
+        async def statuses() -> Sequence[readiness.Status]:
+            return [await self.clients[index].status() for index in indexes]
+
+        return await readiness.wait_connected(statuses)
 
     async def _climb(self, index: int, height: int, reached: dict[int, int]) -> None:
         async for _ in HEIGHT_POLL.schedule():

@@ -105,6 +105,7 @@ class SharedCluster(LocalCluster):
         for index in ended:
             self._start(self.nodes[index])
         await self._ready([self.nodes[index] for index in ended])
+        await self._connected([node.index for node in self.nodes if self._waits_for(node)])
 
     def _raise_deaths(self) -> None:
         for index, child in list(self._children.items()):

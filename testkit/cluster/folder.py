@@ -50,7 +50,7 @@ from consilium.runtime.clock import ForwardClock, begin_clock, wall_ms
 from consilium.runtime.net.ports import LOOPBACK, Reservation, is_free, reserve_node_ports
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import entered
-from consilium.testkit.cluster import processes
+from consilium.testkit.cluster import processes, readiness
 from consilium.testkit.cluster.processes import ProcessMark
 
 PASSPHRASE_BYTES: Final = 32
@@ -182,7 +182,7 @@ async def start_cluster(
     timeout_s: float = START_TIMEOUT_S,
     progress: Callable[[str], None] = lambda step: None,
 ) -> list[NodeFolder]:
-    """Start the stopped nodes, or `only` some, as detached processes. Return them when they are healthy.
+    """Start the stopped nodes, or `only` some, as detached processes. Return them once healthy and connected.
 
     If a node exits or is not healthy in time, all nodes started here are stopped again.
 
@@ -203,6 +203,9 @@ async def start_cluster(
 async def _start_all(
     folder: Path, starting: Sequence[NodeFolder], timeout_s: float, progress: Callable[[str], None]
 ) -> None:
+    async def statuses() -> list[readiness.Status]:
+        return [one.status for one in await cluster_status(folder) if one.status is not None]
+
     marks: dict[int, ProcessMark] = {}
     try:
         for node in starting:
@@ -215,6 +218,7 @@ async def _start_all(
             for node in starting:
                 await wait_healthy(node, marks[node.index])
                 progress(f"{node.name} is ready")
+        await readiness.wait_connected(statuses)
     except BaseException as error:
         await asyncio.shield(
             _end_all([(node, marks[node.index]) for node in starting if node.index in marks])
