@@ -84,11 +84,19 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
-    """Stop the shared cluster if the next test does not use it. Idle nodes cost more than a restart."""
+    """Stop the shared cluster if the next test does not use it. Idle nodes cost more than a restart.
+
+    A long test also gets a new cluster after a short one. That order occurs only if a worker takes over another's
+    tests, and a short test may have advanced the cluster's clock.
+    """
     try:
         return (yield)
     finally:
-        if nextitem is not None and _shares(item) and not _shares(nextitem):
+        if (
+            nextitem is not None
+            and _shares(item)
+            and (not _shares(nextitem) or _allowed_s(nextitem) > _allowed_s(item))
+        ):
             item._fixtureinfo.name2fixturedefs[NETWORK][-1].finish(item._request)
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from playwright.async_api import ConsoleMessage, Page, Route, TimeoutError as PlaywrightTimeout
+from playwright.async_api import ConsoleMessage, Page, Route, TimeoutError as PlaywrightTimeout, expect
 
 from consilium.client.wallet import Cost, Wallet
 from scripts._portal import WEB
@@ -32,6 +32,9 @@ PICTURES: Final = "CONSILIUM_SCREENSHOTS"
 STOPPED_ENDPOINTS: Final[set[str]] = set()
 """The origins of the endpoints that tests have finished with. A chart that is still open keeps polling its endpoint."""
 
+# Playwright's assertions ignore a page's timeout, and wait only five seconds by default.
+expect.set_options(timeout=PATIENCE_MS)
+
 
 class Visitor:
     """Somebody at a browser. `page` is Playwright's; `complaints` what it logged and failed to load."""
@@ -46,7 +49,7 @@ class Visitor:
 
     def _heard(self, message: ConsoleMessage) -> None:
         origin = "/".join(message.location["url"].split("/")[:3])
-        if "net::ERR_" in message.text and origin in STOPPED_ENDPOINTS:
+        if message.text.startswith("Failed to load resource") and origin in STOPPED_ENDPOINTS:
             return
         if message.type in ("error", "warning"):
             self.complaints.append(message.text)

@@ -41,7 +41,8 @@ from tests.unit.gateway.endpoints import (
     served,
 )
 
-END_S = 10.0
+END_S = 60.0
+"""On a cluster, a notification may have to wait for a killed gateway's lease to expire."""
 
 
 @cache
