@@ -295,7 +295,8 @@ async def test_run_ends_with_stop(net: Any) -> None:
 
 
 async def test_a_silent_peer_is_dropped_and_its_outbox_freed(net: Any, fast: MeshPolicy) -> None:
-    node = await net.node(1, policy=replace(fast, silence_timeout_s=0.5))
+    # The second handshake and the filling must end before the first channel's silence does.
+    node = await net.node(1, policy=replace(fast, silence_timeout_s=3.0))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
     for lane in Lane:

@@ -15,8 +15,6 @@ from tests.unit import names
 from tests.unit.client.rpc.test_client import ID, dead_url
 from tests.unit.node.fake_node import FakeNode, event_at, served
 
-pytestmark = pytest.mark.integration
-
 
 @asynccontextmanager
 async def silent() -> AsyncIterator[tuple[str, list[bytes]]]:
@@ -35,6 +33,7 @@ async def silent() -> AsyncIterator[tuple[str, list[bytes]]]:
         server.close()
 
 
+@pytest.mark.integration
 async def test_a_silent_node_is_left_and_not_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_rpc, "SILENCE_S", 0.05)
     async with (
@@ -44,12 +43,16 @@ async def test_a_silent_node_is_left_and_not_asked_again(monkeypatch: pytest.Mon
     ):
         began = time.monotonic()
         assert (await rpc.status())["height"] == 0
+        monkeypatch.setattr(
+            client_rpc, "SILENCE_S", 60.0
+        )  # Even a slow answer must now bring no second request.
         (answer,) = await rpc.submit([b"one"])
         assert answer.id == ID
         assert time.monotonic() - began < 5
         assert len([raw for raw in heard if b"POST" in raw]) == 1
 
 
+@pytest.mark.integration
 async def test_a_transaction_that_a_silent_node_has_may_go_to_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -61,6 +64,7 @@ async def test_a_transaction_that_a_silent_node_has_may_go_to_another(
         assert b"b25l" in b"".join(heard)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("method", sorted(client_rpc.ONCE))
 async def test_what_is_used_up_is_asked_of_one_node(monkeypatch: pytest.MonkeyPatch, method: str) -> None:
     monkeypatch.setattr(client_rpc, "SILENCE_S", 0.01)
@@ -115,6 +119,7 @@ async def test_all_attempts_are_used_up(monkeypatch: pytest.MonkeyPatch) -> None
     assert asked == [1, 2, 0, 1, 2, 0, 1, 2]
 
 
+@pytest.mark.integration
 async def test_events_are_followed_at_another_node_where_one_is_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -130,6 +135,7 @@ async def test_events_are_followed_at_another_node_where_one_is_silent(
         assert str((await anext(stream)).cursor) == "1.0"
 
 
+@pytest.mark.integration
 async def test_of_a_names_addresses_one_may_be_dead(monkeypatch: pytest.MonkeyPatch) -> None:
     names.resolve(monkeypatch)
     async with served(host="127.0.0.1", hosts=[names.NAME]) as running:

@@ -423,8 +423,8 @@ async def test_a_running_server_takes_another_certificate_and_other_limits(tmp_p
     async with served(tls_certificate=first, tls_key=first_key) as running:
         url = f"https://localhost:{running.server.port}"
 
-        async def answers(certificate: str) -> bool:
-            async with RpcClient(url, tls=of(certificate), timeout_s=0.5) as client:
+        async def answers(certificate: str, timeout_s: float = 60.0) -> bool:
+            async with RpcClient(url, tls=of(certificate), timeout_s=timeout_s) as client:
                 try:
                     await client.status()
                 except Refused:
@@ -439,7 +439,7 @@ async def test_a_running_server_takes_another_certificate_and_other_limits(tmp_p
             await running.server.take(fresh)
             assert not running.server.status()["certificate"]
             assert await answers(second)
-            assert not await answers(first)
+            assert not await answers(first, timeout_s=0.5)
             await socket.send_json(STATUS)
             assert (await socket.receive_json())["result"]["height"] == 0
             headers = {"Host": "node.example", "Content-Type": "application/json"}

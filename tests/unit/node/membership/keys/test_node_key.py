@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
+import threading
 from contextlib import suppress
 from pathlib import Path
 
@@ -65,10 +67,20 @@ async def test_what_was_begun_is_finished_at_the_next_start(
     folder: NodeFolder, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = shutil if step == "rmtree" else node_key
+    was_killed = threading.Event()
+
+    def note_the_kill(*_: object, **__: object) -> None:
+        was_killed.set()
+        raise Killed
+
+    async def give_up_after_the_kill(_: object) -> bool:
+        assert await asyncio.to_thread(was_killed.wait, 60)
+        return False
+
     with monkeypatch.context() as patched, suppress(Killed, Refused):
-        patched.setattr(rotation, "TAKEN_WITHIN_S", 2.0)
+        patched.setattr(rotation, "_until", give_up_after_the_kill)
         async with started(folder) as (running, rpc):
-            patched.setattr(place, step, killed)
+            patched.setattr(place, step, note_the_kill)
             await replace(running, rpc)
     data = folder.config().data_dir
     assert (data / node_key.LEFT_FOLDER).exists()
