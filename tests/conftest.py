@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+
+from consilium.runtime.net.ports import LOOPBACK, reserve_port
 
 PROJECT = Path(__file__).resolve().parent.parent
 
@@ -25,3 +29,13 @@ def test_data() -> Path:
     if not folder.is_dir():
         pytest.skip(f"no test data at {folder}: set CONSILIUM_TEST_DATA to the folder that holds it")
     return folder
+
+
+@pytest.fixture
+def reserved_port() -> Iterator[Callable[[], int]]:
+    """Provide a function that returns a loopback port, which no other test gets until this one ends.
+
+    A server can listen on the port, also after a restart. Until then, the port refuses connections.
+    """
+    with ExitStack() as stack:
+        yield lambda: stack.enter_context(reserve_port(LOOPBACK, 0))

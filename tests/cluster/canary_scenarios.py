@@ -27,7 +27,7 @@ from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
-from consilium.runtime.net.ports import Reservation
+from consilium.runtime.net.ports import LOOPBACK, reserve_port
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.test_application_privacy import claim
 from tests.cluster.test_database_faults import acknowledgement
@@ -159,8 +159,6 @@ async def send_to_gateway(journey):
     """Write by FHIR REST and MLLP, leave a message in the review queue, and read the chart back."""
     doctor, word = Wallet.create("Kim", "practitioner"), journey.word
     await sdk.records.enrol(journey.sessions[CLINIC], "practitioner", doctor)
-    with Reservation(1) as free:
-        (port,) = free.ports
     person = {
         1: "1",
         3: f"{word('record number')}^^^KH&{NUMBERS.removeprefix('urn:oid:')}&ISO^MR",
@@ -168,17 +166,18 @@ async def send_to_gateway(journey):
         7: BORN.replace("-", ""),
         8: "F",
     }
-    async with endpoint_of(journey.cluster, 0, doctor.identity, mllp_port=str(port)) as endpoint:
-        message = admission("A01", person=person).replace("Hives", word("mllp"))
-        assert "MSA|AA|" in await acknowledgement(port, message)
-        stranger = person | {7: "19010101", 8: "M", 11: word("review queue")}
-        await acknowledgement(port, admission("A01", person=stranger, number=2))
-        made = await send(
-            endpoint, "POST", "Condition", journey.diagnosis("fhir rest", f"Patient/{journey.id}"), 201
-        )
-        await anchored(endpoint, f"Condition/{made['id']}")
-        assert word("fhir rest") in json.dumps(await endpoint.get(f"Patient/{journey.id}/$everything"))
-        await endpoint.get(f"Patient?family={word('name')}")
+    with reserve_port(LOOPBACK, 0) as port:
+        async with endpoint_of(journey.cluster, 0, doctor.identity, mllp_port=str(port)) as endpoint:
+            message = admission("A01", person=person).replace("Hives", word("mllp"))
+            assert "MSA|AA|" in await acknowledgement(port, message)
+            stranger = person | {7: "19010101", 8: "M", 11: word("review queue")}
+            await acknowledgement(port, admission("A01", person=stranger, number=2))
+            made = await send(
+                endpoint, "POST", "Condition", journey.diagnosis("fhir rest", f"Patient/{journey.id}"), 201
+            )
+            await anchored(endpoint, f"Condition/{made['id']}")
+            assert word("fhir rest") in json.dumps(await endpoint.get(f"Patient/{journey.id}/$everything"))
+            await endpoint.get(f"Patient?family={word('name')}")
     assert await journey.at(CLINIC, "review", "list")
 
 

@@ -4,7 +4,7 @@ import asyncio
 import json
 import shutil
 import signal
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 
 from typer.testing import CliRunner
 
@@ -37,9 +37,16 @@ async def wait_healthy(folder):
                 if status["healthy"] and all(one["connected"] for one in status["validators"]):
                     return
             except Refused as refusal:
-                if refusal.code != "rpc.unreachable":
+                if not refusal.code.startswith("rpc."):
                     raise
             await asyncio.sleep(0.1)
+
+
+async def wait_visible(*folders):
+    """Wait until the nodes in these folders have certified every transaction that one of them has committed."""
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(target(str(folder)).client()) for folder in folders]
+        await sdk.wait_until_visible(*clients, timeout_s=WITHIN_S)
 
 
 @asynccontextmanager

@@ -26,11 +26,11 @@ def run(*arguments: str) -> tuple[int, str]:
 
 
 def test_who_is_missed_is_named_and_comes_back_as_typed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reserved_port
 ) -> None:
     monkeypatch.setattr(host_checks, "SYNC_SLOW_MS", 60_000.0)  # the disk may have much else to do
     folder = tmp_path / "net"
-    node = str(create_cluster(folder, 4, names=NAMES)[0].path)
+    node = str(create_cluster(folder, 4, names=NAMES, ports=[reserved_port() for _ in range(8)])[0].path)
     try:
         asyncio.run(start_cluster(folder))
         status, said = run("node", "status", node)

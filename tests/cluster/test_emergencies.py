@@ -78,6 +78,7 @@ async def test_two_persons_break_the_glass_and_what_is_not_reviewed_raises_an_al
         assert {verdict.basis for verdict in asked.decision.verdicts} == {"break-glass"}
         opened = await access.fetch(pretended, asked, cluster.clients[HOME])
         assert sorted(one.payload for one in opened) == sorted(RECORDS)
+        await cluster.wait_level()
         told = [one.kind for one in await emergency.notices_of(cluster.clients[REVIEWER], owner.identity)]
         assert told.count("emergency.declared") == 2
         assert "access.notice" in told

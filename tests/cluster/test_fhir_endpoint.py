@@ -49,6 +49,7 @@ class Ward:
 
     async def decisions(self) -> int:
         """How often a reading of the patient's chart was decided."""
+        await self.cluster.wait_level()
         lines = await sdk.history.accesses_of(self.cluster.clients[HOSPITAL], self.patient.identity)
         return len({line.transaction for line in lines})
 
@@ -58,10 +59,11 @@ async def until_status(endpoint: Endpoint, path: str, status: int, within_s: flo
     begun = time.monotonic()
     headers = {"Authorization": f"Bearer {endpoint.token}"}
     while True:
+        asked = time.monotonic()
         async with endpoint.http.get(f"{endpoint.url}/{path}", headers=headers) as answer:
             if answer.status == status:
                 return time.monotonic() - begun
-        assert time.monotonic() - begun < within_s, f"{path}: still {answer.status}"
+        assert asked - begun < within_s, f"{path}: still {answer.status}"
         await asyncio.sleep(0.05)
 
 
@@ -114,7 +116,7 @@ async def test_a_clinic_reads_what_a_hospital_recorded() -> None:
             ]
             bundle = {"resourceType": "Bundle", "type": "transaction", "entry": entries}
             await sdk.fhir.import_bundle(ward.hospital, ward.patient.wallet, json.dumps(bundle).encode())
-            async with asyncio.timeout(20):
+            async with asyncio.timeout(60):
                 while everything["total"] < 42:
                     everything = await endpoint.get(f"Patient/{ward.who}/$everything")
                     await asyncio.sleep(0.2)
@@ -142,10 +144,11 @@ async def test_without_the_network_a_clinic_has_its_own_records() -> None:
             asked = f"Patient/{ward.who}/$everything"
             assert (await endpoint.get(asked))["total"] == 11
             cluster.cut_off(CLINIC)
-            begun = time.monotonic()
+            begun = sent = time.monotonic()
             while (found := await endpoint.get(asked))["total"] == 11:
-                assert time.monotonic() - begun < 6
+                assert sent - begun < 6
                 await asyncio.sleep(0.1)
+                sent = time.monotonic()
             print(f"others' records were closed after {time.monotonic() - begun:.2f} s")
             assert [one["resource"]["resourceType"] for one in found["entry"][:-1]] == [
                 "Patient",

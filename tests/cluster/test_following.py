@@ -15,7 +15,6 @@ import aiohttp
 
 from consilium.appkit.cli.patient_lists import patients_in
 from consilium.config.simulated_clock import clock_environment
-from consilium.runtime.net.ports import Reservation
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.hospital_server import Hospital
@@ -140,13 +139,12 @@ async def charts(desk: Desk) -> list[dict[str, Any]]:
     return [one for one in found if one.get("status") != "entered-in-error"]
 
 
-async def test_nothing_is_lost_or_doubled_by_ten_kills(tmp_path: Path) -> None:
+async def test_nothing_is_lost_or_doubled_by_ten_kills(tmp_path: Path, reserved_port) -> None:
     chance = random.Random(23)
     file = tmp_path / "hospital.ndjson"
     async with LocalCluster(nodes=4) as cluster, aiohttp.ClientSession() as http:
         desk = Desk(cluster, tmp_path)
-        with Reservation(1) as held:
-            port = held.ports[0]
+        port = reserved_port()
         url = f"http://127.0.0.1:{port}/fhir"
         command = ("gateway", "follow", url, "--node", desk.node(0))
         environment = clock_environment(cluster.folder, cluster.nodes[0].config())
@@ -165,6 +163,7 @@ async def test_nothing_is_lost_or_doubled_by_ten_kills(tmp_path: Path) -> None:
             work.cancel()
             await asyncio.gather(work, return_exceptions=True)
             await follower.kill()
+            await ward.ask("GET", "metadata")  # The server may still be starting after its last kill.
             await follower.end()
             assert (await follower.end())["changed"] == 0
 

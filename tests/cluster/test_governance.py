@@ -36,7 +36,7 @@ from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.stores.disk import init_stores
 from consilium.runtime import files
 from consilium.runtime.files import load_node_key
-from consilium.runtime.net.ports import LOOPBACK, Reservation
+from consilium.runtime.net.ports import LOOPBACK
 from consilium.testkit.cluster import folder as clusters
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.local_cluster import LocalCluster
@@ -75,12 +75,10 @@ async def until_validators(cluster: LocalCluster, index: int, expected: set[byte
             await asyncio.sleep(POLL_S)
 
 
-def newcomer_folder(cluster: LocalCluster) -> tuple[NodeFolder, Wallet]:
+def newcomer_folder(cluster: LocalCluster, p2p: int, rpc: int) -> tuple[NodeFolder, Wallet]:
     """A fifth node's folder beside the others: keys, configuration, and an empty chain."""
     path: Path = cluster.folder / "node-4"
     passphrase = secrets.token_hex(32)
-    with Reservation(2) as reserved:
-        p2p, rpc = reserved.ports
     place = NodeEndpoints(f"{LOOPBACK}:{p2p}", (LOOPBACK, p2p), (LOOPBACK, rpc))
     ceremony.make_folder(
         path,
@@ -96,11 +94,11 @@ def newcomer_folder(cluster: LocalCluster) -> tuple[NodeFolder, Wallet]:
     return NodeFolder(4, path), wallets.load(path / WALLET_FILE, passphrase)
 
 
-async def test_a_fifth_validator_with_an_empty_disk() -> None:
+async def test_a_fifth_validator_with_an_empty_disk(reserved_port) -> None:
     async with LocalCluster(4) as cluster:
         founders = await validators_of(cluster, 0)
         await cluster.commit(0)
-        newcomer, wallet = newcomer_folder(cluster)
+        newcomer, wallet = newcomer_folder(cluster, reserved_port(), reserved_port())
         key = load_node_key(newcomer.config().key_path).public
         cluster.nodes.append(newcomer)
         cluster._start(newcomer)
@@ -175,9 +173,9 @@ async def test_evidence_is_included_once_and_eases_the_removal() -> None:
         )
         refusals = [one.code for one in reports if isinstance(one, Refused)]
         assert refusals == ["governance.evidence_known"]
+        await cluster.wait_level()
         (told,) = await cluster.clients[2].events(kinds=["governance.evidence"])
         assert told.event.kind == "governance.evidence"
-        await cluster.commit(0)
         place = (proof.validator, height.to_bytes(8, "big"), b"\x01")
         kept = await cluster.session(2).state(ballot.PROVED_FAULTS, *place)
         assert kept is not None

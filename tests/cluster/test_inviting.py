@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
+from consilium.cli.doctor import host_checks
 from consilium.ledger.errors import Refused
-from consilium.runtime.net.ports import Reservation
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.founded_network import wait_visible
 from tests.cluster.test_governance_commands import run
 
 pytestmark = pytest.mark.cluster
@@ -29,19 +30,19 @@ async def until(command: tuple[str, ...], is_so: Any) -> Any:
             await asyncio.sleep(POLL_S)
 
 
-async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path) -> None:
+async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path, reserved_port) -> None:
     async with LocalCluster(4) as cluster:
         nodes = [str(one.path) for one in cluster.nodes]
         file, folder = str(tmp_path / "anna.invite"), str(tmp_path / "anna")
         await run("network", "invite", nodes[0], "--name", "St. Anna", "--out", file)
-        with Reservation(1) as reserved:
-            address = f"127.0.0.1:{reserved.ports[0]}"
+        address = f"127.0.0.1:{reserved_port()}"
         joining = ("node", "join", file, folder, "--address", address)
         told = (await run(*joining))["progress"]
         assert (told["stage"], told["needed"]) == ("voting", 2)
         (listed,) = await until(("governance", "list", "--node", nodes[1]), bool)
         assert listed["proposal"] == told["proposal"]
         assert listed["change"].startswith("admit St. Anna, institution ")
+        await run("node", "set", folder, f"rpc.port={reserved_port()}")
         newcomer = await asyncio.create_subprocess_exec(
             "consilium", "node", "start", folder, "--stop-on-eof", stdin=asyncio.subprocess.PIPE
         )
@@ -56,6 +57,7 @@ async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path) -> None:
             await cluster.stop_node(3)
             made = await run("governance", "propose", "--node", nodes[0], "--member-quota", "1000000000")
             assert made["needed"] == 4
+            await wait_visible(nodes[0], folder)
             voted = await run("governance", "vote", made["proposal"], "--node", folder)
             assert voted["approving"] == 2
             await run("governance", "withdraw", made["proposal"], "--node", nodes[0])
@@ -66,14 +68,17 @@ async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path) -> None:
                 assert await newcomer.wait() == 0
 
 
-async def test_an_observer_is_well_with_the_inviting_node_alone(tmp_path: Path) -> None:
+async def test_an_observer_is_well_with_the_inviting_node_alone(
+    tmp_path: Path, reserved_port, monkeypatch
+) -> None:
+    monkeypatch.setattr(host_checks, "SYNC_SLOW_MS", 60_000.0)  # Other tests keep the disk busy.
     async with LocalCluster(4) as cluster:
         nodes = [str(one.path) for one in cluster.nodes]
         file, folder = str(tmp_path / "lab.invite"), str(tmp_path / "a lab")
         await run("network", "invite", nodes[0], "--name", "Lab", "--observer", "--out", file)
-        with Reservation(1) as reserved:
-            address = f"127.0.0.1:{reserved.ports[0]}"
+        address = f"127.0.0.1:{reserved_port()}"
         told = (await run("node", "join", file, folder, "--address", address))["progress"]
+        await run("node", "set", folder, f"rpc.port={reserved_port()}")
         newcomer = await asyncio.create_subprocess_exec(
             "consilium", "node", "start", folder, "--stop-on-eof", stdin=asyncio.subprocess.PIPE
         )

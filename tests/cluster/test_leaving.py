@@ -11,7 +11,7 @@ from consilium import sdk
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
-from tests.cluster.founded_network import command, founded, session_at
+from tests.cluster.founded_network import command, founded, session_at, wait_visible
 from tests.cluster.test_deployed_network import NAMES, chart, import_chart, permit
 from tests.cluster.test_quorum_recovery import Operators, attempt, gauge
 from tests.cluster.test_runbook import blocks
@@ -47,6 +47,7 @@ async def test_a_founder_whose_licence_has_lapsed_hands_everything_over_and_leav
 
     async def run(name, section, block, **values):
         """Type a block with its placeholders filled in, and return the JSON result of its last line."""
+        await wait_visible(*folders.values())
         for line in blocks(section, "sh")[block]:
             words = [
                 {"SUCCESSOR": "north", "LEAVER": "west", **values}.get(word, word) for word in line.split()

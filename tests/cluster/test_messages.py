@@ -15,12 +15,11 @@ from hl7.mllp import open_hl7_connection
 from consilium import sdk
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.cli.patient_lists import patients_in
-from consilium.client.rpc import NOW
+from consilium.client.rpc import Cursor
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.gateway.subscriptions import requests, topics
 from consilium.ledger.receipt import verify_receipt
-from consilium.runtime.net.ports import Reservation
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import Endpoint, endpoint_of
 from tests.unit.gateway.subscriptions.desk import hook
@@ -36,13 +35,14 @@ def wallet_in(folder: Path) -> Wallet:
     return open_wallet(folder / account.hex(), None)
 
 
-async def recorded(cluster: LocalCluster, patient: bytes, after: str | None = None) -> float:
-    """Wait until records of a patient are on the ledger. Returns when they were."""
+async def recorded(
+    cluster: LocalCluster, patient: bytes, after: Cursor | None = None
+) -> tuple[Cursor, float]:
+    """Wait until records of a patient are on the ledger. Return the event's position and when it arrived."""
     async with asyncio.timeout(RECORDED_S):
         kinds = [records.COMPLETED.name]
         async with aclosing(cluster.clients[CLINIC].subscribe(after, kinds, patient)) as events:
-            await anext(events)
-    return time.monotonic()
+            return (await anext(events)).cursor, time.monotonic()
 
 
 async def subscribed(endpoint: Endpoint, address: str) -> None:
@@ -54,12 +54,11 @@ async def subscribed(endpoint: Endpoint, address: str) -> None:
         assert answer.status == 201, await answer.text()
 
 
-async def test_a_laboratory_result_reaches_an_application_elsewhere(measured):
+async def test_a_laboratory_result_reaches_an_application_elsewhere(measured, reserved_port):
     async with LocalCluster(nodes=4) as cluster, hook() as (taker, address):
         clinic, lee = cluster.session(CLINIC), Wallet.create("Lee", "practitioner")
         await sdk.records.enrol(clinic, "practitioner", lee)
-        with Reservation(1) as free:
-            (port,) = free.ports
+        port = reserved_port()
         async with (
             endpoint_of(cluster, HOSPITAL, None, mllp_port=str(port)),
             endpoint_of(cluster, CLINIC, lee.identity) as endpoint,
@@ -73,26 +72,28 @@ async def test_a_laboratory_result_reaches_an_application_elsewhere(measured):
             await send(admission("A01"))
             folder = cluster.nodes[HOSPITAL].path / "patients"
             ada = await asyncio.to_thread(wallet_in, folder)
-            await recorded(cluster, ada.identity)
+            admitted, _ = await recorded(cluster, ada.identity)
             patient = cluster.session(HOSPITAL, await asyncio.to_thread(wallet_in, folder))
             until_ms = patient.clock_ms + 86_400_000
             every = sdk.consent.EVERYTHING
             await sdk.consent.grant(
                 patient, clinic.identity, ["TREAT"], not_after_ms=until_ms, compartments=every
             )
+            await cluster.wait_level()
             await subscribed(endpoint, address)
             await taker.next("handshake")
 
-            anchored = asyncio.create_task(recorded(cluster, ada.identity, NOW))
+            anchored = asyncio.create_task(recorded(cluster, ada.identity, admitted))
             begun_s = time.monotonic()
             await send(result("13.20", number=2))
             measured("accepted after (s)", round(time.monotonic() - begun_s, 3))
-            measured("on the ledger after (s)", round(await anchored - begun_s, 3))
+            measured("on the ledger after (s)", round((await anchored)[1] - begun_s, 3))
             told = await taker.next()
             measured("at the application after (s)", round(time.monotonic() - begun_s, 3))
             found = told["bundle"]["entry"][1]["resource"]
             assert found["valueQuantity"]["value"] == 13.2
 
+            await cluster.wait_level()
             lines = await sdk.history.accesses_of(cluster.clients[HOSPITAL], ada.identity)
             read = [one for one in lines if one.allow and one.reader == lee.identity]
             proof = await cluster.clients[HOSPITAL].verdict_receipt(read[-1].transaction)

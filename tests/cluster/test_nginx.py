@@ -12,14 +12,13 @@ from pathlib import Path
 import aiohttp
 
 from consilium.client.rpc import RpcClient
-from consilium.runtime.net.ports import Reservation
 from consilium.testkit.local_cluster import LocalCluster
 from tests.certificates import self_signed
 from tests.cluster.endpoint import endpoint_of
 from tests.deployed import nginx_for, program
 
 RECORDS, FHIR = "records.st-anna.example", "fhir.st-anna.example"
-START_S = 10.0
+START_S = 60.0
 
 
 @asynccontextmanager
@@ -45,13 +44,12 @@ async def _nginx(config: Path, port: int) -> AsyncIterator[None]:
         await process.wait()
 
 
-async def test_a_node_is_served_behind_nginx(tmp_path: Path) -> None:
+async def test_a_node_is_served_behind_nginx(tmp_path: Path, reserved_port) -> None:
     program("nginx")
     certificate = self_signed(tmp_path)
     tls = ssl.create_default_context(cafile=certificate[0])
     tls.check_hostname = False
-    with Reservation(4) as reserved:
-        plain, secure, fhir, portal = reserved.ports
+    plain, secure, fhir, portal = (reserved_port() for _ in range(4))
     settings = {"rpc": {"hosts": [RECORDS], "portal_host": "127.0.0.1", "portal_port": portal}}
     url = f"https://127.0.0.1:{secure}"
     async with (

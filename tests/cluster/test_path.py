@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import json
 import os
@@ -17,6 +18,7 @@ import pytest
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_bundle
+from tests.cluster.founded_network import wait_visible
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
@@ -33,8 +35,12 @@ class Terminal:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.nodes: list[Path] = []
+        """The running nodes. A command at one of them waits until it has the previous command's block."""
 
     def run(self, *arguments: str, status: int = 0) -> Any:
+        if "--node" in arguments:
+            asyncio.run(wait_visible(*self.nodes))
         done = self.type(*arguments, "--json")
         assert done.returncode == status, f"{arguments}\n{done.stdout}\n{done.stderr}"
         assert "Traceback" not in done.stderr
@@ -66,6 +72,7 @@ def test_import_consent_read_revoke_prove(terminal: Terminal) -> None:
     institutions = [node["institution"] for node in made["nodes"]]
     started = terminal.run("cluster", "start", "demo")
     assert started["started"] == ["node-0", "node-1", "node-2", "node-3"]
+    terminal.nodes = [terminal.folder / "demo" / name for name in started["started"]]
     raw = generate_bundle(7)
     (terminal.folder / "ada.json").write_bytes(raw)
     entries = parse_bundle(raw).entries
@@ -117,7 +124,8 @@ def test_import_consent_read_revoke_prove(terminal: Terminal) -> None:
 def test_sensitive_records_take_a_consent_of_their_own_and_two_custodians(terminal: Terminal) -> None:
     made = terminal.run("cluster", "create", "demo", "--nodes", "4")
     institutions = [node["institution"] for node in made["nodes"]]
-    terminal.run("cluster", "start", "demo")
+    started = terminal.run("cluster", "start", "demo")
+    terminal.nodes = [terminal.folder / "demo" / name for name in started["started"]]
     labelled = generate_labelled(3)
     (terminal.folder / "ada.json").write_bytes(labelled.raw)
     (terminal.folder / "bob.json").write_bytes(generate_bundle(8))
@@ -214,11 +222,10 @@ def test_bad_input_gets_one_clear_line(terminal: Terminal) -> None:
     assert status["vault"]["envelopes"] == 0
 
 
-def test_institutions_found_a_network_by_exchanging_cards(terminal: Terminal) -> None:
+def test_institutions_found_a_network_by_exchanging_cards(terminal: Terminal, reserved_port) -> None:
     names = ["anna", "bert"]
     for index, name in enumerate(names):
-        # Port 0 is what a founder must not give; these are never listened on by anybody else in this test.
-        address = f"127.0.0.1:{_port()}"
+        address = f"127.0.0.1:{reserved_port()}"
         place = ("--address", address, "--listen", address, "--rpc", "127.0.0.1:0")
         made = terminal.run("node", "init", name, "--name", name, *place, "--generate-passphrase")
         assert made["card"]["name"] == name, index
@@ -239,6 +246,7 @@ def test_institutions_found_a_network_by_exchanging_cards(terminal: Terminal) ->
             )
         for process in processes:
             _wait_started(process)
+        terminal.nodes = [terminal.folder / name for name in names]
         (terminal.folder / "ada.json").write_bytes(generate_bundle(5))
         (imported,) = terminal.run(
             "records", "import", "ada.json", "--node", "anna", "--patients", "patients"
@@ -261,10 +269,3 @@ def _wait_started(process: subprocess.Popen[str]) -> None:
         if "node.started" in line:
             return
     raise AssertionError("the node ended before it started")
-
-
-def _port() -> int:
-    from consilium.runtime.net.ports import Reservation
-
-    with Reservation(1) as reserved:
-        return reserved.ports[0]

@@ -131,7 +131,7 @@ async def test_a_conditional_consent_works_after_every_original_custodian_has_go
             assert (await command("node", "wait-repaired", cluster.nodes[index].path, "--timeout", 120))[
                 "repaired"
             ]
-        await cluster.wait_level()
+        await wait_repaired(cluster)  # Node 3 must store its new share before it is killed.
         history = await patient.state(sharings.SHARINGS, general, records.epoch_bytes(1))
         assert ((await epoch()).point, history.former) == (point, ids[:1])
         asked = await sdk.access.request(cluster.session(3), "TREAT", record_ids=imported.records[:1])

@@ -120,6 +120,7 @@ async def test_a_wiped_node_is_silent_for_as_long_as_it_must_and_votes_again() -
         status = await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
         assert status["height"] + 1 >= found["from_height"]
         assert found["from_height"] > spoke_until + 1
+        await cluster.wait_level()
         for height in range(spoke_until + 1, found["from_height"]):
             assert node_key(cluster, 3) not in await sealers_at(cluster, 0, height)
         told = await cluster.clients[0].events(kinds=["governance.returned"])

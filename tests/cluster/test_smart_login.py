@@ -65,6 +65,7 @@ async def test_the_ledger_names_who_logged_in() -> None:
             tokens = await log_in(endpoint.http, endpoint.url, "openid fhirUser user/*.rs")
             endpoint.token = tokens["access_token"]
             assert (await endpoint.get(f"Patient/{ward.who}"))["id"] == ward.who
+            await cluster.wait_level()
             (line, *_) = await sdk.history.accesses_of(cluster.clients[0], ward.patient.identity)
             assert line.reader == ward.lee.identity
             assert (await endpoint.get(f"Practitioner/{ward.lee.identity.hex()}"))["name"] == [

@@ -16,7 +16,6 @@ from typer.testing import CliRunner
 from consilium import sdk
 from consilium.cli.main import app
 from consilium.client.wallet import Wallet
-from consilium.runtime.net.ports import Reservation
 from tests.cluster.endpoint import endpoint_of, gateway_command
 from tests.portal.at_work import NO_PASSWORD, log_in
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
@@ -36,7 +35,7 @@ async def command(*words: object, status: int = 0) -> Any:
 
 
 async def test_a_reviewer_and_an_operator_empty_the_queue(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+    consilium_cluster: Any, visitor: Visitor, tmp_path: Path, reserved_port
 ) -> None:
     cluster, page, node = consilium_cluster, visitor.page, consilium_cluster.nodes[1].path
     lee, kim = Wallet.create("Lee", "practitioner"), Wallet.create("Kim", "practitioner")
@@ -45,8 +44,7 @@ async def test_a_reviewer_and_an_operator_empty_the_queue(
         await gateway_command(
             "staff", "add", one.label, one.identity.hex(), "--node", str(node), "--name", one.label, "--yes"
         )
-    with Reservation(1) as free:
-        (port,) = free.ports
+    port = reserved_port()
     async with endpoint_of(
         cluster, 1, None, NO_PASSWORD, mllp_port=str(port), reviewers=lee.identity.hex()
     ) as endpoint:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import random
 from collections.abc import Callable
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
+from consilium.contracts.access import accounting
 from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.patients import generate_bundle
 
@@ -21,6 +23,15 @@ SEVERAL_CLASSES_MAX = 5
 IMAGE_BYTES = 5_000_001
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+async def wait_reported(cluster: Any, custodian: bytes, patient: bytes) -> None:
+    """Wait until all nodes have a custodian's first report of a release, which it sends in the background."""
+    async with aclosing(cluster.clients[0].subscribe(None, [accounting.RELEASED.name], patient)) as events:
+        async for item in events:
+            if custodian in item.event.subjects:
+                break
+    await cluster.wait_level()
 
 
 async def test_a_patient_joins_shares_and_sees_who_read(
@@ -46,9 +57,11 @@ async def test_a_patient_joins_shares_and_sees_who_read(
     assert await sdk.records.enrol_signed(ward, signed) == ada
     with pytest.raises(Refused, match=r"codec\.malformed"):
         await sdk.records.enrol_signed(ward, {**signed, "proof": "it is me"})
+    await consilium_cluster.wait_level()
     where["file"] = client("join", custodian=ward.identity.hex(), **where)["file"]
 
     wallet = Wallet.opened(bytes.fromhex(where["file"]), PASSPHRASE)
+    await consilium_cluster.wait_level()
     await sdk.fhir.import_bundle(ward, wallet, generate_bundle(seed=1), consilium_cluster.clients)
     assert not await sdk.charts.read_chart(clinic, consilium_cluster.clients, "TREAT", ada)
     granted = client("grant", grantee=clinic.identity.hex(), purposes=["TREAT"], **where)
@@ -66,9 +79,11 @@ async def test_a_patient_joins_shares_and_sees_who_read(
     image = tmp_path / "image.bin"
     image.write_bytes(random.Random(1).randbytes(IMAGE_BYTES))
     sent = await sdk.files.send(ward, ada, image)
+    await consilium_cluster.wait_level()
     streamed = client("stream", record=sent.record.hex(), **where)
     assert streamed == {"bytes": IMAGE_BYTES, "sha256": hashlib.sha256(image.read_bytes()).hexdigest()}
 
+    await wait_reported(consilium_cluster, ward.identity, ada)
     log = client("log", **where)
     # A custodian may report a release after the request for the log, so that request need not be the last entry.
     assert [row["number"] for row in log["rows"]] == list(range(1, log["count"] + 1))

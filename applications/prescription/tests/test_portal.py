@@ -21,7 +21,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.visitor import CHEAP, PASSPHRASE, PATIENCE_MS, Visitor
+from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -101,7 +101,7 @@ async def _fetched(
     await sdk.fhir.import_bundle(cluster.session(PRACTICE), cluster.patient.wallet, _chart(), cluster.clients)
     await patient.log_in(cluster, cluster.patient.wallet, "medicines")
     current = mine.locator(".current .name-of")
-    await expect(current).to_have_text(["Metformin 500 mg", "Ramipril 5 mg"], timeout=PATIENCE_MS)
+    await expect(current).to_have_text(["Metformin 500 mg", "Ramipril 5 mg"])
 
     async def add(code: str) -> None:
         await mine.get_by_label("The code on the slip").fill(code)
@@ -154,16 +154,17 @@ async def _fetched(
     await counter.get_by_text("4 tablets given. Any pharmacy can give the rest.").wait_for()
     await counter.get_by_role("button", name="Next prescription").click()
 
+    await cluster.wait_level()
     await patient.turn_to(f"medicines/{ibuprofen}")  # as a practice's link has it
     await mine.get_by_role("heading", name="Ibuprofen").wait_for()
     await mine.get_by_role("link", name="All my medicines").click()
     await mine.get_by_text("47 tablets left of 60 tablets").wait_for()
     # Ramipril is both in the chart and on a prescription, and the list has it once.
     merged = ["Ibuprofen 400 mg", "Metformin 500 mg", "Ramipril 5 mg"]
-    await expect(current).to_have_text(merged, timeout=PATIENCE_MS)
+    await expect(current).to_have_text(merged)
     await patient.look("medicines")
     await patient.turn_to("home")
-    await expect(current).to_have_text(merged, timeout=PATIENCE_MS)
+    await expect(current).to_have_text(merged)
     await mine.get_by_role("link", name="Ramipril").click()
     await mine.get_by_role("button", name="Order it from a pharmacy").click()
     await mine.get_by_label("Which pharmacy?").select_option(cluster.session(LINDEN).identity.hex())
@@ -187,6 +188,7 @@ async def _fetched(
     await mine.get_by_role("button", name="Cancel it").click()
     await mine.get_by_role("dialog").get_by_role("button", name="Cancel it").click()
     await mine.get_by_text("It was cancelled.").wait_for()
+    await cluster.wait_level()
     practice = cluster.session(PRACTICE)
     found = [await client.show(practice, slip.read(code).view) for code in (ramipril, ibuprofen)]
     assert [(one.state.state, one.left) for one in found] == [("issued", 47), ("cancelled", 20)]
@@ -195,6 +197,7 @@ async def _fetched(
     assert found[0].text is not None
     board = cluster.session(BOARD)
     await client.accredit(board, found[0].text.doctor, "prescribe", 1)
+    await cluster.wait_level()
     await patient.turn_to("medicines")
     await mine.get_by_text("prescription.not_accredited").first.wait_for()
     await mine.get_by_role("link", name="Ramipril").click()

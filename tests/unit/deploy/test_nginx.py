@@ -11,16 +11,14 @@ from pathlib import Path
 import pytest
 
 from consilium.config.loader import load_config, write_config
-from consilium.runtime.net.ports import Reservation
 from tests.certificates import self_signed
 from tests.deployed import NGINX, nginx_for, program
 
 
 @pytest.mark.integration
-def test_nginx_takes_the_file(tmp_path: Path) -> None:
+def test_nginx_takes_the_file(tmp_path: Path, reserved_port) -> None:
     nginx = program("nginx")
-    with Reservation(4) as reserved:
-        ports = dict(zip((80, 443, 7400, 7300), reserved.ports, strict=True))
+    ports = {port: reserved_port() for port in (80, 443, 7400, 7300)}
     config = nginx_for(tmp_path, self_signed(tmp_path), ports)
     done = subprocess.run(
         [nginx, "-t", "-c", str(config), "-p", str(tmp_path)], capture_output=True, text=True

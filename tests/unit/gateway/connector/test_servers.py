@@ -16,7 +16,6 @@ from consilium.gateway.connector import http_client, search
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import ONCE_TRIES_MAX
 from consilium.ledger.errors import Refused
-from consilium.runtime.net.ports import Reservation
 from tests.certificates import self_signed
 from tests.hospital_server import Hospital
 from tests.unit.gateway.connector.conftest import KeepingRoad, allergy, patient
@@ -56,11 +55,13 @@ async def test_what_passes_is_waited_for(hospital: Hospital, road: KeepingRoad, 
         assert rounds._parts.known.said("status")["trouble"] is None
 
 
-async def test_a_server_that_is_away_is_named_with_its_address(follow, hospital: Hospital) -> None:
-    with Reservation(1) as held:
-        hospital.base = f"http://127.0.0.1:{held.ports[0]}/fhir"
+async def test_a_server_that_is_away_is_named_with_its_address(
+    follow, hospital: Hospital, reserved_port
+) -> None:
+    port = reserved_port()
+    hospital.base = f"http://127.0.0.1:{port}/fhir"
     async with follow() as rounds:
-        with pytest.raises(Refused, match=rf"127.0.0.1:{held.ports[0]}: Connection refused"):
+        with pytest.raises(Refused, match=rf"127.0.0.1:{port}: Connection refused"):
             await rounds.once()
 
 
