@@ -10,10 +10,10 @@ on them. The source is in `compiled/`, and its README links to the decision reco
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
-INTERFACE: Final = 5
+INTERFACE: Final = 6
 """The required interface version. An extension built for another version is ignored."""
 
 TABLES_MAX: Final = 64
@@ -24,9 +24,15 @@ TABLE_PERIOD_SIGNATURES: Final = 32_768
 """The number of valid signatures after which the verifier evicts rarely used tables and resets its counters."""
 
 Nodes = dict[bytes, bytes | None]
-Cached = tuple[dict[bytes, bytes], dict[bytes, bytes]]
-"""The branches and the buckets that a trie's reader holds in memory, by position."""
 Pairs = list[tuple[bytes, bytes | None]]
+
+
+class ChangedNodes(Protocol):
+    """New and deleted trie nodes: a dict, or a native list that the native cache reads without Python objects."""
+
+    def items(self) -> Iterable[tuple[bytes, bytes | None]]:
+        """Return each position with its node, or with None if the node was deleted."""
+        ...
 
 
 class Point(Protocol):
@@ -91,9 +97,12 @@ class Loops(Protocol):
         ...
 
     def apply_sorted(
-        self, reader: object, kind: int, keys: list[bytes], values: list[bytes | None], cached: Cached, /
-    ) -> tuple[tuple[bytes, int] | None, Nodes, Nodes, dict[bytes, bytes]]:
-        """Native version of `trie._passed`. Raises Irregular, or any error from the reader."""
+        self, reader: object, kind: int, keys: list[bytes], values: list[bytes | None], caches: object, /
+    ) -> tuple[tuple[bytes, int] | None, Nodes, ChangedNodes, bytes]:
+        """Native version of `trie._passed`, which returns the moves encoded. Raises Irregular, or the reader's error.
+
+        `caches` is None, or the reader's native `NodeCache` of branches and that of buckets.
+        """
         ...
 
     def Overlay(self, base: object, require_fits: object, /) -> object:
@@ -104,18 +113,20 @@ class Loops(Protocol):
         """Native version of `storage.key_filter.KeyFilter`."""
         ...
 
+    def NodeCache(self) -> object:
+        """Native version of `storage.node_cache.NodeCache`."""
+        ...
+
     def sort_changes(
         self, changes: Sequence[tuple[bytes, bytes | None]], /
     ) -> tuple[list[bytes], list[bytes], list[bytes | None], list[bytes | None], Pairs]:
         """Native version of `storage.changes.sort_changes`. Raises Irregular."""
         ...
 
-    def subject_index(self, events: Sequence[object], /) -> list[tuple[bytes, bytes]]:
-        """Native version of `storage.events._subject_index`. Raises Irregular."""
-        ...
-
-    def replace_nodes(self, held: dict[bytes, bytes], nodes: dict[bytes, bytes] | Nodes, /) -> int:
-        """Native version of `storage.node_cache._replace_nodes`."""
+    def event_rows(
+        self, events: Sequence[object], per_row: int, /
+    ) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
+        """Native version of `storage.events._event_rows`. Raises Irregular."""
         ...
 
     def point(self, encoding: bytes, /) -> Point | None:

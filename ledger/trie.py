@@ -17,7 +17,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Final, NamedTuple
 
-from consilium.ledger import compiled
+from consilium.ledger import codec, compiled
 from consilium.ledger.crypto import Digest
 from consilium.ledger.trie_nodes import (
     BITMAP_AT,
@@ -95,30 +95,34 @@ def apply_hashes(
 
 
 def apply_sorted(
-    reader: NodeReader,
-    root: NodeRef | None,
-    keys: list[bytes],
-    values: list[bytes | None],
-    cached: compiled.Cached | None = None,
+    reader: NodeReader, root: NodeRef | None, keys: list[bytes], values: list[bytes | None]
 ) -> TrieUpdate:
-    """Like `apply_hashes`, but takes ascending key hashes and their value hashes.
-
-    The native pass looks for a node in `cached` before it calls the reader, so both must agree.
-    """
-    kind = NOTHING if root is None else BRANCH if root.branch else BUCKET
-    after, branches, buckets, moves = _passed(reader, kind, keys, values, cached or ({}, {}))
-    if after is not None:
-        root = None if after[1] == NOTHING else NodeRef(after[0], after[1] == BRANCH)
+    """Like `apply_hashes`, but takes ascending key hashes and their value hashes."""
+    after, branches, buckets, moves = _passed(reader, kind_of(root), keys, values)
+    root = root_after(root, after)
     return TrieUpdate(root, root_hash_of(root), branches, buckets, moves)
 
 
+def kind_of(node: NodeRef | None) -> int:
+    """Return NOTHING, BUCKET or BRANCH."""
+    return NOTHING if node is None else BRANCH if node.branch else BUCKET
+
+
+def root_after(root: NodeRef | None, after: Child | None) -> NodeRef | None:
+    """Return the root after an update pass. `after` is the pass's result, which is None if nothing changed."""
+    if after is None:
+        return root
+    return None if after[1] == NOTHING else NodeRef(after[0], after[1] == BRANCH)
+
+
 def _passed(
-    reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None], cached: compiled.Cached
+    reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None]
 ) -> tuple[Child | None, compiled.Nodes, compiled.Nodes, dict[bytes, bytes]]:
     """Run the update pass. Return the new root (None if unchanged), and the changed branches, buckets and moves."""
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
-            return compiled.loops.apply_sorted(reader, kind, keys, values, cached)
+            after, branches, buckets, moves = compiled.loops.apply_sorted(reader, kind, keys, values, None)
+            return after, branches, dict(buckets.items()), codec.decode(moves, dict[bytes, bytes], len(moves))
     if any(map(bytes.__ge__, keys, keys[1:])):
         raise ValueError("keys are not ascending, or one is changed twice in one update")
     work = _Pass(reader, keys, values)

@@ -21,7 +21,7 @@ from consilium.ledger.execution import Event, Outcome
 from consilium.ledger.merkle import InclusionProof, MountainRange, NodePosition
 from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import VALIDITY_MAX_MS
-from consilium.ledger.trie import TrieUpdate, root_hash_of
+from consilium.ledger.trie import root_hash_of
 from consilium.ledger.trie_proof import TrieProof
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.runtime import disk_errors as faults
@@ -39,6 +39,7 @@ from consilium.storage.kv import KeyValue, Write, get_without_compaction
 from consilium.storage.recent_events import RecentEvents
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.state import NODE_CACHE_BYTES, VALUE_CACHE_BYTES, StateAt, StateStore
+from consilium.storage.trie import PreparedTrie
 
 __all__ = ["ChainStore", "Place", "SeenAt", "Tip", "create_chain"]
 
@@ -92,7 +93,7 @@ class ChainStore:
 
     # ---- writing
 
-    def prepare(self, outcome: Outcome) -> TrieUpdate:
+    def prepare(self, outcome: Outcome) -> PreparedTrie:
         """Compute how a block's execution result changes the state trie, without writing anything.
 
         The caller passes the update to `commit` or discards it.
@@ -106,7 +107,7 @@ class ChainStore:
         certificate: CommitCertificate,
         batches: Sequence[bytes],
         outcome: Outcome,
-        update: TrieUpdate | None = None,
+        update: PreparedTrie | None = None,
         sync: bool = True,
     ) -> Tip:
         """Write a decided block and its outcome, prune expired state history, and return the new tip.
@@ -118,7 +119,7 @@ class ChainStore:
         self._check_continues(block, certificate, batches, outcome)
         if update is None:
             update = self.prepare(outcome)
-        writes, tip = height_writes(block, batches, outcome, update, self._tip.history)
+        writes, tip = height_writes(block, batches, outcome, update.root_hash, self._tip.history)
         writes.append((schema.at_height(schema.CERTIFICATE, block.height), codec.encode(certificate)))
         with self._applying:
             writes += self._state.writes(block.height, outcome.changes, update)
@@ -448,7 +449,7 @@ def create_chain(store: KeyValue, block: Block, outcome: Outcome, validators: Va
         raise Refused("store.exists", "the store is not empty")
     state = StateStore(store)
     update = state.prepare(outcome.changes)
-    writes, tip = height_writes(block, [], outcome, update, MountainRange())
+    writes, tip = height_writes(block, [], outcome, update.root_hash, MountainRange())
     writes += state.writes(block.height, outcome.changes, update)
     writes.append((schema.FORMAT, schema.format_bytes(schema.STORE_FORMAT)))
     writes.append((schema.VALIDATORS + validators.hash, codec.encode(list(validators.validators))))

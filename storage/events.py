@@ -46,25 +46,28 @@ class Place:
 
 def event_writes(height: int, events: Sequence[Event]) -> list[Write]:
     """Return the writes that store and index a height's events."""
-    writes: list[Write] = []
-    encoded = list(map(codec.encode, events))
-    for first in range(0, len(encoded), EVENTS_PER_ROW):
-        row = msgspec.msgpack.encode(encoded[first : first + EVENTS_PER_ROW])
-        writes.append((schema.event_key(height, first), row))
-    writes += [(schema.subject_key(subject, height), row) for subject, row in _subject_index(events)]
-    return writes
+    rows, index = _event_rows(events)
+    return [
+        *((schema.event_key(height, number * EVENTS_PER_ROW), row) for number, row in enumerate(rows)),
+        *((schema.subject_key(subject, height), row) for subject, row in index),
+    ]
 
 
-def _subject_index(events: Sequence[Event]) -> list[tuple[bytes, bytes]]:
-    """Return each subject, in order of first appearance, with the packed indexes of its events."""
+def _event_rows(events: Sequence[Event]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
+    """Return the rows of encoded events, and each subject with the packed indexes of its events."""
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
-            return compiled.loops.subject_index(events)
+            return compiled.loops.event_rows(events, EVENTS_PER_ROW)
+    encoded = list(map(codec.encode, events))
+    rows = [
+        msgspec.msgpack.encode(encoded[first : first + EVENTS_PER_ROW])
+        for first in range(0, len(encoded), EVENTS_PER_ROW)
+    ]
     about: defaultdict[bytes, dict[int, None]] = defaultdict(dict)
     for index, event in enumerate(events):
         for subject in event.subjects:
             about[subject][index] = None
-    return [(subject, struct.pack(f">{len(indexes)}I", *indexes)) for subject, indexes in about.items()]
+    return rows, [(subject, struct.pack(f">{len(indexes)}I", *indexes)) for subject, indexes in about.items()]
 
 
 def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[Place, Event]]:

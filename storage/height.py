@@ -10,7 +10,6 @@ from consilium.ledger import codec, merkle
 from consilium.ledger.block import Block
 from consilium.ledger.execution import Outcome
 from consilium.ledger.merkle import MOUNTAIN_RANGE_BYTES_MAX, MountainRange
-from consilium.ledger.trie import TrieUpdate
 from consilium.storage import schema
 from consilium.storage.events import Place, event_writes
 from consilium.storage.kv import Write
@@ -45,7 +44,7 @@ class SeenAt(NamedTuple):
 
 
 def height_writes(
-    block: Block, batches: Sequence[bytes], outcome: Outcome, update: TrieUpdate, history: MountainRange
+    block: Block, batches: Sequence[bytes], outcome: Outcome, state_root: bytes, history: MountainRange
 ) -> tuple[list[Write], Tip]:
     """Return a height's writes, except its certificate and state, and the new tip."""
     height, block_hash = block.height, block.hash
@@ -57,7 +56,7 @@ def height_writes(
         height=height,
         block_hash=block_hash,
         time_ms=block.header.time_ms,
-        state_root=update.root_hash,
+        state_root=state_root,
         receipts_root=outcome.receipts_root,
         next_validators_hash=next_validators.hash,
         history=grown,

@@ -6,7 +6,7 @@ nothing. Only using the full capacity matters.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, cast
 
 from consilium.ledger import compiled
 from consilium.storage.cache import ENTRY_OVERHEAD_BYTES
@@ -18,48 +18,44 @@ EVICTED_PARTS: Final = 256
 class NodeCache:
     """Trie nodes by position, for one thread. Call `evict` after adding nodes."""
 
-    __slots__ = ("bytes_held", "get", "nodes")
+    __slots__ = ("_nodes", "bytes_held", "get")
 
     def __init__(self) -> None:
-        self.nodes: dict[bytes, bytes] = {}
-        """The nodes by position. Only this class changes them."""
-        self.get = self.nodes.get
+        self._nodes: dict[bytes, bytes] = {}
+        self.get = self._nodes.get
         """Returns the node at a position, or None."""
         self.bytes_held = 0
 
-    def put_all(self, nodes: dict[bytes, bytes] | dict[bytes, bytes | None]) -> None:
+    def put_all(self, nodes: compiled.ChangedNodes) -> None:
         """Add or replace nodes. A None value removes the node."""
-        count = len(self.nodes)
-        grown = _replace_nodes(self.nodes, nodes)
-        self.bytes_held += grown + (len(self.nodes) - count) * ENTRY_OVERHEAD_BYTES
+        held, get = self._nodes, self.get
+        count, grown = len(held), 0
+        # Use one pass, so that the second access to each entry hits the CPU cache.
+        for place, node in nodes.items():
+            if node is None:
+                grown -= len(held.pop(place, b""))
+            else:
+                grown += len(node) - len(get(place, b""))
+                held[place] = node
+        self.bytes_held += grown + (len(held) - count) * ENTRY_OVERHEAD_BYTES
 
     def evict(self, bytes_max: int) -> dict[bytes, bytes]:
         """Evict the oldest nodes until the cache fits in `bytes_max`, and return them."""
         oldest: dict[bytes, bytes] = {}
         if self.bytes_held > bytes_max:
-            for place, node in self.nodes.items():
+            for place, node in self._nodes.items():
                 oldest[place] = node
                 self.bytes_held -= len(node) + ENTRY_OVERHEAD_BYTES
                 if self.bytes_held <= bytes_max - bytes_max // EVICTED_PARTS:
                     break
             for place in oldest:
-                del self.nodes[place]
+                del self._nodes[place]
         return oldest
 
     def __len__(self) -> int:
-        return len(self.nodes)
+        return len(self._nodes)
 
 
-def _replace_nodes(held: dict[bytes, bytes], nodes: dict[bytes, bytes] | dict[bytes, bytes | None]) -> int:
-    """Apply new and deleted nodes to `held`, and return the change in the total size of its nodes."""
-    if compiled.loops is not None:
-        return compiled.loops.replace_nodes(held, nodes)
-    get, grown = held.get, 0
-    # Use one pass, so that the second access to each entry hits the CPU cache.
-    for place, node in nodes.items():
-        if node is None:
-            grown -= len(held.pop(place, b""))
-        else:
-            grown += len(node) - len(get(place, b""))
-            held[place] = node
-    return grown
+def new_node_cache() -> NodeCache:
+    """Create an empty cache. If the extension is available, the cache is its native version."""
+    return NodeCache() if compiled.loops is None else cast("NodeCache", compiled.loops.NodeCache())

@@ -20,7 +20,6 @@ from consilium.ledger.execution import Outcome
 from consilium.ledger.merkle import MountainRange
 from consilium.ledger.snapshot import Certified, CheckedRows, certificate_below
 from consilium.ledger.transaction import VALIDITY_MAX_MS
-from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import BRANCH_HEAD, NodeRef
 from consilium.ledger.trie_parts import Node, build, join, packed, starts_with
 from consilium.ledger.trie_proof import EMPTY_STATE_ROOT, key_hash, value_hash
@@ -226,8 +225,7 @@ class Staging:
         root = self._root(writes)
         if (EMPTY_STATE_ROOT if root is None else root.hash) != header.state_root:
             raise Refused("snapshot.invalid", "the snapshot's parts do not match the certified state root")
-        update = TrieUpdate(None, EMPTY_STATE_ROOT, {}, {}, {})
-        genesis, _ = height_writes(self._genesis, [], self._outcome, update, MountainRange())
+        genesis, _ = height_writes(self._genesis, [], self._outcome, EMPTY_STATE_ROOT, MountainRange())
         writes = [row for row in genesis if row[0] != schema.TIP] + writes
         history = self._history(height)
         if history.root() != header.history_root:

@@ -18,7 +18,6 @@ import msgspec
 from consilium.ledger import trie
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import Change
-from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import NodeRef
 from consilium.ledger.trie_proof import BUCKET_KEYS_MAX, KEY_TAG, TrieProof
 from consilium.storage import schema
@@ -29,7 +28,16 @@ from consilium.storage.dirty_branches import DirtySnapshot
 from consilium.storage.key_filter import EVERYTHING, new_key_filter
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, get_without_compaction
 from consilium.storage.snapshot import StateSnapshot
-from consilium.storage.trie import Moves, TrieAt, TrieHistoryReaders, TrieStore, Undo, last_height, read_moves
+from consilium.storage.trie import (
+    Moves,
+    PreparedTrie,
+    TrieAt,
+    TrieHistoryReaders,
+    TrieStore,
+    Undo,
+    last_height,
+    read_moves,
+)
 
 NODE_CACHE_BYTES: Final = 256 * 1024 * 1024
 """The default trie cache size, which holds all nodes for two million keys."""
@@ -108,12 +116,12 @@ class StateStore:
                     self._values.put(path, value)
         return value
 
-    def prepare(self, changes: Sequence[Change]) -> TrieUpdate:
+    def prepare(self, changes: Sequence[Change]) -> PreparedTrie:
         """Compute a block's trie update without writing anything. This may be called before the block is decided."""
         block = self._sorted(changes)
         return self._trie.prepare(block.paths, block.value_hashes)
 
-    def writes(self, height: int, changes: Sequence[Change], update: TrieUpdate) -> list[Write]:
+    def writes(self, height: int, changes: Sequence[Change], update: PreparedTrie) -> list[Write]:
         """Return the state's writes and deletions for a height, to include in that height's write batch."""
         block = self._sorted(changes)
         paths, before = block.paths, dict[bytes, bytes | None].fromkeys(block.paths)
@@ -130,7 +138,7 @@ class StateStore:
             writes.append((schema.at_height(schema.ROOT, oldest - 1), None))
         return writes
 
-    def committed(self, changes: Sequence[Change], update: TrieUpdate) -> None:
+    def committed(self, changes: Sequence[Change], update: PreparedTrie) -> None:
         """Update the caches after a height's batch is durable, so that reads see it."""
         block = self._sorted(changes)
         self._known.note(self._new)

@@ -14,15 +14,15 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from hashlib import sha256
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium.ledger import trie, trie_nodes
+from consilium.ledger import compiled, trie, trie_nodes
 from consilium.ledger.errors import InvariantBroken
-from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import BRANCH_HEAD, BUCKET_HEAD, NodeRef
 from consilium.ledger.trie_parts import bucket_of
 from consilium.ledger.trie_proof import DEPTH_MAX, VALUE_TAG
@@ -30,7 +30,7 @@ from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.dirty_branches import DirtyBranches, DirtySnapshot
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, get_without_compaction
-from consilium.storage.node_cache import NodeCache
+from consilium.storage.node_cache import NodeCache, new_node_cache
 
 BRANCHES_OF_CACHE: Final = 2
 """Branches use at most 1/BRANCHES_OF_CACHE of the cache, and buckets the rest.
@@ -53,6 +53,21 @@ class Undo(NamedTuple):
     paths: Sequence[bytes]
 
 
+class PreparedTrie(NamedTuple):
+    """A block's trie update (`ledger.trie.TrieUpdate`) in the form in which the store writes and caches it."""
+
+    root: NodeRef | None
+    branches: dict[bytes, bytes | None]
+    buckets: compiled.ChangedNodes
+    moves: bytes
+    """The value of the height's `schema.MOVES` row."""
+
+    @property
+    def root_hash(self) -> bytes:
+        """The state root that the next header carries."""
+        return trie.root_hash_of(self.root)
+
+
 class TrieHistoryReaders(NamedTuple):
     """The functions that read a height's moves and undo data from a given source."""
 
@@ -70,7 +85,7 @@ class TrieStore:
         self._store = store
         self._ring = ring
         self._cache_bytes = cache_bytes
-        self._branches, self._buckets = NodeCache(), NodeCache()
+        self._branches, self._buckets = new_node_cache(), new_node_cache()
         height = last_height(store)
         row = store.get(schema.at_height(schema.ROOT, height)) if height >= 0 else b""
         self.root = schema.root_of(row or b"")
@@ -83,10 +98,17 @@ class TrieStore:
 
     # --- at the tip, for the thread that applies blocks ---------------------------------------------------------------
 
-    def prepare(self, paths: list[bytes], value_hashes: list[bytes | None]) -> TrieUpdate:
+    def prepare(self, paths: list[bytes], value_hashes: list[bytes | None]) -> PreparedTrie:
         """Compute the update for ascending key hashes and their value hashes, without changing the trie."""
-        return trie.apply_sorted(
-            self, self.root, paths, value_hashes, (self._branches.nodes, self._buckets.nodes)
+        if compiled.loops is not None and not isinstance(self._buckets, NodeCache):
+            with suppress(compiled.loops.Irregular):
+                after, branches, buckets, moves = compiled.loops.apply_sorted(
+                    self, trie.kind_of(self.root), paths, value_hashes, (self._branches, self._buckets)
+                )
+                return PreparedTrie(trie.root_after(self.root, after), branches, buckets, moves)
+        update = trie.apply_sorted(self, self.root, paths, value_hashes)
+        return PreparedTrie(
+            update.root, update.branches, update.buckets, msgspec.msgpack.encode(update.moves)
         )
 
     def branch(self, key: bytes) -> bytes:
@@ -117,7 +139,7 @@ class TrieStore:
             expected = trie_nodes.child_hash(self.branch(trie_nodes.parent_key(key)), trie_nodes.slot_of(key))
         return node if sha256(node).digest() == expected else None
 
-    def writes(self, height: int, update: TrieUpdate) -> list[Write]:
+    def writes(self, height: int, update: PreparedTrie) -> list[Write]:
         """Return the trie's writes for a height, to include in that height's write batch."""
         due, head = self.waiting.due(height, update.branches), len(BRANCH_HEAD)
         writes: list[Write] = [
@@ -131,10 +153,10 @@ class TrieStore:
             writes += [(key, None) for key in old]
             self._old_buckets = old[-1] if old else None
         if height > 0:  # Genesis has no earlier trie to restore.
-            writes.append((schema.at_height(schema.MOVES, height), msgspec.msgpack.encode(update.moves)))
+            writes.append((schema.at_height(schema.MOVES, height), update.moves))
         return writes
 
-    def committed(self, update: TrieUpdate) -> None:
+    def committed(self, update: PreparedTrie) -> None:
         """Update the caches after the batch from the last `writes` call is durable."""
         self.root = update.root
         self.waiting.committed(self._written, update.branches)

@@ -8,6 +8,8 @@ use pyo3::prelude::*;
 mod curve;
 mod hashing;
 mod key_filter;
+mod msgpack;
+mod node_cache;
 mod overlay;
 mod rows;
 mod signatures;
@@ -24,7 +26,7 @@ fn regular(holds: bool) -> PyResult<()> {
 mod _native {
     /// Increase this and `ledger.compiled.INTERFACE` if a function's arguments or result change.
     #[pymodule_export]
-    const INTERFACE: u32 = 5;
+    const INTERFACE: u32 = 6;
 
     #[pymodule_export]
     use crate::{
@@ -32,8 +34,9 @@ mod _native {
         curve::{Point, point, times_base, weighted_sum},
         hashing::{digest, digests, merkle_root},
         key_filter::KeyFilter,
+        node_cache::NodeCache,
         overlay::Overlay,
-        rows::{replace_nodes, sort_changes, subject_index},
+        rows::{event_rows, sort_changes},
         signatures::Verifier,
         trie::apply_sorted,
     };

@@ -1,5 +1,5 @@
-//! One pass over a block's sorted changes: the twin of `_Pass` in `ledger/trie.py`. `ledger/trie_nodes.py` says what
-//! nodes, places and moves are as bytes. Moves are stored in the order in which they are made, so that is the twin's too.
+//! The native version of `_Pass` in `ledger/trie.py`: one pass over a block's sorted changes. `ledger/trie_nodes.py`
+//! defines nodes, positions and moves as bytes. Moves are stored in order, so both versions make them in the same order.
 
 use std::ops::Range;
 
@@ -7,7 +7,8 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
 use crate::hashing::{Hash, hash_in, order, sha256};
-use crate::{Irregular, regular};
+use crate::node_cache::{NodeCache, Nodes, Place};
+use crate::{Irregular, msgpack, regular};
 
 const BUCKET_HEAD: &[u8] = b"\x18consilium/state-bucket/1\x00";
 const BRANCH_HEAD: &[u8] = b"\x18consilium/state-branch/1\x00";
@@ -28,63 +29,85 @@ const GONE: Child = ([0; HASH_BYTES], NOTHING);
 type Pair = [u8; PAIR_BYTES];
 type Slots = [Child; 16];
 type Bytes<'py> = Bound<'py, PyBytes>;
-type Dict<'py> = Bound<'py, PyDict>;
-/// Cached nodes by position, and the function that reads any other.
-type Source<'py> = (Dict<'py>, Bound<'py, PyAny>);
 
-/// What stands at the root afterwards, None where nothing changed; then branches, buckets and moves.
-type Update<'py> = (Option<(Bytes<'py>, u8)>, Dict<'py>, Dict<'py>, Dict<'py>);
+/// The new root, or None if nothing changed; then the changed branches, the changed buckets and the encoded moves.
+type Update<'py> = (Option<(Bytes<'py>, u8)>, Bound<'py, PyDict>, Nodes, Bytes<'py>);
 
-/// Apply ascending key hashes and their values' hashes to the trie whose root is of this kind. `cached` holds
-/// branches and buckets by position that the reader would return, which saves a call for each.
+/// Apply ascending key hashes and their value hashes to the trie whose root is of this kind. The pass looks for a
+/// node in the caches of branches and buckets before it calls the reader.
 #[pyfunction]
-#[pyo3(signature = (reader, kind, keys, values, cached, /))]
+#[pyo3(signature = (reader, kind, keys, values, caches, /))]
 pub fn apply_sorted<'py>(
     reader: &Bound<'py, PyAny>,
     kind: u8,
     keys: Vec<Bytes<'py>>,
     values: Vec<Option<Bytes<'py>>>,
-    cached: (Dict<'py>, Dict<'py>),
+    caches: Option<(Bound<'py, NodeCache>, Bound<'py, NodeCache>)>,
 ) -> PyResult<Update<'py>> {
     let py = reader.py();
     let keys: Vec<Hash> = keys.iter().map(hash_in).collect::<PyResult<_>>()?;
     let values = values.iter().map(|value| value.as_ref().map(hash_in).transpose());
     let values: Vec<Option<Hash>> = values.collect::<PyResult<_>>()?;
-    regular(keys.len() == values.len() && keys.is_sorted_by(|one, next| one < next))?;
-    let pass = Pass {
+    regular(keys.len() == values.len() && keys.is_sorted_by(|one, next| order(one, next).is_lt()))?;
+    let (branch_cache, bucket_cache) = caches.unzip();
+    let mut pass = Pass {
         py,
-        read_branch: (cached.0, reader.getattr("branch")?),
-        read_bucket: (cached.1, reader.getattr("bucket")?),
+        old_branches: Source { cache: branch_cache, read: reader.getattr("branch")? },
+        old_buckets: Source { cache: bucket_cache, read: reader.getattr("bucket")? },
         deletes: values.contains(&None),
+        branches: PyDict::new(py),
+        buckets: Vec::with_capacity(2 * keys.len()),
+        moves: Vec::with_capacity(3 * keys.len()),
+        buffer: Vec::new(),
         keys,
         values,
-        branches: PyDict::new(py),
-        buckets: PyDict::new(py),
-        moves: PyDict::new(py),
     };
     let after = match pass.keys.len() {
         0 => None,
-        count => pass.apply(&PyBytes::new(py, &[0]), kind, 0, 0..count)?,
+        count => pass.apply(&Place::ROOT, kind, 0, 0..count)?,
     };
     let root = after.map(|(hash, kind)| (PyBytes::new(py, &hash), kind));
-    Ok((root, pass.branches, pass.buckets, pass.moves))
+    Ok((root, pass.branches, Nodes(pass.buckets), PyBytes::new(py, &encoded(&pass.moves))))
 }
+
+/// The branches or the buckets before the update.
+struct Source<'py> {
+    cache: Option<Bound<'py, NodeCache>>,
+    read: Bound<'py, PyAny>,
+}
+
+impl<'py> Source<'py> {
+    fn get(&self, key: &Place) -> PyResult<Bytes<'py>> {
+        let py = self.read.py();
+        if let Some(cache) = &self.cache {
+            if let Some(node) = cache.try_borrow()?.get(key.as_bytes()) {
+                return Ok(node.bind(py).clone());
+            }
+        }
+        self.read.call1((PyBytes::new(py, key.as_bytes()),))?.cast_into().map_err(|_| Irregular::new_err(()))
+    }
+}
+
+/// A position, and what is there before and after the update.
+type Move = (Place, Child, Child);
 
 struct Pass<'py> {
     py: Python<'py>,
-    read_branch: Source<'py>,
-    read_bucket: Source<'py>,
+    old_branches: Source<'py>,
+    old_buckets: Source<'py>,
     keys: Vec<Hash>,
     values: Vec<Option<Hash>>,
     deletes: bool,
-    branches: Dict<'py>,
-    buckets: Dict<'py>,
-    moves: Dict<'py>,
+    branches: Bound<'py, PyDict>,
+    buckets: Vec<(Place, Option<Py<PyBytes>>)>,
+    moves: Vec<Move>,
+    /// The node that is being encoded.
+    buffer: Vec<u8>,
 }
 
-impl<'py> Pass<'py> {
-    /// Apply some of the changes at the place `key`, where something of this kind stands. None where nothing changed.
-    fn apply(&self, key: &Bytes<'py>, kind: u8, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
+impl Pass<'_> {
+    /// Apply some of the changes at the position `key`, which has a node of this kind. Return None if nothing changed.
+    fn apply(&mut self, key: &Place, kind: u8, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
         match kind {
             BRANCH => self.branch(key, depth, changes),
             BUCKET => self.bucket(key, depth, changes),
@@ -95,44 +118,43 @@ impl<'py> Pass<'py> {
         }
     }
 
-    fn branch(&self, key: &Bytes<'py>, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
+    fn branch(&mut self, key: &Place, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
         regular(depth < DEPTH_MAX)?;
-        let mut slots = slots_in(read(&self.read_branch, key)?.as_bytes())?;
-        let mut changed = Vec::with_capacity(changes.len().min(slots.len()));
+        let before = slots_in(self.old_branches.get(key)?.as_bytes())?;
+        let (mut slots, mut changed, first_bucket) = (before, 0u16, self.buckets.len());
         let mut low = changes.start;
         while low < changes.end {
             let slot = nibble(&self.keys[low], depth);
             let end = low + self.keys[low..changes.end].partition_point(|path| nibble(path, depth) == slot);
-            let child = self.place(depth + 1, &self.keys[low]);
-            if let Some(after) = self.apply(&child, slots[slot].1, depth + 1, low..end)? {
-                changed.push((child, slot, after));
+            if let Some(after) = self.apply(&child_of(key, slot), slots[slot].1, depth + 1, low..end)? {
+                slots[slot] = after;
+                changed |= 1 << slot;
             }
             low = end;
         }
-        if changed.is_empty() {
+        if changed == 0 {
             return Ok(None);
         }
-        for (child, slot, after) in changed {
-            self.moved(&child, slots[slot], after)?;
-            slots[slot] = after;
-        }
+        let first_move = self.moves.len();
+        let changed = (0..slots.len()).filter(|slot| changed >> slot & 1 == 1);
+        self.moves.extend(changed.map(|slot| (child_of(key, slot), before[slot], slots[slot])));
         if self.deletes && slots.iter().all(|child| child.1 != BRANCH) {
-            if let Some(pairs) = self.pairs_below(key, &slots)? {
-                return self.collapse(key, &slots, &pairs).map(Some);
+            if let Some(pairs) = self.pairs_below(key, &slots, first_bucket)? {
+                return self.collapse(key, &slots, &pairs, first_bucket, first_move).map(Some);
             }
         }
         self.put_branch(key, &slots).map(Some)
     }
 
-    fn bucket(&self, key: &Bytes<'py>, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
-        let node = read(&self.read_bucket, key)?;
+    fn bucket(&mut self, key: &Place, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
+        let node = self.old_buckets.get(key)?;
         let before = pairs_in(node.as_bytes())?;
         let pairs = self.merged(&before, changes);
         if pairs.len() == before.len() && pairs.iter().eq(before) {
             return Ok(None);
         }
         if pairs.is_empty() || pairs.len() > BUCKET_KEYS_MAX {
-            self.buckets.set_item(key, self.py.None())?;
+            self.buckets.push((*key, None));
         }
         if pairs.is_empty() {
             return Ok(Some(GONE));
@@ -162,29 +184,30 @@ impl<'py> Pass<'py> {
         pairs
     }
 
-    /// The subtree over ascending pairs that share their first `depth` nibbles; at least one pair.
-    fn build(&self, key: &Bytes<'py>, pairs: &[Pair], depth: usize) -> PyResult<Child> {
+    /// Build the subtree over one or more ascending pairs that share their first `depth` nibbles.
+    fn build(&mut self, key: &Place, pairs: &[Pair], depth: usize) -> PyResult<Child> {
         if pairs.len() <= BUCKET_KEYS_MAX {
-            return self.put_bucket(key, pairs);
+            return Ok(self.put_bucket(key, pairs));
         }
         regular(depth < DEPTH_MAX && pairs.is_sorted_by_key(|pair| nibble(pair, depth)))?;
         let mut slots = [GONE; 16];
         for inside in pairs.chunk_by(|one, next| nibble(one, depth) == nibble(next, depth)) {
-            let child = self.place(depth + 1, &inside[0]);
-            let after = self.build(&child, inside, depth + 1)?;
-            self.moved(&child, GONE, after)?;
-            slots[nibble(&inside[0], depth)] = after;
+            let slot = nibble(&inside[0], depth);
+            let child = child_of(key, slot);
+            slots[slot] = self.build(&child, inside, depth + 1)?;
+            self.moves.push((child, GONE, slots[slot]));
         }
         self.put_branch(key, &slots)
     }
 
-    /// The pairs of the buckets below a branch; None where they are too many for one bucket.
-    fn pairs_below(&self, key: &Bytes<'py>, slots: &Slots) -> PyResult<Option<Vec<Pair>>> {
+    /// Return the pairs of the buckets below a branch, or None if they are too many for one bucket. The buckets that
+    /// changed below it begin at the index `first_bucket`.
+    fn pairs_below(&self, key: &Place, slots: &Slots, first_bucket: usize) -> PyResult<Option<Vec<Pair>>> {
         let mut pairs: Vec<Pair> = Vec::new();
-        for (child, _) in self.children(key, slots) {
-            let node = match self.buckets.get_item(&child)? {
-                Some(changed) => bytes_in(changed)?,
-                None => read(&self.read_bucket, &child)?,
+        for (child, _) in children(key, slots) {
+            let node = match self.buckets[first_bucket..].iter().find(|changed| changed.0 == child) {
+                Some((_, Some(node))) => node.bind(self.py).clone(),
+                _ => self.old_buckets.get(&child)?,
             };
             pairs.extend(pairs_in(node.as_bytes())?);
             if pairs.len() > BUCKET_KEYS_MAX {
@@ -194,85 +217,86 @@ impl<'py> Pass<'py> {
         Ok(Some(pairs))
     }
 
-    /// Fold the buckets below a branch that has become too small for one into a bucket in its place.
-    fn collapse(&self, key: &Bytes<'py>, slots: &Slots, pairs: &[Pair]) -> PyResult<Child> {
-        self.branches.set_item(key, self.py.None())?;
-        for (child, mut before) in self.children(key, slots) {
-            self.buckets.set_item(&child, self.py.None())?;
-            if let Some(earlier) = self.moves.get_item(&child)? {
-                let earlier = bytes_in(earlier)?;
-                before.0.copy_from_slice(&earlier.as_bytes()[..HASH_BYTES]);
-                before.1 = earlier.as_bytes()[PAIR_BYTES] >> 4;
+    /// Replace a branch that has too few keys, and its buckets, with one bucket. The changes of its buckets begin at
+    /// the index `first_bucket`, and their moves at `first_move`.
+    fn collapse(
+        &mut self,
+        key: &Place,
+        slots: &Slots,
+        pairs: &[Pair],
+        first_bucket: usize,
+        first_move: usize,
+    ) -> PyResult<Child> {
+        self.branches.set_item(PyBytes::new(self.py, key.as_bytes()), self.py.None())?;
+        for (child, now) in children(key, slots) {
+            match self.buckets[first_bucket..].iter_mut().find(|changed| changed.0 == child) {
+                Some(changed) => changed.1 = None,
+                None => self.buckets.push((child, None)),
             }
-            match before.1 {
-                NOTHING => self.moves.del_item(&child)?,
-                _ => self.moved(&child, before, GONE)?,
+            match (first_move..self.moves.len()).find(|at| self.moves[*at].0 == child) {
+                Some(at) if self.moves[at].1.1 == NOTHING => _ = self.moves.remove(at),
+                Some(at) => self.moves[at].2 = GONE,
+                None => self.moves.push((child, now, GONE)),
             }
         }
-        if pairs.is_empty() { Ok(GONE) } else { self.put_bucket(key, pairs) }
+        Ok(if pairs.is_empty() { GONE } else { self.put_bucket(key, pairs) })
     }
 
-    fn put_bucket(&self, key: &Bytes<'py>, pairs: &[Pair]) -> PyResult<Child> {
-        let node = [BUCKET_HEAD, pairs.as_flattened()].concat();
-        self.buckets.set_item(key, PyBytes::new(self.py, &node))?;
-        Ok((sha256(&[&node]), BUCKET))
+    fn put_bucket(&mut self, key: &Place, pairs: &[Pair]) -> Child {
+        let node = &mut self.buffer;
+        node.clear();
+        node.extend_from_slice(BUCKET_HEAD);
+        node.extend_from_slice(pairs.as_flattened());
+        self.buckets.push((*key, Some(PyBytes::new(self.py, node).unbind())));
+        (sha256(&[node]), BUCKET)
     }
 
-    fn put_branch(&self, key: &Bytes<'py>, slots: &Slots) -> PyResult<Child> {
+    fn put_branch(&mut self, key: &Place, slots: &Slots) -> PyResult<Child> {
         let bitmap =
             |has: fn(u8) -> bool| slots.iter().rev().fold(0, |bits, child| bits << 1 | u16::from(has(child.1)));
-        let mut node = Vec::with_capacity(BRANCH_HEAD.len() + 4 + 16 * HASH_BYTES);
+        let node = &mut self.buffer;
+        node.clear();
         node.extend_from_slice(BRANCH_HEAD);
         node.extend(bitmap(|kind| kind != NOTHING).to_be_bytes());
         for (hash, _) in slots.iter().filter(|child| child.1 != NOTHING) {
             node.extend_from_slice(hash);
         }
-        let hash = sha256(&[&node]);
+        let hash = sha256(&[node]);
         node.extend(bitmap(|kind| kind == BRANCH).to_be_bytes());
-        self.branches.set_item(key, PyBytes::new(self.py, &node))?;
+        self.branches.set_item(PyBytes::new(self.py, key.as_bytes()), PyBytes::new(self.py, node))?;
         Ok((hash, BRANCH))
     }
+}
 
-    fn moved(&self, key: &Bytes<'py>, before: Child, now: Child) -> PyResult<()> {
+/// Encode moves as the value of their row: a map from each position to its move.
+fn encoded(moves: &[Move]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(moves.len() * (PAIR_BYTES + 16));
+    msgpack::map_header(&mut out, moves.len());
+    for (key, before, now) in moves {
         let mut row = [before.1 << 4 | now.1; PAIR_BYTES + 1];
         row[..HASH_BYTES].copy_from_slice(&before.0);
         row[HASH_BYTES..PAIR_BYTES].copy_from_slice(&now.0);
-        self.moves.set_item(key, PyBytes::new(self.py, &row))
+        msgpack::bin(&mut out, key.as_bytes());
+        msgpack::bin(&mut out, &row);
     }
+    out
+}
 
-    /// The place at this depth on a path.
-    fn place(&self, depth: usize, path: &[u8]) -> Bytes<'py> {
-        let length = depth.div_ceil(2);
-        let mut key = [depth as u8; 1 + HASH_BYTES];
-        key[1..=length].copy_from_slice(&path[..length]);
-        if depth % 2 == 1 {
-            key[length] &= 0xF0;
-        }
-        PyBytes::new(self.py, &key[..=length])
-    }
+/// Return the position of a branch's child.
+fn child_of(key: &Place, slot: usize) -> Place {
+    let (mut child, depth) = (*key, usize::from(key.0[0]));
+    child.0[0] += 1;
+    child.0[1 + depth / 2] |= (if depth % 2 == 0 { slot << 4 } else { slot }) as u8;
+    child
+}
 
-    /// The places below a branch at which something stands, and what.
-    fn children(&self, key: &Bytes<'py>, slots: &Slots) -> impl Iterator<Item = (Bytes<'py>, Child)> {
-        let (depth, nibbles) = (usize::from(key.as_bytes()[0]), &key.as_bytes()[1..]);
-        (0u8..).zip(*slots).filter(|(_, child)| child.1 != NOTHING).map(move |(slot, child)| {
-            let mut path = [0; HASH_BYTES];
-            path[..nibbles.len()].copy_from_slice(nibbles);
-            path[depth / 2] |= if depth % 2 == 0 { slot << 4 } else { slot };
-            (self.place(depth + 1, &path), child)
-        })
-    }
+/// Return a branch's children with their positions.
+fn children(key: &Place, slots: &Slots) -> impl Iterator<Item = (Place, Child)> {
+    (0..).zip(*slots).filter(|(_, child)| child.1 != NOTHING).map(|(slot, child)| (child_of(key, slot), child))
 }
 
 fn nibble(path: &[u8], depth: usize) -> usize {
     usize::from(if depth % 2 == 0 { path[depth / 2] >> 4 } else { path[depth / 2] & 15 })
-}
-
-fn read<'py>((cached, reader): &Source<'py>, key: &Bytes<'py>) -> PyResult<Bytes<'py>> {
-    bytes_in(cached.get_item(key)?.map_or_else(|| reader.call1((key,)), Ok)?)
-}
-
-fn bytes_in(value: Bound<'_, PyAny>) -> PyResult<Bytes<'_>> {
-    value.cast_into().map_err(|_| Irregular::new_err(()))
 }
 
 fn pairs_in(node: &[u8]) -> PyResult<Vec<&Pair>> {

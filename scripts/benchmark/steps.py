@@ -21,9 +21,9 @@ from nacl import bindings
 from consilium.ledger.batch import verify_batch
 from consilium.ledger.execution import Outcome
 from consilium.ledger.transaction import verify_transaction
-from consilium.ledger.trie import TrieUpdate
 from consilium.storage.chain import ChainStore, Tip
 from consilium.storage.kv import KeyValue, Write
+from consilium.storage.trie import PreparedTrie
 from scripts.benchmark.chains import LoneChain
 from scripts.benchmark.report import given
 
@@ -67,7 +67,7 @@ class MeteredStore:
         self._inner = inner
         self._meter = meter
 
-    def prepare(self, outcome: Outcome) -> TrieUpdate:
+    def prepare(self, outcome: Outcome) -> PreparedTrie:
         with self._meter.step(TRIE):
             return self._inner.prepare(outcome)
 

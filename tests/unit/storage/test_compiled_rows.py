@@ -7,14 +7,18 @@ import random
 import pytest
 from hypothesis import given, strategies as st
 
+from consilium.ledger import codec, compiled
 from consilium.ledger.execution import Event
+from consilium.ledger.trie_nodes import NOTHING, node_key
 from consilium.ledger.trie_proof import KEY_TAG
 from consilium.storage.changes import sort_changes
 from consilium.storage.events import event_writes
 from consilium.storage.key_filter import EVERYTHING, KeyFilter, new_key_filter
 from consilium.storage.kv import MemoryKV
+from consilium.storage.node_cache import NodeCache, new_node_cache
 from consilium.storage.state import StateStore
 from tests.compiled_path import in_python, needs_compiled
+from tests.unit.ledger.test_trie import Nodes
 
 pytestmark = needs_compiled
 
@@ -67,6 +71,60 @@ def test_events_have_the_same_index(groups):
     with in_python():
         expected = event_writes(3, events)
     assert event_writes(3, events) == expected
+
+
+def test_events_have_the_same_encoding_at_every_boundary_of_messagepack():
+    numbers = [0, *(2**bits + more for bits in (7, 8, 16, 32) for more in (-1, 0)), 2**63 - 1]
+    events = [Event("a.b", [], bytes(32), number, number, b"") for number in numbers]
+    events += [Event("é" + "k" * size, [bytes(16)] * 8, bytes(32), 0, 0, b"") for size in (0, 29, 30, 62)]
+    events += [
+        Event("a.b", [], bytes(32), 0, 0, bytes(size)) for size in (*range(200, 258), 2**16 - 1, 2**16)
+    ]
+    for count in (15, 16, len(events)):
+        assert compiled.loops.event_rows(events[:count], 100)[0] == [
+            codec.encode([codec.encode(event) for event in events[:count]])
+        ]
+
+
+@pytest.mark.parametrize("fields", [{"operation": True}, {"time_ms": -1}, {"data": "text"}, {"kind": b"a"}])
+def test_python_encodes_an_event_with_a_field_of_another_type(fields):
+    regular = {
+        "kind": "a.b",
+        "subjects": [],
+        "transaction": bytes(32),
+        "operation": 0,
+        "time_ms": 0,
+        "data": b"",
+    }
+    event = Event(**regular | fields)
+    assert event_writes(1, [event])[0][1] == codec.encode([codec.encode(event)])
+
+
+def test_more_than_65535_moves_are_encoded_canonically():
+    paths = [(number << 239).to_bytes(32) for number in range(2**17)]  # Two keys in each bucket of depth 4.
+    *_, moves = compiled.loops.apply_sorted(Nodes(), NOTHING, paths, paths, None)
+    assert len(codec.decode(moves, dict[bytes, bytes], len(moves))) == 16 + 16**2 + 16**3 + 16**4
+
+
+def test_the_node_cache_holds_and_evicts_the_same_nodes():
+    draw, native, reference = random.Random(3), new_node_cache(), NodeCache()
+    places = [node_key(draw.choice([0, 1, 2, 5, 14]), draw.randbytes(32)) for _ in range(60)]
+    for _ in range(500):
+        nodes = {one: None if draw.random() < 0.4 else draw.randbytes(99) for one in draw.sample(places, 9)}
+        limit = draw.choice([10**6] * 20 + [4_000, 1_000, 0])
+        found = []
+        for cache in (native, reference):
+            cache.put_all(nodes)
+            found.append(
+                ([*cache.evict(limit).items()], [*map(cache.get, places)], cache.bytes_held, len(cache))
+            )
+        assert found[0] == found[1]
+
+
+def test_the_native_cache_omits_a_node_below_depth_14():
+    cache, place = new_node_cache(), node_key(15, bytes(32))
+    cache.put_all({place: b"node"})
+    assert (cache.get(place), cache.bytes_held) == (None, 0)
 
 
 @given(st.lists(st.sets(st.integers(0, 99)), max_size=4), st.just(EVERYTHING) | st.binary(max_size=33))
