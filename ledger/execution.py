@@ -67,6 +67,7 @@ class Event(codec.Wire, frozen=True):
     """An event emitted by a contract. It is indexed by `subjects`, 16-byte ids such as a patient or reader.
 
     `transaction` and `operation` identify its cause. Its position in the chain (height, index) is its cursor.
+    Events may share their list of subjects, so do not modify it.
     """
 
     kind: Annotated[str, msgspec.Meta(max_length=64)]

@@ -16,6 +16,8 @@ const BUCKET_KEYS_MAX: usize = 24;
 const DEPTH_MAX: usize = 64;
 const HASH_BYTES: usize = 32;
 const PAIR_BYTES: usize = 64;
+/// The pass releases the GIL after this many changes (about 5 ms), so that a large block does not stall the event loop.
+const YIELD_CHANGES: usize = 1_536;
 
 const NOTHING: u8 = 0;
 const BUCKET: u8 = 1;
@@ -108,6 +110,9 @@ struct Pass<'py> {
 impl Pass<'_> {
     /// Apply some of the changes at the position `key`, which has a node of this kind. Return None if nothing changed.
     fn apply(&mut self, key: &Place, kind: u8, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
+        if kind != BRANCH && changes.start / YIELD_CHANGES != changes.end / YIELD_CHANGES {
+            self.py.detach(|| ());
+        }
         match kind {
             BRANCH => self.branch(key, depth, changes),
             BUCKET => self.bucket(key, depth, changes),

@@ -20,7 +20,7 @@ block.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 import msgspec
 
@@ -77,7 +77,7 @@ class LoadAllowance(codec.Wire, frozen=True):
     expires_ms: fields.Instant
 
 
-class _Allowance(NamedTuple):
+class _Allowance(msgspec.Struct, frozen=True):
     payer: bytes
     quota: int
     period_ms: int
@@ -155,12 +155,14 @@ class Meter:
 
         Raises Refused `quota.member_full` or `quota.patient_full`.
         """
-        grown = self._state.growth() - sum(context.caused.values())
+        grown, caused = self._state.growth(), context.caused
+        if caused:
+            grown -= sum(caused.values())
         for operation in operations:
             if operation.name == ENROLMENT:
                 grown += self._quotas.patient_bytes
         if grown > 0:
-            allowance = self._allowance(context.sender)
+            allowance = self._allowances.get(context.sender) or self._allowance(context.sender)
             payer, covered = allowance.payer, 0
             if payer in self._granted:
                 covered = min(grown, self._granted[payer] - self._spent.get(payer, 0))
@@ -173,10 +175,10 @@ class Meter:
                 self._added[payer] = grown
             if covered:
                 self._spent[payer] = self._spent.get(payer, 0) + covered
-        for asker, size in context.caused.items():
+        for asker in caused:
             allowance = self._allowance(asker)
             if allowance.period_ms == MEMBER_MS:
-                self._added[allowance.payer] = self._added_by(allowance) + size
+                self._added[allowance.payer] = self._added_by(allowance) + caused[asker]
 
     def close(self) -> None:
         """Write the accumulated usage to state at the end of the block."""
@@ -202,9 +204,10 @@ class Meter:
         return limit
 
     def _added_by(self, allowance: _Allowance) -> int:
-        payer, quota, period_ms = allowance[:3]
-        added = self._added.get(payer)
-        return added_by(self._state, payer, quota, period_ms, self._time_ms) if added is None else added
+        added = self._added.get(allowance.payer)
+        if added is not None:
+            return added
+        return added_by(self._state, allowance.payer, allowance.quota, allowance.period_ms, self._time_ms)
 
     def _allowance(self, sender: bytes) -> _Allowance:
         found = self._allowances.get(sender)

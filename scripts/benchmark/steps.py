@@ -33,6 +33,8 @@ EXECUTE: Final = "execute"
 TRIE: Final = "trie"
 ROWS: Final = "rows of the height"
 WRITE: Final = "LevelDB write"
+COMMIT_THREAD: Final = (EXECUTE, TRIE, ROWS, WRITE)
+CHECKS_PER_BLOCK: Final = 100
 
 
 class Metered:
@@ -114,7 +116,7 @@ def _measured(
 ) -> dict[str, Any]:
     meter = Meter()
     kv: Metered = chain.store._store  # type: ignore[assignment]
-    count, process_s = options.transactions, 0.0
+    count, process_s, in_checks = options.transactions, 0.0, list[float]()
     for number in range(WARM_BLOCKS + options.blocks):
         if number == WARM_BLOCKS:
             meter, process_s = Meter(), time.process_time()
@@ -128,6 +130,9 @@ def _measured(
         meter.blocks[-1][WRITE] = kv.cpu_s
         meter.blocks[-1][ROWS] -= kv.cpu_s
         kv.count()
+        # The machine's speed varies, so each block is compared with verifications that directly follow it.
+        commit_us = sum(meter.blocks[-1][name] for name in COMMIT_THREAD) / count * 1e6
+        in_checks.append(commit_us / _check_us(CHECKS_PER_BLOCK))
     process_s = time.process_time() - process_s
     steps = {name: statistics.median(b[name] for b in meter.blocks) / count * 1e6 for name in meter.blocks[0]}
     least = {name: min(b[name] for b in meter.blocks) / count * 1e6 for name in meter.blocks[0]}
@@ -137,6 +142,7 @@ def _measured(
         "median": {
             "steps_us": steps,
             "node_us": sum(v for name, v in steps.items() if name not in NOT_AT_EVERY_NODE),
+            "commit_thread_checks": statistics.median(in_checks[WARM_BLOCKS:]),
             "least_us": least,
             "node_least_us": sum(v for name, v in least.items() if name not in NOT_AT_EVERY_NODE),
             "process_us": process_s / total * 1e6,
@@ -172,13 +178,18 @@ def _life(chain: LoneChain, meter: Meter, raws: list[bytes]) -> None:
 
 def _floors(raw: bytes) -> dict[str, float]:
     """Measure the lower bounds on this machine: signature verification and hashing."""
-    key, secret = bindings.crypto_sign_seed_keypair(bytes(32))
-    signed = bindings.crypto_sign(bytes(32), secret)
     return {
-        "one check of a signature": _each(lambda: bindings.crypto_sign_open(signed, key), 2_000),
+        "one check of a signature": _check_us(2_000),
         "SHA-256 of the transaction": _each(lambda: hashlib.sha256(raw).digest(), 20_000),
         "SHA-256 of 64 bytes": _each(lambda: hashlib.sha256(raw[:64]).digest(), 20_000),
     }
+
+
+def _check_us(count: int) -> float:
+    """Return the mean CPU time of a verification by libsodium."""
+    key, secret = bindings.crypto_sign_seed_keypair(bytes(32))
+    signed = bindings.crypto_sign(bytes(32), secret)
+    return _each(lambda: bindings.crypto_sign_open(signed, key), count)
 
 
 def _each(action: Callable[[], object], count: int) -> float:
