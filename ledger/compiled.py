@@ -1,6 +1,6 @@
-"""Load the optional native extension that accelerates block hashing, signature verification and record encryption.
+"""Load the optional native extension that accelerates block commits, signature verification and record encryption.
 
-The Python code is the reference. Each native hashing loop mirrors one in `crypto`, `merkle` or `trie` and produces
+The Python code is the reference. Each native loop or class mirrors one in `ledger` or `storage` and produces
 the same bytes, so nodes with and without the extension agree and write the same files. The extension rejects
 nothing: for unusual input the loops raise `Irregular`, and `Verifier` leaves the decision to libsodium.
 
