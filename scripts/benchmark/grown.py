@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import shutil
 import time
+from array import array
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -22,6 +23,7 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.execution import Outcome
 from consilium.ledger.merkle import EMPTY_ROOT
 from consilium.ledger.state import Change
+from consilium.ledger.trie_proof import KEY_TAG
 from consilium.node.consensus.executor import Executor
 from consilium.node.stores.disk import (
     CHAIN_FOLDER,
@@ -33,14 +35,11 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.promise import PromiseStore
 from consilium.storage.schema import BRANCH_HEIGHTS_MAX
-from consilium.storage.state import NODE_CACHE_BYTES
 from consilium.testkit.local_cluster import LocalCluster
 
 KEYS_PER_BLOCK: Final = 20_000
-PROGRESS_KEYS: Final = 25 * KEYS_PER_BLOCK
+PROGRESS_BLOCKS: Final = 50
 VALUE_BYTES: Final = 120
-CACHE_KEY_BYTES: Final = 200
-"""With so much cache for a key, nothing is read back while the state is written."""
 PREFIX: Final = b"\xff"
 """No contract's keys begin with it."""
 
@@ -57,7 +56,19 @@ def value_of(number: int) -> bytes:
 
 def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> None:
     """Write a state with the given number of keys to the stores of all founding nodes."""
-    _prefill(cluster, keys, lambda number: (key_of(number), value_of(number)), progress)
+    # Each block gets one range of key hashes, so no trie node is computed twice and LevelDB merges nothing.
+    ranges = [array("L") for _ in range(0, keys, KEYS_PER_BLOCK)]
+    for low in range(0, keys, KEYS_PER_BLOCK):
+        paths = KEY_TAG.digests(list(map(key_of, range(low, min(keys, low + KEYS_PER_BLOCK)))))
+        for number, path in enumerate(paths, low):
+            ranges[int.from_bytes(path[:4]) * len(ranges) >> 32].append(number)
+
+    def changes_of(block: int) -> list[Change]:
+        if block % PROGRESS_BLOCKS == 0:
+            progress(f"prefilling: {block * KEYS_PER_BLOCK:,} of {keys:,} keys")
+        return [(key_of(number), value_of(number)) for number in ranges[block]]
+
+    _prefill(cluster, len(ranges), changes_of)
 
 
 def authorise_keys(cluster: LocalCluster, keys: Sequence[Sequence[SigningKey]]) -> None:
@@ -69,31 +80,25 @@ def authorise_keys(cluster: LocalCluster, keys: Sequence[Sequence[SigningKey]]) 
     for index, own in enumerate(keys):
         entry = codec.encode(identity.KeyEntry(cluster.institution(index).identity, 0, None))
         changes += [(identity.KEYS.key(key.public), entry) for key in own]
-    _prefill(cluster, len(changes), changes.__getitem__, lambda text: None)
+    blocks = -(-len(changes) // KEYS_PER_BLOCK)
+    _prefill(cluster, blocks, lambda block: changes[block::blocks])
 
 
-def _prefill(
-    cluster: LocalCluster, keys: int, change_of: Callable[[int], Change], progress: Callable[[str], None]
-) -> None:
+def _prefill(cluster: LocalCluster, full_blocks: int, changes_of: Callable[[int], list[Change]]) -> None:
     first = cluster.nodes[0].config()
     folder = first.data_dir / CHAIN_FOLDER
     kv = LevelKV(folder)
     try:
-        store = ChainStore(
-            kv, cluster.genesis.chain_id, node_cache_bytes=max(NODE_CACHE_BYTES, keys * CACHE_KEY_BYTES)
-        )
+        store = ChainStore(kv, cluster.genesis.chain_id)
         executor = Executor(store, plugins.rulebook())
         signing = {key.public: key for key in (load_node_key(n.config().key_path) for n in cluster.nodes)}
         # End with empty blocks, because start-up replays the last heights and these blocks are unrealistically
         # large.
-        blocks = -(-keys // KEYS_PER_BLOCK) + BRANCH_HEIGHTS_MAX
+        blocks = full_blocks + BRANCH_HEIGHTS_MAX
         # Use past times, so that block time continues from here, outside the replay protection window.
         at_ms = max(cluster.genesis.time_ms + 1, time.time_ns() // 1_000_000 - blocks)
         for number in range(blocks):
-            low, high = number * KEYS_PER_BLOCK, min(keys, (number + 1) * KEYS_PER_BLOCK)
-            _decide(executor, signing, at_ms + number, list(map(change_of, range(low, high))))
-            if low < high and high % PROGRESS_KEYS == 0:
-                progress(f"{high:,} of {keys:,} keys")
+            _decide(executor, signing, at_ms + number, changes_of(number) if number < full_blocks else [])
         nothing_said = no_promise(executor.context.height)
     finally:
         kv.close()

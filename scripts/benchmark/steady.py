@@ -34,9 +34,10 @@ from scripts.benchmark.speedometer import Speedometer
 from scripts.benchmark.workload import Request, Signer, settle_in
 
 CLIENTS: Final = 32
-PREFILLED_KEYS: Final = 5_000_000
+PREFILLED_KEYS: Final = 12_000_000
+"""The trie cache is full at five million keys, but the memory that it occupies levels off only at about twelve."""
 GROWTH_MAX: Final = 0.03
-KEYS_GROWTH_MIN: Final = 0.06
+KEYS_GROWTH_MIN: Final = 0.05
 SAMPLE_S: Final = 0.25
 CLOCK_STEP_S: Final = 5.0
 WARM_POLL_S: Final = 1.0
