@@ -12,12 +12,14 @@ rounds.
 from __future__ import annotations
 
 import argparse
+import asyncio
 from typing import Any, Final
 
 from consilium.ledger import compiled
 from scripts.benchmark import cometbft, rounds
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import Progress
+from scripts.benchmark.speedometer import Speedometer
 
 CPU_TARGET: Final = 0.77
 P50_TARGET: Final = 0.38
@@ -75,8 +77,13 @@ async def _round(
         return {**loads[name], "pool": int(tps_max * (loads[name]["warm_up"] + loads[name]["seconds"]))}
 
     async def peer(name: str) -> dict[str, Any]:
-        measured = await cometbft.measure(progress, state=options.state, **load_for(cometbft.NAME, name))
-        return _figures(measured, measured["cpu_s_per_tx"] * 1e6)
+        machine = Speedometer()
+        sampling = asyncio.create_task(machine.run())
+        try:
+            measured = await cometbft.measure(progress, state=options.state, **load_for(cometbft.NAME, name))
+        finally:
+            sampling.cancel()
+        return _figures(measured, measured["cpu_s_per_tx"] * 1e6) | {"check_us": machine.check_us}
 
     # This order keeps the two runs of a load close together, because a machine's speed changes over time.
     peers = {"full": await peer("full")}
