@@ -1,6 +1,6 @@
 """`scripts/bench steady`: show whether a node's memory reaches a plateau while its state keeps growing.
 
-The load never pauses, so LevelDB cannot catch up in between. Two things make a short run behave like a long one. The
+The load never pauses, so LevelDB cannot catch up in between. Two measures make a short run behave like a long one. The
 state is prefilled, so that the caches fill early. And the network's clock runs fast enough to fill the ten-minute
 window of replay protection within the first third of the run.
 
