@@ -56,6 +56,7 @@ VAULT: Final = "vault"
 VAULT_THREADS: Final = 8
 
 _PR_SET_NAME: Final = 15
+_M_ARENA_MAX: Final = -8
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -160,6 +161,15 @@ class Bulkhead:
 def share_interpreter() -> None:
     """Shorten the interpreter's thread switch interval. Call this once in a process that runs nodes."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+
+
+def share_heap() -> None:
+    """Make all threads allocate from one heap if the C library is glibc. Call this before starting threads.
+
+    A cache is filled and emptied by different threads, and one thread's heap cannot reuse another's free memory.
+    """
+    if sys.platform == "linux" and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
+        mallopt(_M_ARENA_MAX, 1)
 
 
 async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:

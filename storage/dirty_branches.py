@@ -17,7 +17,7 @@ from consilium.ledger.trie_proof import DEPTH_MAX
 WAITING_BRANCHES_MAX: Final = 98_304
 """The limit of dirty branches, beyond which all are written.
 
-It covers fifteen million keys in about 60 MB, mostly shared with the cache.
+It covers fifteen million keys in about 60 MB.
 """
 TURNS: Final = 8
 

@@ -4,6 +4,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
@@ -24,14 +25,18 @@ impl Place {
     }
 }
 
+/// An encoded node. It is not a Python object, because Python has a separate allocator for small objects and would
+/// retain that memory after the nodes have grown beyond them.
+pub type Node = Arc<[u8]>;
+
 /// New and deleted nodes by position. They stay in Rust on their way from the trie update to the cache.
 #[pyclass(frozen, module = "consilium.ledger._native")]
-pub struct Nodes(pub Vec<(Place, Option<Py<PyBytes>>)>);
+pub struct Nodes(pub Vec<(Place, Option<Node>)>);
 
 #[pymethods]
 impl Nodes {
-    fn items<'py>(&self, py: Python<'py>) -> Vec<(Bound<'py, PyBytes>, Option<&Py<PyBytes>>)> {
-        self.0.iter().map(|(place, node)| (PyBytes::new(py, place.as_bytes()), node.as_ref())).collect()
+    fn items<'py>(&self, py: Python<'py>) -> Vec<(Bound<'py, PyBytes>, Option<&[u8]>)> {
+        self.0.iter().map(|(place, node)| (PyBytes::new(py, place.as_bytes()), node.as_deref())).collect()
     }
 }
 
@@ -42,7 +47,7 @@ type Key = u64;
 #[derive(Default)]
 pub struct NodeCache {
     /// Each node with the serial number of its insertion.
-    nodes: HashMap<Key, (Py<PyBytes>, u64)>,
+    nodes: HashMap<Key, (Node, u64)>,
     /// The insertions, oldest first. An insertion is obsolete if `nodes` does not have its serial number.
     queue: VecDeque<(Key, u64)>,
     insertions: u64,
@@ -57,19 +62,19 @@ impl NodeCache {
         Self::default()
     }
 
-    pub fn get(&self, place: &[u8]) -> Option<&Py<PyBytes>> {
-        self.nodes.get(&key_of(place)?).map(|(node, _)| node)
+    fn get(&self, place: &[u8]) -> Option<&[u8]> {
+        self.node(place).map(Arc::as_ref)
     }
 
     /// `nodes` is a dict, or the `Nodes` of a trie update.
-    fn put_all(&mut self, py: Python<'_>, nodes: &Bound<'_, PyAny>) -> PyResult<()> {
+    fn put_all(&mut self, nodes: &Bound<'_, PyAny>) -> PyResult<()> {
         if let Ok(nodes) = nodes.cast::<Nodes>() {
             for (place, node) in &nodes.get().0 {
-                self.put(py, place.as_bytes(), node.as_ref().map(|node| node.clone_ref(py)));
+                self.put(place.as_bytes(), node.clone());
             }
         } else {
             for (place, node) in nodes.cast::<PyDict>()? {
-                self.put(py, place.extract()?, node.extract()?);
+                self.put(place.extract()?, node.extract::<Option<&[u8]>>()?.map(Node::from));
             }
         }
         if self.queue.len() > 2 * self.nodes.len() {
@@ -86,8 +91,8 @@ impl NodeCache {
             match self.nodes.entry(key) {
                 Entry::Occupied(held) if held.get().1 == serial => {
                     let (node, place) = (held.remove().0, key.to_be_bytes());
-                    self.bytes_held -= size_of(py, &node);
-                    oldest.set_item(PyBytes::new(py, &place[..=usize::from(place[0]).div_ceil(2)]), node)?;
+                    self.bytes_held -= size_of(&node);
+                    oldest.set_item(PyBytes::new(py, &place[..=usize::from(place[0]).div_ceil(2)]), &*node)?;
                 }
                 _ => {}
             }
@@ -101,9 +106,13 @@ impl NodeCache {
 }
 
 impl NodeCache {
-    fn put(&mut self, py: Python<'_>, place: &[u8], node: Option<Py<PyBytes>>) {
+    pub fn node(&self, place: &[u8]) -> Option<&Node> {
+        self.nodes.get(&key_of(place)?).map(|(node, _)| node)
+    }
+
+    fn put(&mut self, place: &[u8], node: Option<Node>) {
         let Some(key) = key_of(place) else { return };
-        self.bytes_held += node.as_ref().map_or(0, |node| size_of(py, node));
+        self.bytes_held += node.as_ref().map_or(0, size_of);
         let old = match (self.nodes.entry(key), node) {
             (Entry::Occupied(mut held), Some(node)) => Some(std::mem::replace(&mut held.get_mut().0, node)),
             (Entry::Occupied(held), None) => Some(held.remove().0),
@@ -115,7 +124,7 @@ impl NodeCache {
             }
             (Entry::Vacant(_), None) => None,
         };
-        self.bytes_held -= old.map_or(0, |node| size_of(py, &node));
+        self.bytes_held -= old.as_ref().map_or(0, size_of);
     }
 }
 
@@ -126,6 +135,6 @@ fn key_of(place: &[u8]) -> Option<Key> {
     (place.len() == 1 + usize::from(key[0]).div_ceil(2)).then_some(Key::from_be_bytes(key))
 }
 
-fn size_of(py: Python<'_>, node: &Py<PyBytes>) -> usize {
-    node.as_bytes(py).len() + ENTRY_OVERHEAD_BYTES
+fn size_of(node: &Node) -> usize {
+    node.len() + ENTRY_OVERHEAD_BYTES
 }

@@ -7,7 +7,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
 use crate::hashing::{Hash, hash_in, order, sha256};
-use crate::node_cache::{NodeCache, Nodes, Place};
+use crate::node_cache::{Node, NodeCache, Nodes, Place};
 use crate::{Irregular, msgpack, regular};
 
 const BUCKET_HEAD: &[u8] = b"\x18consilium/state-bucket/1\x00";
@@ -78,15 +78,16 @@ struct Source<'py> {
     read: Bound<'py, PyAny>,
 }
 
-impl<'py> Source<'py> {
-    fn get(&self, key: &Place) -> PyResult<Bytes<'py>> {
+impl Source<'_> {
+    fn get(&self, key: &Place) -> PyResult<Node> {
         let py = self.read.py();
         if let Some(cache) = &self.cache {
-            if let Some(node) = cache.try_borrow()?.get(key.as_bytes()) {
-                return Ok(node.bind(py).clone());
+            if let Some(node) = cache.try_borrow()?.node(key.as_bytes()) {
+                return Ok(node.clone());
             }
         }
-        self.read.call1((PyBytes::new(py, key.as_bytes()),))?.cast_into().map_err(|_| Irregular::new_err(()))
+        let node = self.read.call1((PyBytes::new(py, key.as_bytes()),))?;
+        Ok(node.cast::<PyBytes>().map_err(|_| Irregular::new_err(()))?.as_bytes().into())
     }
 }
 
@@ -101,7 +102,7 @@ struct Pass<'py> {
     values: Vec<Option<Hash>>,
     deletes: bool,
     branches: Bound<'py, PyDict>,
-    buckets: Vec<(Place, Option<Py<PyBytes>>)>,
+    buckets: Vec<(Place, Option<Node>)>,
     moves: Vec<Move>,
     /// The node that is being encoded.
     buffer: Vec<u8>,
@@ -125,7 +126,7 @@ impl Pass<'_> {
 
     fn branch(&mut self, key: &Place, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
         regular(depth < DEPTH_MAX)?;
-        let before = slots_in(self.old_branches.get(key)?.as_bytes())?;
+        let before = slots_in(&self.old_branches.get(key)?)?;
         let (mut slots, mut changed, first_bucket) = (before, 0u16, self.buckets.len());
         let mut low = changes.start;
         while low < changes.end {
@@ -153,7 +154,7 @@ impl Pass<'_> {
 
     fn bucket(&mut self, key: &Place, depth: usize, changes: Range<usize>) -> PyResult<Option<Child>> {
         let node = self.old_buckets.get(key)?;
-        let before = pairs_in(node.as_bytes())?;
+        let before = pairs_in(&node)?;
         let pairs = self.merged(&before, changes);
         if pairs.len() == before.len() && pairs.iter().eq(before) {
             return Ok(None);
@@ -211,10 +212,10 @@ impl Pass<'_> {
         let mut pairs: Vec<Pair> = Vec::new();
         for (child, _) in children(key, slots) {
             let node = match self.buckets[first_bucket..].iter().find(|changed| changed.0 == child) {
-                Some((_, Some(node))) => node.bind(self.py).clone(),
+                Some((_, Some(node))) => node.clone(),
                 _ => self.old_buckets.get(&child)?,
             };
-            pairs.extend(pairs_in(node.as_bytes())?);
+            pairs.extend(pairs_in(&node)?);
             if pairs.len() > BUCKET_KEYS_MAX {
                 return Ok(None);
             }
@@ -252,7 +253,7 @@ impl Pass<'_> {
         node.clear();
         node.extend_from_slice(BUCKET_HEAD);
         node.extend_from_slice(pairs.as_flattened());
-        self.buckets.push((*key, Some(PyBytes::new(self.py, node).unbind())));
+        self.buckets.push((*key, Some(node.as_slice().into())));
         (sha256(&[node]), BUCKET)
     }
 

@@ -18,7 +18,7 @@ from consilium.node.app.wiring import run_node
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.signals import Deadline, heard, until_eof
-from consilium.runtime.threads import ComponentExecutor, share_interpreter
+from consilium.runtime.threads import ComponentExecutor, share_heap, share_interpreter
 
 HALTED_STATUS: Final = 4
 
@@ -32,6 +32,7 @@ def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[M
     the process exits within `signals.END_WITHIN_S`. Raises Refused if it cannot start, and InvariantBroken if it
     must halt.
     """
+    share_heap()
     configure_logging(config.log.level, config.log.format)
     log_uncaught()
     deadline = Deadline()

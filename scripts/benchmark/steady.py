@@ -34,8 +34,8 @@ from scripts.benchmark.speedometer import Speedometer
 from scripts.benchmark.workload import Request, Signer, settle_in
 
 CLIENTS: Final = 32
-PREFILLED_KEYS: Final = 12_000_000
-"""The trie cache is full at five million keys, but the memory that it occupies levels off only at about twelve."""
+PREFILLED_KEYS: Final = 5_000_000
+"""With this many keys, the trie cache and the key filter have their full size."""
 GROWTH_MAX: Final = 0.03
 KEYS_GROWTH_MIN: Final = 0.05
 SAMPLE_S: Final = 0.25
