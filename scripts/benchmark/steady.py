@@ -40,6 +40,8 @@ GROWTH_MAX: Final = 0.03
 KEYS_GROWTH_MIN: Final = 0.05
 SAMPLE_S: Final = 0.25
 CLOCK_STEP_S: Final = 5.0
+CLOCK_SPEED_MAX: Final = 10.0
+"""With a faster clock, transactions could expire while they wait."""
 WARM_POLL_S: Final = 1.0
 WARM_MAX_S: Final = 3_600.0
 KEYS_PER_TRANSACTION: Final = 3
@@ -61,7 +63,8 @@ async def _steady(options: argparse.Namespace, progress: Progress, machine: Spee
     windows: list[dict[str, Any]] = []
     settings = {"storage": {"trie_cache_bytes": options.trie_cache * 2**20}} if options.trie_cache else {}
     prepare = prefill if options.prefilled else lambda cluster: None
-    clock_speed = max(1.0, 3 * VALIDITY_MAX_MS / 1_000 / (options.rounds * options.seconds))
+    third_s = options.rounds * options.seconds / 3
+    clock_speed = min(CLOCK_SPEED_MAX, max(1.0, VALIDITY_MAX_MS / 1_000 / third_s))
     async with LocalCluster(options.nodes, settings=settings, prepare=prepare) as cluster:
         warm_s = await _until_warm(cluster)
         async with _loaded(cluster, options.batch, machine, options.rate, clock_speed) as load:
