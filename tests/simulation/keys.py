@@ -14,7 +14,7 @@ from functools import cache
 from nacl import bindings
 from nacl.exceptions import BadSignatureError
 
-from consilium.ledger import crypto
+from consilium.ledger import compiled, crypto
 from consilium.ledger.crypto import SIGNATURE_BYTES, Digest, SigningKey, Verify
 
 
@@ -87,7 +87,10 @@ def standing_in(ring: Keyring) -> Iterator[None]:
         yield
         return
     setattr(crypto, "bindings", ring)  # noqa: B010 - a module of its own there, and no name that it exports
+    # The native verifier would spend time on every keyed hash before leaving it to the keyring.
+    verifier, compiled.verifier = compiled.verifier, None
     try:
         yield
     finally:
+        compiled.verifier = verifier
         setattr(crypto, "bindings", bindings)  # noqa: B010

@@ -33,6 +33,7 @@ from consilium.contracts.kernel import weights
 from consilium.contracts.kernel.classes import CLASSES
 from consilium.contracts.people import teams
 from consilium.contracts.registry import operation
+from consilium.ledger import compiled
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Overlay
@@ -94,6 +95,8 @@ def cost_us(run: Callable[[], object], state: Counted) -> float:
             sums += name == "crypto_core_ed25519_add"
             multiples += name == "crypto_scalarmult_ed25519_noclamp"
 
+    # Weights must cover a node that verifies with libsodium, whose calls `note` counts.
+    verifier, compiled.verifier = compiled.verifier, None
     sys.setprofile(note)
     try:
         run()
@@ -101,6 +104,7 @@ def cost_us(run: Callable[[], object], state: Counted) -> float:
         pass
     finally:
         sys.setprofile(None)
+        compiled.verifier = verifier
     crypto = signatures * SIGNATURE_US + points * POINT_US + sums * SUM_US + multiples * MULTIPLE_US
     return calls * CALL_US + crypto + state.writes * WRITE_US + state.bytes / BYTES_US
 
