@@ -2,8 +2,8 @@
 
 Encryption generates a random data key, encrypts the signed header to the custodians, wraps the key to the
 compartment and the author's institution, and encrypts the padded payload bound to all of these. Decryption returns
-nothing until it has verified the wrap proof, the key commitment, the author's signature, every chunk and the final
-tag. See `docs/concepts/encryption.md` for the formats.
+nothing until it has verified the key commitment, the author's signature, every chunk and the final tag.
+See `docs/concepts/encryption.md` for the formats.
 """
 
 from __future__ import annotations
@@ -135,18 +135,18 @@ def data_key_with_partials(
 ) -> tuple[bytes, tuple[int, ...]]:
     """Return a record's data key and the indexes of custodians with invalid partials.
 
-    The envelope commits to its data key, so a key that matches is the right one. The partials' proofs are verified
-    only if the first k partials yield no such key, to identify the custodians at fault. Raises like
-    `open_with_partials`.
+    The envelope commits to its data key, so a key that matches is the right one. The proofs are verified only if the
+    first k partials yield no such key, to identify the author or the custodians at fault. The wrap's proof protects
+    the key shares, so each custodian has verified it. Raises like `open_with_partials`.
     """
-    wrapping.verify_wrap(head, Recipient.COMPARTMENT, key.point, context)
-    release.require_same_compartment(key, context)
     given = list(partials)
     first = {partial.index: partial.point for partial in given[: key.threshold]}
     if len(first) == key.threshold:
         with suppress(Refused):
+            release.require_same_compartment(key, context)
             shared = sharing.combine(first, test_points=False)
             return wrapping.unwrap_key(head, Recipient.COMPARTMENT, key.point, shared, context), ()
+    wrapping.verify_wrap(head, Recipient.COMPARTMENT, key.point, context)
     checked = release.check_partials(given, head, context, key)
     if len(checked.sound) < key.threshold:
         count = f"{len(checked.sound)} of the {key.threshold} required partial decryptions are valid"

@@ -3,7 +3,8 @@
 The custodian verifies the wrap's proof over the record's context, then returns its *partial* `D = s_i · E` with a
 proof that log_E(D) equals log_G(Y_i), where `Y_i` is its public share. It never sees the data key. The partials for
 a page of records are encrypted together to the reader's ephemeral key. Sealed boxes are anonymous, so each partial
-carries its own proof. This module does not check authorisation; `node.custody.custodian` checks the chain first.
+carries its own proof, unless the reader waives it. This module does not check authorisation;
+`node.custody.custodian` checks the chain first.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from consilium.ledger.errors import Refused
 RELEASE_VERSION: Final = 1
 RELEASE_PARTIALS_MAX: Final = 4_096
 RELEASE_BYTES_MAX: Final = 128 * RELEASE_PARTIALS_MAX + 64
+NO_PROOF: Final = bytes(group.PROOF_BYTES)
+"""The proof of a partial decryption that the reader requested without one. It never verifies."""
 
 _BINDING: Final = Tag("consilium/partial/1")
 
@@ -58,7 +61,9 @@ class CheckedPartials(NamedTuple):
     liars: tuple[int, ...]
 
 
-def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> Partial:
+def make_partial(
+    parcel: ShareParcel, head: EnvelopeHead, context: Context, *, with_proof: bool = True
+) -> Partial:
     """Compute this custodian's partial decryption for the record of `context`.
 
     Raises:
@@ -68,8 +73,10 @@ def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> P
     require_same_compartment(parcel.key, context)
     wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, parcel.key.point, context)
     ephemeral, scalar = head.wrap.point, parcel.share.scalar
-    public = sharing.verification_key(parcel.key.commitments, parcel.share.index)
     power = group.multiply(scalar, ephemeral, is_public=True)
+    if not with_proof:
+        return Partial(parcel.share.index, power, NO_PROOF)
+    public = sharing.verification_key(parcel.key.commitments, parcel.share.index)
     binding = _binding(context, parcel.share.index)
     proof = group.prove_equality(scalar, public, ephemeral, power, binding, is_public=True)
     return Partial(parcel.share.index, power, proof)

@@ -50,13 +50,16 @@ async def all_nodes(rpc: RpcClient) -> list[RpcClient]:
     return list(dict.fromkeys([*(await discover(rpc)).values(), rpc]))
 
 
-async def probe(clients: Sequence[RpcClient]) -> ProbeResult:
-    """Ask nodes concurrently for their institution. Observers are omitted, and the order of `clients` is preserved."""
+async def probe(clients: Sequence[RpcClient], within_s: float | None = None) -> ProbeResult:
+    """Ask nodes concurrently for their institution. Observers are omitted, and the order of `clients` is preserved.
+
+    `within_s` limits the wait for each answer, including the first.
+    """
     answers: dict[RpcClient, dict[str, Any] | Refused] = {}
     async with ConcurrentRequests[RpcClient, dict[str, Any]]() as asking:
         for client in clients:
             asking.ask(client, client.status())
-        while (answer := await asking.next(STATUS_TIMEOUT_S if answers else None)) is not None:
+        while (answer := await asking.next(within_s or (STATUS_TIMEOUT_S if answers else None))) is not None:
             answers[answer[0]] = answer[1]
     found = ProbeResult({}, {})
     for client in clients:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from consilium.client.crypto.boxes import BoxKey
 from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX, envelope_digest
@@ -39,6 +39,8 @@ class Answer:
     envelopes: dict[bytes, bytes] = field(default_factory=dict)
     partials: dict[bytes, Partial] = field(default_factory=dict)
     withheld: list[Withheld] = field(default_factory=list)
+    waived_proofs: bool = False
+    """Whether the reader allowed the custodian to omit the proofs of the partial decryptions."""
 
 
 async def fetch_release(
@@ -47,17 +49,24 @@ async def fetch_release(
     ephemeral: BoxKey,
     custodian: RpcClient,
     envelope_bytes_max: int | None = None,
+    *,
+    proofs: bool = True,
 ) -> Answer | Refused:
     """Return everything that one custodian releases, or the error. A repeating or endless response is an error.
 
-    `signature` is the reader's signature over `access.release_digest`.
+    `signature` is the reader's signature over `access.release_digest`. Without `proofs`, the custodian may omit the
+    proofs of its partial decryptions.
     """
+    options: dict[str, Any] = {} if envelope_bytes_max is None else {"envelope_bytes_max": envelope_bytes_max}
+    if not proofs:
+        options["proofs"] = False
     try:
         async with asyncio.timeout(FETCH_TIMEOUT_S):
-            answer = await _pages(transaction, signature, ephemeral, custodian, envelope_bytes_max)
-            if isinstance(answer, Refused) and answer.code == "rpc.invalid_params" and envelope_bytes_max:
-                # A node of an older release rejects the size limit and returns whatever fits in one message.
-                answer = await _pages(transaction, signature, ephemeral, custodian, None)
+            answer = await _pages(transaction, signature, ephemeral, custodian, options)
+            while options and isinstance(answer, Refused) and answer.code == "rpc.invalid_params":
+                # A node of an older release rejects the options that it does not know, so drop the newest one.
+                options.popitem()
+                answer = await _pages(transaction, signature, ephemeral, custodian, options)
             if isinstance(answer, Answer) and isinstance(custodian, ProxyClient):
                 limit = ENVELOPE_BYTES_MAX if envelope_bytes_max is None else envelope_bytes_max
                 await _add_large(answer, transaction, signature, ephemeral, custodian, limit)
@@ -100,11 +109,10 @@ async def _pages(
     signature: bytes,
     ephemeral: BoxKey,
     custodian: RpcClient,
-    envelope_bytes_max: int | None,
+    options: dict[str, Any],
 ) -> Answer | Refused:
     """Fetch and combine all pages of one custodian's response."""
-    options = {} if envelope_bytes_max is None else {"envelope_bytes_max": envelope_bytes_max}
-    answer = Answer()
+    answer = Answer(waived_proofs="proofs" in options)
     start, size = 0, 0
     for _ in range(PAGES_MAX):
         try:
@@ -135,7 +143,7 @@ async def _pages(
 
 
 async def _page(
-    custodian: RpcClient, transaction: bytes, signature: bytes, start: int, options: dict[str, int]
+    custodian: RpcClient, transaction: bytes, signature: bytes, start: int, options: dict[str, Any]
 ) -> Released:
     """Fetch one page, waiting as long as the custodian passes a liveness check.
 

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
+from consilium.client.custody import institutions
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.proxy import ProxyClient
 from consilium.client.session import Session
 from consilium.contracts.people import identity as identities
 from consilium.contracts.records import records
+from consilium.ledger.errors import Refused
 
 EpochId = tuple[bytes, int]
 """A compartment's id and an epoch number."""
+PROBE_S: Final = 0.25
+"""How long a read waits for a direct client to name its institution."""
 _LOCAL_FAULTS: Final = (
     "custodian.disabled",
     "custodian.no_conditions",
@@ -35,14 +40,30 @@ def relayed(clients: Sequence[RpcClient]) -> dict[bytes, int]:
     return {one.institution: place for place, one in enumerate(clients) if isinstance(one, ProxyClient)}
 
 
-async def needed_relays(
-    session: Session, clients: Sequence[RpcClient], wanted: Collection[EpochId]
-) -> set[int]:
-    """Return the positions of the relayed clients that complete these epochs' thresholds, preferring earlier ones.
+async def identified(clients: Sequence[RpcClient]) -> dict[bytes, int]:
+    """Return the position of each client whose institution is known, after asking several direct clients for theirs.
 
-    The caller always asks its direct clients, which are assumed to be the custodians that no relayed client reaches.
+    If one of them does not answer promptly, only the relayed clients are returned, so the read asks all direct ones.
     """
-    places, chosen = relayed(clients), set[int]()
+    direct = [one for one in clients if not isinstance(one, ProxyClient)]
+    if len(direct) > 1:
+        with suppress(Refused):
+            found = await institutions.probe(direct, PROBE_S)
+            if not found.errors:
+                return relayed(clients) | {
+                    one: clients.index(client) for one, client in found.clients.items()
+                }
+    return relayed(clients)
+
+
+async def needed_clients(
+    session: Session, clients: Sequence[RpcClient], places: Mapping[bytes, int], wanted: Collection[EpochId]
+) -> set[int]:
+    """Return the positions among `places` that complete these epochs' thresholds, preferring earlier ones.
+
+    The caller always asks its other clients, which are assumed to be the custodians that `places` lacks.
+    """
+    chosen = set[int]()
     if not places:
         return chosen
     for epoch in (await _epochs(session, wanted)).values():

@@ -418,11 +418,12 @@ class RpcClient:
         signature: bytes,
         start: int = 0,
         envelope_bytes_max: int | None = None,
+        proofs: bool = True,
     ) -> Released:
         """Fetch one page, from position `start`, of what a custodian releases under a committed access decision.
 
         `signature` is the reader's signature over the decision. Envelopes above `envelope_bytes_max` are only
-        listed; read them with `files.fetch`.
+        listed; read them with `files.fetch`. Without `proofs`, the partial decryptions have blank proofs.
         """
         params: dict[str, Any] = {
             "transaction": transaction.hex(),
@@ -432,6 +433,8 @@ class RpcClient:
         }
         if envelope_bytes_max is not None:  # nodes of older releases reject this parameter
             params["envelope_bytes_max"] = envelope_bytes_max
+        if not proofs:  # They reject this parameter too.
+            params["proofs"] = False
         found = await self._call("custodian.release", params, values.ReleaseValue)
         return released_of(found)
 

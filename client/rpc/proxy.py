@@ -65,13 +65,14 @@ class ProxyClient(RpcClient):
         signature: bytes,
         start: int = 0,
         envelope_bytes_max: int | None = None,
+        proofs: bool = True,
     ) -> Released:
         """Fetch a page like `RpcClient.release`.
 
         Envelopes above PIECE_BYTES_MAX are only listed; read them with `open_record`.
         """
         limit = PIECE_BYTES_MAX if envelope_bytes_max is None else min(envelope_bytes_max, PIECE_BYTES_MAX)
-        return await super().release(transaction, operation, signature, start, limit)
+        return await super().release(transaction, operation, signature, start, limit, proofs)
 
     async def _call(
         self,

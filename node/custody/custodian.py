@@ -272,11 +272,12 @@ class Custodian:
         signature: bytes,
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
+        proofs: bool = True,
     ) -> Released:
         """Release one page of an access decision's records, from position `start`.
 
         `signature` is the requester's signature over `release_digest`. The release is durably journalled before
-        returning.
+        returning. Without `proofs`, the partial decryptions have blank proofs.
 
         Raises Refused `custodian.stale`, `custodian.no_decision`, `custodian.bad_signature`,
         `custodian.nothing_allowed` or `custodian.untold`. If a single reason blocks every record, it raises that:
@@ -284,7 +285,8 @@ class Custodian:
         `access.still_stands`.
         """
         decision, state, now_ms = self._obeyed(transaction, operation, signature)
-        page = self._page(decision, state, now_ms, start, envelope_bytes_max)
+        page = Page(envelope_bytes_max=envelope_bytes_max, proofs=proofs)
+        self._fill_page(page, decision, state, now_ms, start)
         page.refuse_empty(start)
         return self._given(page, transaction, operation, decision, now_ms)
 
@@ -385,10 +387,7 @@ class Custodian:
             raise Refused("custodian.no_decision", f"{transaction.hex()} operation {operation}")
         return access.DECISIONS.decode(raw)
 
-    def _page(
-        self, decision: Decision, state: StateReader, now_ms: int, start: int, envelope_bytes_max: int
-    ) -> Page:
-        page = Page(envelope_bytes_max=envelope_bytes_max)
+    def _fill_page(self, page: Page, decision: Decision, state: StateReader, now_ms: int, start: int) -> None:
         first, offset = from_place(start)
         for index, verdict in enumerate(decision.verdicts[first:], first):
             begin, offset = offset, 0
@@ -403,7 +402,6 @@ class Custodian:
                     break
             except Refused as refusal:
                 page.withhold(index, None, refusal)
-        return page
 
     def _fill(
         self, page: Page, index: int, begin: int, decision: Decision, state: StateReader, now_ms: int
@@ -479,7 +477,10 @@ class Custodian:
         head = parse_anchored(envelope, context, record.anchor).head
         if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
             return True
-        partial = make_partial(self._share(record.compartment, record.epoch), head, context)
+        epoch = record.compartment, record.epoch
+        if epoch not in page.shares:
+            page.shares[epoch] = self._share(*epoch)
+        partial = make_partial(page.shares[epoch], head, context, with_proof=page.proofs)
         page.add(index, place, record.epoch, RecordPartial(identifier, partial), envelope)
         return True
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from consilium.client.crypto.release import RecordPartial
+from consilium.client.crypto.sharing import ShareParcel
 from consilium.client.rpc.results import Withheld
 from consilium.contracts.access.access import Decision
 from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
@@ -49,6 +50,10 @@ class Page:
     """A cache of whether this institution is the custodian of each (compartment, epoch)."""
     envelope_bytes_max: int = ENVELOPE_BYTES_MAX
     """A larger envelope is only listed, and the reader streams it."""
+    proofs: bool = True
+    """Whether the partial decryptions carry proofs."""
+    shares: dict[tuple[bytes, int], ShareParcel] = field(default_factory=dict)
+    """The key share of each (compartment, epoch), which is looked up once for a page."""
     looked: int = 0
     _bytes: int = 0
     _places: dict[int, tuple[int, list[int]]] = field(default_factory=dict)

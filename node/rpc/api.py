@@ -264,11 +264,13 @@ class NodeApi(Protocol):
         signature: bytes,
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
+        proofs: bool = True,
     ) -> Released:
         """Release the records that a committed decision allows, from position `start`.
 
         `signature` covers the decision and is made with the key that requested access. Envelopes larger than
-        `envelope_bytes_max` are only listed, for streaming. Raises Refused if nothing can be released.
+        `envelope_bytes_max` are only listed, for streaming. Without `proofs`, the partial decryptions have blank
+        proofs. Raises Refused if nothing can be released.
         """
         ...
 

@@ -213,6 +213,7 @@ async def release(context: Context, params: ReleaseParams) -> Any:
         bytes(params.signature),
         params.start,
         params.envelope_bytes_max,
+        params.proofs,
     )
     withheld = [
         values.WithheldValue(

@@ -150,6 +150,7 @@ class ReleaseParams(_Params, frozen=True):
     signature: Hex64
     start: Annotated[int, msgspec.Meta(ge=0, lt=VERDICTS_MAX * RELEASED_RECORDS_MAX)] = 0
     envelope_bytes_max: Annotated[int, msgspec.Meta(ge=0, le=ENVELOPE_BYTES_MAX)] = ENVELOPE_BYTES_MAX
+    proofs: bool = True
 
 
 class PieceParams(_Params, frozen=True):

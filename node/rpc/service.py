@@ -303,10 +303,13 @@ class Service:
         signature: bytes,
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
+        proofs: bool = True,
     ) -> Released:
         """See `NodeApi.release`."""
         try:
-            release = await self._release(transaction, operation, signature, start, envelope_bytes_max)
+            release = await self._release(
+                transaction, operation, signature, start, envelope_bytes_max, proofs
+            )
         except Refused as refusal:
             self._custody.released(refusal.code)
             raise
@@ -354,11 +357,17 @@ class Service:
         return await asyncio.to_thread(self._accountant.page, transaction, operation, signature, after, limit)
 
     async def _release(
-        self, transaction: bytes, operation: int, signature: bytes, start: int, envelope_bytes_max: int
+        self,
+        transaction: bytes,
+        operation: int,
+        signature: bytes,
+        start: int,
+        envelope_bytes_max: int,
+        proofs: bool,
     ) -> Released:
         custodian = await self._knowing(transaction)
         return await self._vault_calls.run(
-            custodian.release, transaction, operation, signature, start, envelope_bytes_max
+            custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs
         )
 
     async def _knowing(self, transaction: bytes) -> Custodian:

@@ -212,7 +212,7 @@ class MemoryRpcClient:
         await self.service.deposit_share(parcel, *more)
 
     async def release(
-        self, transaction: bytes, operation: int, signature: bytes, start: int = 0, **options: int
+        self, transaction: bytes, operation: int, signature: bytes, start: int = 0, **options: Any
     ) -> rpc.Released:
         self._called("release")
         return await self.service.release(transaction, operation, signature, start, **options)

@@ -56,6 +56,10 @@ LATE_S: Final = 0.5
 """How long to wait for slower custodians before checking on the ledger whether the responses so far suffice."""
 SPARE_AFTER_S: Final = 2.0
 """How long to wait for the custodians that were asked first before also asking the spare ones."""
+MANY_RECORDS: Final = 64
+"""From this many listed records on, a read waives the proofs of partial decryptions and asks no more direct clients
+than it needs. Both save the custodians' time, and both can cost a round trip.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +141,10 @@ class _DecryptionInput(NamedTuple):
     envelope: bytes
     partials: list[Partial]
     with_evidence: bool = False
+
+
+class _ProofsNeeded(Exception):
+    """A record did not open, and its partial decryptions lack the proofs that would show who is at fault."""
 
 
 class _LedgerCache:
@@ -322,9 +330,12 @@ async def collect(
     known = _LedgerCache(session)
     opening = cache(opening)  # runs once, however many custodians answer
     attempts = copy_attempts()
+    proofs = not _lists_many(asked)
     while True:
         try:
-            found = await _collect(known, asked, custodians, envelope_bytes_max, opening)
+            found = await _collect(known, asked, custodians, envelope_bytes_max, opening, proofs=proofs)
+        except _ProofsNeeded:
+            proofs = True
         except Refused as refusal:
             is_new = refusal.code == NOT_COPIED and is_being_copied(
                 asked, (await known.allowed(asked)).values()
@@ -340,6 +351,10 @@ async def collect(
             ):
                 return found
         known.forget_keys()
+
+
+def _lists_many(asked: Asked) -> bool:
+    return sum(len(one.records or ()) for one in asked.decision.verdicts if one.allow) >= MANY_RECORDS
 
 
 async def _met_resharing(known: _LedgerCache, asked: Asked, withheld: Sequence[Withheld]) -> bool:
@@ -384,10 +399,13 @@ async def _collect(
     custodians: Sequence[RpcClient],
     envelope_bytes_max: int | None,
     opening: Callable[[], None],
+    *,
+    proofs: bool,
 ) -> Fetched:
     """Ask each custodian at most once.
 
     For a decision that lists its records, the first round asks only enough custodians to decrypt them.
+    Without `proofs`, this raises _ProofsNeeded as soon as a record does not open.
     """
     session, clients = known.session, list(custodians)
     allows = [one for one in asked.decision.verdicts if one.allow]
@@ -397,7 +415,7 @@ async def _collect(
 
     async def release(custodian: RpcClient) -> Answer | Refused:
         answer = await fetch_release(
-            asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max
+            asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max, proofs=proofs
         )
         if _has_records(answer):
             opening()
@@ -409,12 +427,13 @@ async def _collect(
             for place in sorted(places):
                 custody.ask(place, release(clients[place]))
 
-        spare = set(routing.relayed(clients).values()) if names_all else set()
+        named = await routing.identified(clients) if _lists_many(asked) else routing.relayed(clients)
+        spare = set(named.values()) if names_all else set()
         ask(set(range(len(clients))) - spare)
         if names_all:
             with suppress(Refused):  # the code that needs these entries retries later
                 epochs = {(one.compartment, one.epoch) for one in allows if one.compartment is not None}
-                needed = await routing.needed_relays(session, clients, epochs)
+                needed = await routing.needed_clients(session, clients, named, epochs)
                 ask(needed)
                 spare -= needed
                 await known.prepare(asked)  # while the custodians are working
@@ -621,6 +640,10 @@ async def _read(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Re
             continue
         wanted.append(_DecryptionInput(identifier, record, key, envelopes[0], given, asked.with_evidence))
     opened = await asyncio.to_thread(_open_all, session.chain_id, wanted)
+    if any(answer.waived_proofs for answer in heard) and any(
+        isinstance(one, Refused) and one.code == "sealing.bad_partial" for one in opened
+    ):
+        raise _ProofsNeeded
     authors = {one.identifier: one.record.author for one in wanted}
     vouched = await _vouched(
         session, [(one, authors[one.record]) for one in opened if isinstance(one, Opened)]

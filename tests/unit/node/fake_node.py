@@ -229,6 +229,7 @@ class FakeNode:
         signature: bytes,
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
+        proofs: bool = True,
     ) -> Released:
         if signature == bytes(64):
             raise Refused("access.not_allowed", "the decision denies")

@@ -15,7 +15,7 @@ import pytest
 from consilium.client import rpc
 from consilium.client.crypto import boxes, envelope as layout, group, records as sealing
 from consilium.client.crypto.envelope import Context, envelope_digest
-from consilium.client.crypto.release import Release, open_release, seal_release
+from consilium.client.crypto.release import NO_PROOF, Release, open_release, seal_release
 from consilium.client.custody import releases
 from consilium.client.operations.charts import access
 from consilium.client.operations.charts.access import Asked
@@ -152,6 +152,51 @@ async def test_each_request_has_its_own_ephemeral_key(care: MemoryNetwork) -> No
     second = await access.request(care.south, "TREAT", record_ids=imported.records)
     assert first.ephemeral.public != second.ephemeral.public
     assert first.decision.ephemeral == first.ephemeral.public
+
+
+# --- large decisions ------------------------------------------------------------------------------------------------
+
+
+class Recording:
+    """A custodian that records whether each call wanted proofs, and that can act like an older or a faulty node."""
+
+    def __init__(self, care, asked, *, is_old=False, lies=False):
+        self.care, self.asked, self.is_old, self.lies, self.calls = care, asked, is_old, lies, []
+
+    async def release(self, *given, **options):
+        self.calls.append(options.get("proofs", True))
+        if self.is_old and "proofs" in options:
+            raise Refused("rpc.invalid_params", "proofs")
+        page = await self.care.rpc.release(*given, **options)
+        opened = open_release(page.sealed_partials, self.asked.ephemeral, self.asked.transaction)
+        assert {one.partial.proof == NO_PROOF for one in opened.partials} == {"proofs" in options}
+        if not self.lies:
+            return page
+        change, (first, *others) = msgspec.structs.replace, opened.partials
+        false = change(first, partial=change(first.partial, point=others[0].partial.point))
+        sealed = seal_release(change(opened, partials=(false, *others)), self.asked.ephemeral.public)
+        return rpc.Released(sealed, page.envelopes)
+
+
+@pytest.mark.parametrize(
+    ("count", "is_old", "calls"), [(2, False, [True]), (3, False, [False]), (3, True, [False, True])]
+)
+async def test_a_large_read_waives_proofs_if_the_node_supports_it(care, monkeypatch, count, is_old, calls):
+    monkeypatch.setattr(access, "MANY_RECORDS", 3)
+    imported, asked = await asked_for(care, count)
+    custodian = Recording(care, asked, is_old=is_old)
+    opened = await access.fetch(care.south, asked, custodian)
+    assert ([one.record for one in opened], custodian.calls) == (list(imported.records), calls)
+
+
+async def test_a_large_read_requests_proofs_to_identify_a_faulty_custodian(care, monkeypatch):
+    monkeypatch.setattr(access, "MANY_RECORDS", 3)
+    imported, asked = await asked_for(care, 3)
+    custodian = Recording(care, asked, lies=True)
+    found = await access.fetch(care.south, asked, custodian, partial=True)
+    (withheld,) = found.withheld
+    assert (withheld.record, len(found), custodian.calls) == (imported.records[0], 2, [False, True])
+    assert withheld.refusal.detail.endswith("custodians that sent an invalid one: 1")
 
 
 # --- custodians that lie --------------------------------------------------------------------------------------------
