@@ -4,6 +4,7 @@ up.
 
 from __future__ import annotations
 
+import gc
 import signal
 
 from consilium.appkit.cli import start_time
@@ -17,8 +18,11 @@ def run() -> None:
     )  # a background process may ignore SIGINT
     if raises:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    gc.disable()  # Imports create long-lived objects and no garbage.
     from consilium.cli import main
 
+    gc.freeze()
+    gc.enable()
     if raises:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     main.run()

@@ -159,7 +159,9 @@ def _section(
     """Build one section. The file's values are validated before the overrides, so that an error names the right
     source.
     """
-    _convert(file.place, name, given, kind)
+    section = _convert(file.place, name, given, kind) if given else kind()
+    if not any(variable_of(name, key) in environment for key in kind.__struct_fields__):
+        return section  # Inspecting the fields' types takes a millisecond for each section.
     for field in fields_of(kind):
         variable = variable_of(name, field.name)
         if variable not in environment or field.name in TABLE_LISTS:

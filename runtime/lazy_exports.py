@@ -5,11 +5,15 @@ from __future__ import annotations
 import ast
 import sys
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+
+around_import: Callable[[], AbstractContextManager[object]] = nullcontext
+"""The context in which `lazy_module` imports a module. The command line sets one that makes imports faster."""
 
 
 def lazy_exports(package: str) -> Callable[[str], Any]:
@@ -40,9 +44,8 @@ def lazy_module(name: str) -> Any:
     def resolve(attribute: str) -> Any:
         if attribute.startswith("__"):
             raise AttributeError(attribute)
-        value = getattr(import_module(name), attribute)
-        setattr(stand_in, attribute, value)
-        return value
+        with nullcontext() if name in sys.modules else around_import():
+            return getattr(import_module(name), attribute)
 
     vars(stand_in)["__getattr__"] = resolve
     return stand_in

@@ -204,7 +204,11 @@ class _Inner(Mapping[str, Any]):
 
         def load(name: str) -> Any:
             if name in modules:
-                return typer.main.get_group(import_module(modules[name]).app).commands[name]
+                from consilium.appkit.cli.lazy_imports import fast_imports
+
+                with fast_imports():
+                    module = import_module(modules[name])
+                return typer.main.get_group(module.app).commands[name]
             return here[name]
 
         return LazyCommands((*modules, *here), load) if modules else here

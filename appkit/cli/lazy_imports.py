@@ -10,20 +10,27 @@ from __future__ import annotations
 import gc
 import ssl
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
+
+from consilium.runtime import lazy_exports
 
 
 @contextmanager
 def fast_imports() -> Iterator[None]:
-    """Defer loading CA certificates and suspend garbage collection while a module is imported."""
+    """Defer loading CA certificates and suspend garbage collection while a module is imported.
+
+    The same applies to the modules that `lazy_module` imports later.
+    """
+    lazy_exports.around_import = fast_imports
     was_collecting = gc.isenabled()
     ssl.SSLContext.set_default_verify_paths = _later  # type: ignore[method-assign,assignment]
     gc.disable()
     try:
         yield
     finally:
-        del ssl.SSLContext.set_default_verify_paths  # restores the inherited method
+        with suppress(AttributeError):  # A nested use has already restored the inherited method.
+            del ssl.SSLContext.set_default_verify_paths
         gc.freeze()
         if was_collecting:
             gc.enable()

@@ -15,22 +15,31 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import IntEnum
-from functools import partial
-from typing import Any, Final
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final
 
 import typer
-from rich.console import Console, RenderableType
-from rich.markup import escape
-from rich.table import Table
 
 from consilium.appkit.cli import naming
 from consilium.appkit.cli.help_pages import example as example, folded
-from consilium.appkit.cli.tables import FittedTable
 from consilium.appkit.cli.timestamps import format_timestamps
 from consilium.formats import strict
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import InvariantBroken, Refused, StoreFailed, sole_error
 from consilium.runtime import disk_errors
+from consilium.runtime.lazy_exports import lazy_module
+
+# A command that prints JSON never imports rich.
+if TYPE_CHECKING:
+    from rich import console as rich_console, markup
+    from rich.console import Console, RenderableType
+    from rich.table import Table
+
+    from consilium.appkit.cli import tables
+else:
+    rich_console = lazy_module("rich.console")
+    markup = lazy_module("rich.markup")
+    tables = lazy_module("consilium.appkit.cli.tables")
 
 
 class ExitStatus(IntEnum):
@@ -127,8 +136,16 @@ class Report:
         self._said = False
         self._standing: tuple[dict[str, Any], Callable[[Console], None]] | None = None
         self._when_told: list[Callable[[], None]] = []
-        self.console = _console(stderr=False)
-        self.errors = _console(stderr=True)
+
+    @cached_property
+    def console(self) -> Console:
+        """The console for standard output."""
+        return _console(stderr=False)
+
+    @cached_property
+    def errors(self) -> Console:
+        """The console for standard error."""
+        return _console(stderr=True)
 
     def stands(self, value: dict[str, Any], show: Callable[[Console], None] = lambda console: None) -> None:
         """Record a partial result to print if the command later fails, so that a failed batch still reports its
@@ -166,7 +183,7 @@ class Report:
     def note(self, text: str) -> None:
         """Print an informational message on standard error, unless `--json` is set."""
         if not self.as_json:
-            self.errors.print(escape(_fitting(self.errors, text)))
+            self.errors.print(markup.escape(_fitting(self.errors, text)))
 
     def error(self, code: str, detail: str) -> None:
         """Print an error with its remedy, after any partial result."""
@@ -197,7 +214,7 @@ class Report:
 
     def _headed(self, head: str, style: str, text: str) -> None:
         told = _fitting(self.errors, f"{head} {text}").removeprefix(head)
-        self.errors.print(f"[{style}]{head}[/]{escape(told)}")
+        self.errors.print(f"[{style}]{head}[/]{markup.escape(told)}")
 
     def _say(self, value: Any) -> None:
         """Write the JSON value at most once, so that a result that is also an error (denied access) is not printed
@@ -210,14 +227,14 @@ class Report:
     @contextmanager
     def progress(self, what: str) -> Iterator[Callable[[int, int], None]]:
         """Show a progress bar if standard error is a terminal. Yields a function to call with (done, total)."""
-        if not self.errors.is_terminal:
+        if (self.as_json and not sys.stderr.isatty()) or not self.errors.is_terminal:
             yield lambda done, total: None
             return
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
         columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
         with Progress(*columns, console=self.errors, transient=True) as bar:
-            task = bar.add_task(escape(what), total=None)
+            task = bar.add_task(markup.escape(what), total=None)
             yield lambda done, total: bar.update(task, completed=done, total=total)
 
 
@@ -271,13 +288,13 @@ def _halted(report: Report, broken: InvariantBroken) -> typer.Exit:
     if isinstance(broken, StoreFailed) and broken.code != "store.corrupt":
         report.error(broken.code, str(broken))
         return typer.Exit(exit_status(broken.code))
-    report.errors.print(f"[bold red]halted:[/] {escape(str(broken))}")
+    report.errors.print(f"[bold red]halted:[/] {markup.escape(str(broken))}")
     report.error(broken.code, str(broken))
     return typer.Exit(ExitStatus.INTERNAL)
 
 
 def _console(stderr: bool) -> Console:
-    console = Console(stderr=stderr, highlight=False, soft_wrap=True, emoji=False)
+    console = rich_console.Console(stderr=stderr, highlight=False, soft_wrap=True, emoji=False)
     if not console.is_terminal:
         console.width = FILE_COLUMNS  # do not wrap lines in a file or pipe
     return console
@@ -296,12 +313,12 @@ def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) 
     """Build a table of plain-text cells with names in place of ids. A table with the `SHEET` columns shows both."""
     called = naming.current()
     named = called.beside if tuple(columns) == SHEET else partial(called.readable, is_cell=True)
-    made = FittedTable(title=escape(title))
+    made = tables.FittedTable(title=markup.escape(title))
     for column in columns:
-        made.add_column(escape(column))
+        made.add_column(markup.escape(column))
     for row in rows:
         texts = (cell if isinstance(cell, str) else str(cell) for cell in row)
-        made.add_row(*(escape(named(text)) for text in texts))
+        made.add_row(*(markup.escape(named(text)) for text in texts))
     return made
 
 

@@ -18,6 +18,8 @@ from zoneinfo import ZoneInfo
 from consilium.appkit.cli.inputs import passphrase
 from consilium.client import wallet as wallets
 from consilium.client.rpc import RpcClient
+from consilium.client.rpc.local_client import LocalClient
+from consilium.client.rpc.loopback import is_loopback
 from consilium.client.wallet import Wallet
 from consilium.config import wallet_passphrase as sources
 from consilium.config.addresses import own_tls, rpc_url
@@ -63,12 +65,17 @@ class Target:
         """Return an RPC client for the node."""
         return RpcClient(self.url, self.token, tls=self.tls)
 
+    def _command_client(self) -> RpcClient:
+        """Return a client that starts quickly, if the node was named by its folder and listens on loopback."""
+        is_own = self.config is not None and not self.config.gateway.node
+        return LocalClient(self.url, self.token) if is_own and is_loopback(self.url) else self.client()
+
     async def status(self) -> dict[str, Any]:
         """Return the node's status.
 
         Raises `Refused` (`rpc.*`), also if a different node is listening on this node's port.
         """
-        async with self.client() as rpc:
+        async with self._command_client() as rpc:
             said = await rpc.status()
         config = self.config
         if config is not None and said.get("name") != config.node.name:
@@ -90,7 +97,7 @@ class Target:
         Raises:
             Refused: `clock.*` if the environment selects another network's test clock.
         """
-        async with self.client() as rpc:
+        async with self._command_client() as rpc:
             if self.config is not None and self.config.genesis_path.exists():
                 genesis = ceremony.read_genesis(self.config.genesis_path)
             else:

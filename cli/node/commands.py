@@ -18,6 +18,7 @@ from rich.console import Console
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import passphrase, when
+from consilium.appkit.cli.lazy_imports import fast_imports
 from consilium.appkit.cli.output import Answer, Report, example, reporting, say, sheet
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
@@ -231,7 +232,8 @@ def start(
     network, and it must not continue. Its ports are listed in DIR/data/ports.json.
     """
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node installs its own handler
-    from consilium.node.app.process import run_in_foreground
+    with fast_imports():
+        from consilium.node.app.process import run_in_foreground
 
     config = node_config(folder)
     _tune_garbage_collector()

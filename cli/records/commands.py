@@ -1,11 +1,10 @@
-"""`consilium records`. Each larger command has its own module, which is imported on first use."""
+"""`consilium records`. Each command's module is imported on first use."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from consilium.appkit.cli.commands import lazy_group
-from consilium.cli.records import files, writing
 
 MODULES: Final = {
     "import_command": ("import",),
@@ -13,9 +12,9 @@ MODULES: Final = {
     "status_command": ("status",),
     "read": ("read",),
     "move": ("move",),
+    "writing": ("order", "confirm", "hide", "correct"),
+    "files": ("send",),
 }
 """The commands of each module."""
 
 app = lazy_group("consilium.cli.records", MODULES)
-app.add_typer(writing.charts)
-app.add_typer(files.charts)

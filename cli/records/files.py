@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from consilium.appkit.cli import completion, options
-from consilium.appkit.cli.commands import CommandGroup
-from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
@@ -30,7 +29,7 @@ from consilium.ledger.errors import Refused
 JSON_SUFFIX: Final = ".json"
 FILE_SUFFIX: Final = ".bin"
 
-charts = CommandGroup()
+app = group()
 """The commands that this module adds to `consilium records`."""
 
 
@@ -45,7 +44,7 @@ def class_code(text: str) -> int:
     )
 
 
-@charts.command(
+@app.command(
     "send",
     epilog=example(
         "consilium records send scan.dcm --node demo/node-0 --patient 5b0c…",
@@ -99,18 +98,6 @@ async def send(
         "height": sent.height,
     }
     return Answer(value, f"record {sent.record.hex()}: {file}, {sent.size} bytes")
-
-
-def saved_decisions(report: Report, out: Path) -> KeptDecisions:
-    """Return the output folder's saved access decisions, set up to report when one has to be requested again."""
-
-    def tell(asked: Asked, why: Refused) -> None:
-        begun = when(asked.decision.time_ms)
-        report.note(
-            f"the access decision of {begun} is no longer valid, so a new one is requested: {why.words}"
-        )
-
-    return KeptDecisions(out, tell)
 
 
 async def read_file(

@@ -9,15 +9,14 @@ from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
-from rich.console import Console
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.completion import purposes
-from consilium.appkit.cli.inputs import hexadecimal, identity_id, purpose_code, wall_ms
+from consilium.appkit.cli.inputs import hexadecimal, identity_id, purpose_code, wall_ms, when
 from consilium.appkit.cli.output import Report, error_value, example, say
 from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.runner import complete, reported
@@ -25,10 +24,10 @@ from consilium.appkit.cli.signing import Signer, anybody
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.nodes import Target, target
 from consilium.cli.context.write_reasons import reason_value
-from consilium.cli.records import files
-from consilium.client.operations.charts import charts, guests, own_records
-from consilium.client.operations.charts.access import Opened
+from consilium.client.operations.charts import charts
+from consilium.client.operations.charts.access import Asked, Opened
 from consilium.client.operations.charts.charts import Slice
+from consilium.client.operations.charts.decisions import KeptDecisions
 from consilium.client.operations.records import copies, corrections
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
@@ -36,6 +35,17 @@ from consilium.client.user_files import private_folder, write_over
 from consilium.contracts.descriptions import describe_verdict
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import SECRET_MODE
+from consilium.runtime.lazy_exports import lazy_module
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+    from consilium.cli.records import files
+    from consilium.client.operations.charts import guests, own_records
+else:
+    files = lazy_module("consilium.cli.records.files")
+    guests = lazy_module("consilium.client.operations.charts.guests")
+    own_records = lazy_module("consilium.client.operations.charts.own_records")
 
 INDEX_FILE: Final = "index.json"
 EXAMPLE: Final = example(
@@ -155,6 +165,18 @@ def read(
     _tell(report, found, out)
 
 
+def _saved_decisions(report: Report, out: Path) -> KeptDecisions:
+    """Return the output folder's saved access decisions, set up to report when one has to be requested again."""
+
+    def tell(asked: Asked, why: Refused) -> None:
+        begun = when(asked.decision.time_ms)
+        report.note(
+            f"the access decision of {begun} is no longer valid, so a new one is requested: {why.words}"
+        )
+
+    return KeptDecisions(out, tell)
+
+
 def save_shared_records(
     report: Report, node: Target, custodian: list[str] | None, opened: guests.Opened, out: Path
 ) -> None:
@@ -233,7 +255,7 @@ async def _read(
     places: Collection[bytes] | None = None,
 ) -> _ReadResults:
     found = _ReadResults()
-    decisions, is_whole = files.saved_decisions(report, out), True
+    decisions, is_whole = _saved_decisions(report, out), True
     async with node.connect() as (rpc, genesis), AsyncExitStack() as stack:
         asked = [await stack.enter_async_context(RpcClient(one.url)) for one in targets]
         session = Session(rpc, genesis, reader.wallet, sender=reader.speaks_for)

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import CommandGroup
+from consilium.appkit.cli.commands import CommandGroup, group
 from consilium.appkit.cli.inputs import identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
@@ -15,7 +15,7 @@ from consilium.appkit.cli.signing import anybody, committed, institution, signed
 from consilium.client.operations.records import corrections, writing
 from consilium.client.session import Session
 
-charts = CommandGroup()
+app = group()
 """The commands that this module adds to `consilium records`."""
 network = CommandGroup()
 """The commands that this module adds to `consilium governance`."""
@@ -23,7 +23,7 @@ network = CommandGroup()
 Record = Annotated[bytes, argument("RECORD", "Any record of the bundle.", parser=identifier("a record's id"))]
 
 
-@charts.command(
+@app.command(
     "order",
     epilog=example("consilium records order --node demo/node-0 --patient 5b0c… --author 9f3e… --until 30d"),
 )
@@ -48,7 +48,7 @@ async def order(
     return Answer(value, f"order {made.hex()}: {author.hex()} has a reason to record until {when(until)}")
 
 
-@charts.command(
+@app.command(
     "confirm", epilog=example("consilium records confirm 31c4… --node demo/node-0 --wallet ada.wallet")
 )
 @signed(by=anybody)
@@ -58,7 +58,7 @@ async def confirm(session: Session, record: Record) -> Answer:
     return Answer({"record": record.hex(), **committed(done)}, f"record {record.hex()} is confirmed")
 
 
-@charts.command("hide", epilog=example("consilium records hide 31c4… --node demo/node-0 --wallet ada.wallet"))
+@app.command("hide", epilog=example("consilium records hide 31c4… --node demo/node-0 --wallet ada.wallet"))
 @signed(by=anybody)
 async def hide(session: Session, record: Record) -> Answer:
     """Hide a bundle of records that was added without a reason, as the patient or a representative.
@@ -69,7 +69,7 @@ async def hide(session: Session, record: Record) -> Answer:
     return Answer({"record": record.hex(), **committed(done)}, f"record {record.hex()} is hidden")
 
 
-@charts.command(
+@app.command(
     "correct",
     epilog=example("consilium records correct 31c4… --by 88e0… --node demo/node-0"),
 )

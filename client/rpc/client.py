@@ -18,9 +18,7 @@ import contextlib
 import math
 import ssl
 from collections.abc import AsyncGenerator, Callable, Sequence
-from typing import Any, Final, TypeVar
-
-import aiohttp
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from consilium.client.rpc import values as values
 from consilium.client.rpc.failover import (
@@ -47,6 +45,7 @@ from consilium.client.rpc.results import (
 from consilium.client.rpc.subscription import follow
 from consilium.client.rpc.transport import (
     ConnectionLost,
+    Connections,
     RemoteRefusal,
     RpcSocket,
     decode_answer,
@@ -76,6 +75,9 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
+
+if TYPE_CHECKING:
+    import aiohttp
 
 __all__ = [
     "ATTEMPTS_MAX",
@@ -470,6 +472,10 @@ class RpcClient:
             raise RuntimeError("RpcClient is an async context manager: `async with RpcClient(...) as rpc`")
         return self._session
 
+    def _connections(self) -> Connections:
+        """Return the pool for calls over HTTP."""
+        return self._open()
+
     async def _call(
         self,
         method: str,
@@ -507,7 +513,7 @@ class RpcClient:
     ) -> _T:
         """Send a request to the first node that answers and has caught up. `read` decodes a URL's response."""
         limit_s = self._timeout_s if timeout_s is None else timeout_s
-        session = self._open()
+        session = self._connections()
         height = max(self._own.height, at_least)
         asked: list[str] = []
         lagging: list[Refused] = []

@@ -10,10 +10,8 @@ from __future__ import annotations
 import contextlib
 from typing import Any, Final, TypeVar
 
-import aiohttp
-
 from consilium.client.rpc import values as values
-from consilium.client.rpc.transport import RemoteRefusal, decode_answer, post, request, result_of
+from consilium.client.rpc.transport import Connections, RemoteRefusal, decode_answer, post, request, result_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
@@ -96,7 +94,7 @@ class OwnWrites:
             case values.StateValue() if response.height > 0:
                 self._advance(url, response.height + 1)
 
-    async def reach(self, session: aiohttp.ClientSession, url: str, method: str, height: int) -> None:
+    async def reach(self, session: Connections, url: str, method: str, height: int) -> None:
         """Wait until the node includes `height` in its response to `method`.
 
         Raises:
@@ -130,8 +128,6 @@ def _behind(url: str, certified: int, height: int) -> RemoteRefusal:
     return RemoteRefusal(BEHIND, f"{url} has certified block {certified}, and this read needs block {height}")
 
 
-async def _ask(
-    session: aiohttp.ClientSession, url: str, method: str, params: dict[str, Any], kind: type[_T]
-) -> _T:
+async def _ask(session: Connections, url: str, method: str, params: dict[str, Any], kind: type[_T]) -> _T:
     number, body = request(method, params)
     return result_of(decode_answer(await post(session, url, body, None), url), number, kind, url)

@@ -6,10 +6,9 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from typing import Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 from urllib.parse import urlsplit, urlunsplit
 
-import aiohttp
 import msgspec
 
 from consilium.client.rpc.transport import (
@@ -21,6 +20,12 @@ from consilium.client.rpc.transport import (
 from consilium.ledger import codec
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
+from consilium.runtime.lazy_exports import lazy_module
+
+if TYPE_CHECKING:
+    import aiohttp
+else:
+    aiohttp = lazy_module("aiohttp")
 
 PIECE_TIMEOUT_S: Final = 120.0
 PIECE_BYTES: Final = 64 * 1024
@@ -32,9 +37,8 @@ SIGNATURE_HEADER: Final = "Consilium-Signature"
 PARTIAL_HEADER: Final = "Consilium-Partial"
 
 
-_DOWNLOADING: Final = aiohttp.ClientTimeout(
-    total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=PIECE_TIMEOUT_S
-)
+def _download_timeout() -> aiohttp.ClientTimeout:
+    return aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=PIECE_TIMEOUT_S)
 
 
 @contextmanager
@@ -70,7 +74,7 @@ async def download(
     async with open_session(tls, streams=True) as session:
         with _lines_told(address):
             async with session.request(
-                method, address, headers=bearer(token), allow_redirects=False, timeout=_DOWNLOADING
+                method, address, headers=bearer(token), allow_redirects=False, timeout=_download_timeout()
             ) as response:
                 await _require(response, 200, address)
                 while True:
@@ -219,7 +223,7 @@ async def released_record(
     async with open_session(tls) as session:
         with _lines_told(address):
             async with session.get(
-                address, headers=headers, allow_redirects=False, timeout=_DOWNLOADING
+                address, headers=headers, allow_redirects=False, timeout=_download_timeout()
             ) as response:
                 await _require(response, 206, address)
                 yield _released(response, address)

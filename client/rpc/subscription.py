@@ -13,9 +13,8 @@ import asyncio
 import itertools
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-import aiohttp
 import msgspec
 
 from consilium.client.rpc.results import EventAt
@@ -40,7 +39,13 @@ from consilium.client.rpc.values import (
 )
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
+from consilium.runtime.lazy_exports import lazy_module
 from consilium.runtime.retry import UPPER_HALF, Retry
+
+if TYPE_CHECKING:
+    import aiohttp
+else:
+    aiohttp = lazy_module("aiohttp")
 
 ANSWER_TIMEOUT_S: Final = 20.0
 SILENCE_S: Final = 2.0

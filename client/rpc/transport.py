@@ -15,13 +15,12 @@ import socket as sockets
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 from urllib.parse import urlsplit, urlunsplit
 
-import aiohttp
 import msgspec
-from aiohttp.connector import AddrInfoType
 
+from consilium.client.rpc.loopback import LoopbackConnections, NotConnected, Response
 from consilium.client.rpc.values import (
     ErrorData,
     decode_json,
@@ -29,6 +28,13 @@ from consilium.client.rpc.values import (
 )
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
+from consilium.runtime.lazy_exports import lazy_module
+
+if TYPE_CHECKING:
+    import aiohttp
+    from aiohttp.connector import AddrInfoType
+else:
+    aiohttp = lazy_module("aiohttp")
 
 ANSWER_BYTES_MAX: Final = 96 * 1024 * 1024
 INLINE_BYTES_MAX: Final = 512 * 1024
@@ -51,6 +57,8 @@ RPC_PATH: Final = "/rpc"
 
 Socket: TypeAlias = "aiohttp.ClientWebSocketResponse[Literal[False]]"
 """A WebSocket that returns text frames as bytes."""
+Connections: TypeAlias = "aiohttp.ClientSession | LoopbackConnections"
+"""A connection pool that `post` can use."""
 
 _T = TypeVar("_T")
 
@@ -214,7 +222,7 @@ def bearer(token: str | None) -> dict[str, str]:
 
 
 async def post(
-    session: aiohttp.ClientSession,
+    session: Connections,
     url: str,
     body: bytes,
     token: str | None,
@@ -225,15 +233,30 @@ async def post(
     Raises ConnectionLost, or Refused if the response is too large or not JSON.
     """
     headers = {"Content-Type": "application/json", **bearer(token)}
+    if isinstance(session, LoopbackConnections):
+        try:
+            response = await session.post(body, headers, ANSWER_BYTES_MAX, heard)
+        except OSError as error:
+            reason = printable(str(error)) or type(error).__name__
+            raise ConnectionLost(url, reason, sent=not isinstance(error, NotConnected)) from None
+    else:
+        response = await _post_with_aiohttp(session, url, body, headers, heard)
+    if response.body is None:
+        raise Refused("rpc.remote_error", f"{url}: the response exceeds {ANSWER_BYTES_MAX} bytes")
+    if response.content_type != "application/json":
+        if response.status >= 500:
+            raise ConnectionLost(url, f"HTTP {response.status}", sent=False)
+        raise Refused("rpc.remote_error", f"{url}: HTTP {response.status}, not JSON")
+    return response.body
+
+
+async def _post_with_aiohttp(
+    session: aiohttp.ClientSession, url: str, body: bytes, headers: dict[str, str], heard: Callable[[], None]
+) -> Response:
     data = body if len(body) <= INLINE_BYTES_MAX else io.BytesIO(body)
     try:
         async with session.post(url, data=data, headers=headers, allow_redirects=False) as response:
-            raw = await _bounded(response, url, heard)
-            if response.content_type != "application/json":
-                if response.status >= 500:
-                    raise ConnectionLost(url, f"HTTP {response.status}", sent=False)
-                raise Refused("rpc.remote_error", f"{url}: HTTP {response.status}, not JSON")
-            return raw
+            return Response(response.status, response.content_type, await _bounded(response, heard))
     except aiohttp.ClientConnectorError as error:
         raise ConnectionLost(url, printable(str(error.os_error)), sent=False) from None
     except (aiohttp.ClientError, OSError) as error:
@@ -241,7 +264,7 @@ async def post(
         raise ConnectionLost(url, reason, sent=True) from None
 
 
-async def _bounded(response: aiohttp.ClientResponse, url: str, heard: Callable[[], None]) -> bytes:
+async def _bounded(response: aiohttp.ClientResponse, heard: Callable[[], None]) -> bytes | None:
     parts: list[bytes] = []
     size = 0
     async for part in response.content.iter_any():
@@ -249,7 +272,7 @@ async def _bounded(response: aiohttp.ClientResponse, url: str, heard: Callable[[
         size += len(part)
         if size > ANSWER_BYTES_MAX:
             response.close()
-            raise Refused("rpc.remote_error", f"{url}: the response exceeds {ANSWER_BYTES_MAX} bytes")
+            return None
         parts.append(part)
     return b"".join(parts)
 

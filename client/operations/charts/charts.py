@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from consilium.client.operations.charts import access as reading, linking
+from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import (
     COPIED_POLL_S,
     COPIED_S,
@@ -18,10 +18,8 @@ from consilium.client.operations.charts.access import (
     Withheld,
 )
 from consilium.client.operations.charts.decisions import ENDED, FROM_LEDGER, Decisions
-from consilium.client.operations.charts.linking import LinkedAccount
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.corrections import newest_lines
-from consilium.client.operations.records.records import general_compartment
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -30,7 +28,15 @@ from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.lazy_exports import lazy_module
 from consilium.runtime.retry import Retry
+
+if TYPE_CHECKING:
+    from consilium.client.operations.charts import linking
+    from consilium.client.operations.records import records as recording
+else:
+    linking = lazy_module("consilium.client.operations.charts.linking")
+    recording = lazy_module("consilium.client.operations.records.records")
 
 Custodians = RpcClient | Sequence[RpcClient]
 """One custodian's node or several. The session's node relays to the others if a record needs more."""
@@ -388,7 +394,7 @@ async def _read_account(
 
 async def links_in(
     session: Session, wallet: Wallet, custodians: Sequence[RpcClient], asker: Asker = BY_HAND
-) -> list[LinkedAccount]:
+) -> list[linking.LinkedAccount]:
     """Return the accounts linked to a wallet's account, including links made with an earlier wallet.
 
     Finding those earlier links reads the chart, from `custodians` or else through the session's node.
@@ -408,7 +414,7 @@ async def links_in(
     if identity_of(wallet.signing.public) == wallet.identity:
         return found
     patient = linking.as_patient(session, wallet)
-    general, _, _ = await general_compartment(session, wallet.identity)
+    general, _, _ = await recording.general_compartment(session, wallet.identity)
     alone = [
         line.record
         for line in await records_of(session.rpc, wallet.identity)

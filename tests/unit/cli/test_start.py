@@ -29,10 +29,27 @@ def test_it_ends_without_a_word() -> None:
     assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGINT, "", "")
 
 
-def test_reading_and_importing_load_nothing_that_only_a_running_node_needs() -> None:
-    modules = ", ".join(
-        f"consilium.cli.records.{name}" for name in ("commands", "read", "import_command", "import_run")
-    )
-    program = f"import sys, {modules}; print(*sys.modules)"
+def imported_by(*modules):
+    program = f"import sys, consilium.cli.main, {', '.join(modules)}; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert not {"aiohttp.web", "plyvel", "pydantic", "structlog"} & {*done.stdout.split()}
+    return {*done.stdout.split()}
+
+
+def test_importing_records_loads_nothing_that_only_a_running_node_needs() -> None:
+    loaded = imported_by("consilium.cli.records.import_command", "consilium.cli.records.import_run")
+    assert not {"aiohttp.web", "plyvel", "pydantic", "structlog"} & loaded
+
+
+def test_reading_records_loads_no_large_library_and_no_other_commands() -> None:
+    loaded = imported_by("consilium.cli.records.commands", "consilium.cli.records.read")
+    assert not {"aiohttp", "plyvel", "pydantic", "rich", "sqlalchemy", "structlog"} & loaded
+    unused = (
+        "cli.records.files",
+        "cli.records.writing",
+        "client.operations.charts.guests",
+        "client.operations.charts.linking",
+        "client.operations.records.records",
+        "gateway",
+        "ingest",
+    )
+    assert not {f"consilium.{name}" for name in unused} & loaded

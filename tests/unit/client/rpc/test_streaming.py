@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import pytest
-from aiohttp import ClientTimeout, web
+from aiohttp import web
 
 from consilium.client.rpc import streaming
 from consilium.client.rpc.streaming import (
@@ -126,7 +126,6 @@ async def test_a_node_that_falls_silent_is_given_up(monkeypatch: pytest.MonkeyPa
 
 async def test_a_server_that_says_nothing_is_given_up_both_ways(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streaming, "PIECE_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(streaming, "_DOWNLOADING", ClientTimeout(total=None, sock_read=0.1))
     over = asyncio.Event()
 
     async def silent(request: web.BaseRequest) -> web.StreamResponse:

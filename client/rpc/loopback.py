@@ -1,0 +1,134 @@
+"""POST requests to a node on this computer, for commands that would spend a fifth of their time importing aiohttp.
+
+The peer is the user's own node, so there is no TLS, proxy, redirect or compression. Requests use HTTP/1.0 with
+keep-alive, which rules out chunked responses: a body has a declared length or ends with the connection.
+
+Source: RFC 9112, sections 6.1, 6.3 and C.2.2.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+HOST: Final = "127.0.0.1"
+HEAD_BYTES_MAX: Final = 64 * 1024
+PIECE_BYTES: Final = 256 * 1024
+
+_URL: Final = re.compile(rf"http://{re.escape(HOST)}:[0-9]{{1,5}}(/rpc)?")
+_STATUS: Final = re.compile(r"HTTP/1\.[01] ([0-9]{3})\b")
+
+_Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class Response(NamedTuple):
+    """An HTTP response. `body` is None if it exceeds the caller's limit."""
+
+    status: int
+    content_type: str
+    body: bytes | None
+
+
+class NotConnected(OSError):
+    """The connection could not be opened, so the node has not received the request."""
+
+
+def is_loopback(url: str) -> bool:
+    """Return whether `LoopbackConnections` can serve a node's URL."""
+    return _URL.fullmatch(url) is not None
+
+
+class LoopbackConnections:
+    """A pool of at most `connections_max` connections to one node. The caller limits the time of each request."""
+
+    def __init__(self, url: str, connections_max: int) -> None:
+        parts = urlsplit(url)
+        self._port = parts.port
+        self._request_start = (
+            f"POST {parts.path} HTTP/1.0\r\nHost: {parts.netloc}\r\nConnection: keep-alive\r\n"
+        )
+        self._room = asyncio.Semaphore(connections_max)
+        self._idle: list[_Connection] = []
+
+    async def post(
+        self, body: bytes, headers: Mapping[str, str], bytes_max: int, heard: Callable[[], None]
+    ) -> Response:
+        """Send a request and return the response, calling `heard` whenever data arrives.
+
+        Raises NotConnected, or another OSError if the connection breaks or the response is not HTTP.
+        """
+        if not all(value.isprintable() for value in headers.values()):
+            raise ValueError("a header contains a control character")
+        lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        head = f"{self._request_start}{lines}Content-Length: {len(body)}\r\n\r\n"
+        async with self._room:
+            reader, writer = await self._connection()
+            is_reusable = False
+            try:
+                writer.write(head.encode() + body)
+                response, stays_open = await _read_response(reader, bytes_max, heard)
+                # A node may refuse a request before it has read the body.
+                is_reusable = stays_open and response.status == 200
+                return response
+            finally:
+                if is_reusable:
+                    self._idle.append((reader, writer))
+                else:
+                    writer.transport.abort()
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        while self._idle:
+            _, writer = self._idle.pop()
+            writer.transport.abort()
+
+    async def _connection(self) -> _Connection:
+        while self._idle:
+            reader, writer = self._idle.pop()
+            if not reader.at_eof() and not writer.is_closing():
+                return reader, writer
+            writer.transport.abort()
+        try:
+            return await asyncio.open_connection(HOST, self._port, limit=HEAD_BYTES_MAX)
+        except OSError as error:
+            raise NotConnected(*error.args) from None
+
+
+async def _read_response(
+    reader: asyncio.StreamReader, bytes_max: int, heard: Callable[[], None]
+) -> tuple[Response, bool]:
+    """Read one response. Also return whether the connection can carry another request."""
+    status, headers = await _read_head(reader)
+    content_type = headers.get("content-type", "").partition(";")[0].strip()
+    declared = headers.get("content-length")
+    if declared is not None and not re.fullmatch("[0-9]{1,18}", declared):
+        raise ConnectionError("the response has an invalid Content-Length")
+    left = bytes_max + 1 if declared is None else min(int(declared), bytes_max + 1)
+    pieces: list[bytes] = []
+    while left and (piece := await reader.read(min(left, PIECE_BYTES))):
+        heard()
+        pieces.append(piece)
+        left -= len(piece)
+    if left and declared is not None:
+        raise ConnectionError("the node closed the connection during its response")
+    if sum(map(len, pieces)) > bytes_max:
+        return Response(status, content_type, None), False
+    stays_open = declared is not None and headers.get("connection") == "keep-alive"
+    return Response(status, content_type, b"".join(pieces)), stays_open
+
+
+async def _read_head(reader: asyncio.StreamReader) -> tuple[int, dict[str, str]]:
+    """Return a response's status and its headers in lower case."""
+    try:
+        first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
+    except asyncio.IncompleteReadError:
+        raise ConnectionError("the node closed the connection before it responded") from None
+    except asyncio.LimitOverrunError:
+        raise ConnectionError(f"the response's headers exceed {HEAD_BYTES_MAX} bytes") from None
+    if (status := _STATUS.match(first)) is None:
+        raise ConnectionError("the response is not HTTP")
+    fields = (line.lower().partition(":") for line in lines)
+    return int(status[1]), {name: value.strip() for name, _, value in fields}
