@@ -179,16 +179,16 @@ async def read_records(
         record_ids[start : start + SLICE_RECORDS] for start in range(0, len(record_ids), SLICE_RECORDS)
     ]
 
-    async def read(part: Sequence[bytes], opening: Callable[[], None]) -> tuple[Asked, Slice | Refused]:
+    async def read(part: Sequence[bytes], allowed: Callable[[], None]) -> tuple[Asked, Slice | Refused]:
         asked = await decisions.request(
             session, purpose, record_ids=part, application=asker.application, automated=asker.automated
         )
         if with_evidence:
             asked = replace(asked, with_evidence=True)
+        if any(verdict.allow for verdict in asked.decision.verdicts):
+            allowed()
         try:
-            return asked, await _fetched(
-                session, custodian, asked, patience_s, with_files=with_files, opening=opening
-            )
+            return asked, await _fetched(session, custodian, asked, patience_s, with_files=with_files)
         except Refused as refusal:
             return asked, refusal
 
@@ -228,8 +228,9 @@ _Outcome = tuple[Asked, Slice | Refused]
 
 
 class _Prefetcher:
-    """Prefetches the next slice once custodians start releasing the current one, so at most two are in memory.
+    """Prefetches the next slice once the ledger has allowed the current one, so at most two are in memory.
 
+    The next decision is then certified while the custodians work on the current slice.
     As an async context manager, it cancels an unused prefetch on exit.
     """
 
@@ -242,31 +243,31 @@ class _Prefetcher:
         self._following = following
         self._current: Sequence[bytes] = ()
         self._next: tuple[Sequence[bytes], asyncio.Task[_Outcome], float] | None = None
-        self._released: Sequence[bytes] | None = None
+        self._allowed: Sequence[bytes] | None = None
 
     async def read(self, part: Sequence[bytes]) -> _Outcome:
         """Return a slice's decision and result, using the prefetched one if available."""
         self._current = part
         if self._next is None or self._next[0] is not part:
-            return await self._read(part, partial(self._opening, part))
+            return await self._read(part, partial(self._on_allowed, part))
         (_, running, begun_s), self._next = self._next, None
-        if self._released is part:
+        if self._allowed is part:
             self._begin()
         asked, slice_ = await running
         is_late = monotonic_s() - begun_s > AHEAD_S
         if is_late and isinstance(slice_, Slice) and slice_.files:
-            return await self._read(part, partial(self._opening, part))
+            return await self._read(part, partial(self._on_allowed, part))
         return asked, slice_
 
-    def _opening(self, part: Sequence[bytes]) -> None:
-        self._released = part
+    def _on_allowed(self, part: Sequence[bytes]) -> None:
+        self._allowed = part
         if part is self._current:
             self._begin()
 
     def _begin(self) -> None:
         part = self._following()
         if self._next is None and part is not None:
-            running = asyncio.create_task(self._read(part, partial(self._opening, part)))
+            running = asyncio.create_task(self._read(part, partial(self._on_allowed, part)))
             self._next = part, running, monotonic_s()
 
     async def __aenter__(self) -> _Prefetcher:
@@ -435,18 +436,14 @@ async def _fetched(
     patience_s: float,
     *,
     with_files: bool = False,
-    opening: Callable[[], None] = lambda: None,
 ) -> Slice:
-    """Fetch and decrypt the slice that a decision allows.
-
-    `opening` is called when custodians first release a record.
-    """
+    """Fetch and decrypt the slice that a decision allows."""
     if not any(verdict.allow for verdict in asked.decision.verdicts):
         return Slice(asked, ())
     several = custodian if isinstance(custodian, Sequence) else (custodian,)
     bytes_max = WHOLE_BYTES_MAX if with_files else None
     found = await Retry(first_s=COPIED_POLL_S, within_s=patience_s).poll(
-        lambda: reading.collect(session, asked, *several, envelope_bytes_max=bytes_max, opening=opening),
+        lambda: reading.collect(session, asked, *several, envelope_bytes_max=bytes_max),
         until=lambda read: all(one.refusal.code != "vault.unknown" for one in read.withheld),
     )
     large = [one for one in found.withheld if one.refusal.code == reading.LARGE and one.record is not None]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
@@ -71,16 +71,14 @@ class Custody:
         custodian: Any,
         *,
         envelope_bytes_max: int | None,
-        opening: Callable[[], None],
     ) -> Fetched:
+        await asyncio.sleep(0)
         named = asked.decision.verdicts[0].records or []
         if len(named) > self.releases_max:
             raise Refused("custodian.release_too_large")
         for record in named:
             if self.broken.get(record, "").startswith("whole "):
                 raise Refused(self.broken[record].removeprefix("whole "), record.hex())
-        opening()
-        await asyncio.sleep(0)
         opened = [Opened(record, record, None) for record in named if record not in self.broken]  # type: ignore[arg-type]
         withheld = [
             Withheld(0, record, Refused(self.broken[record])) for record in named if record in self.broken
@@ -127,7 +125,7 @@ async def test_every_slice_says_who_asks(custody: Custody) -> None:
 async def test_a_slice_that_is_too_large_is_halved(custody: Custody) -> None:
     custody.releases_max = 100
     assert await _read(IDS[:256]) == IDS[:256]
-    assert custody.asked == [256, 128, 64, 64, 128, 64, 64]
+    assert sorted(custody.asked) == [64, 64, 64, 64, 128, 128, 256]
 
 
 async def test_a_record_that_is_too_large_alone_is_refused(custody: Custody) -> None:
@@ -179,7 +177,7 @@ async def test_what_is_no_records_fault_is_not_asked_again(custody: Custody, cod
     custody.broken = {IDS[7]: f"whole {code}"}
     with pytest.raises(Refused, match=code):
         await _read(IDS)
-    assert custody.asked == [256]
+    assert custody.asked == [256, 256]  # The second slice was requested ahead, and the third never is.
 
 
 async def test_a_slice_that_is_denied_does_not_end_the_ward_round(custody: Custody) -> None:
