@@ -45,18 +45,14 @@ export function headOf(beginning) {
 export function recordKey(head, context, commitments, partials) {
   const point = fromHex(commitments[0]);
   const [wrapped, ephemeral] = [head.wrap.sealed_key, fromHex(head.wrap.point)];
-  const header = partDigest("SealedHeader", head.header);
-  const statement = tagged("consilium/wrap-statement/1", context, [1], point, wrapped, fromHex(head.key_commitment), header);
-  const sound = isKnown(ephemeral, statement, fromHex(head.wrap.proof));
-  require(sound, "sealing.bad_proof", "the wrapped key was not made for this record, compartment and author");
   const unwrapped = (parts) => {
     const mask = tagged("consilium/wrap-compartment/1", combine(parts), ephemeral, point, context);
     const key = decrypt(mask, SINGLE_USE, wrapped, context);
     require(commits(head.key_commitment, key, context), "sealing.damaged", "it is not the key that the envelope commits to");
     return key;
   };
-  // The envelope commits to its key, so a key that fits proves the parts. Their own proofs take longer than all the rest, and are
-  // for finding out who lied.
+  // The envelope commits to its key, so a key that matches is the right one. The proofs are verified only after a failure, to
+  // identify the author or the custodians at fault. Each custodian has verified the wrap's proof, which protects its share.
   const first = new Map();
   for (const one of partials.slice(0, commitments.length)) first.set(one.index, fromHex(one.point));
   if (first.size === commitments.length) {
@@ -66,6 +62,10 @@ export function recordKey(head, context, commitments, partials) {
       if (!(error instanceof Refused)) throw error;
     }
   }
+  const header = partDigest("SealedHeader", head.header);
+  const statement = tagged("consilium/wrap-statement/1", context, [1], point, wrapped, fromHex(head.key_commitment), header);
+  const sound = isKnown(ephemeral, statement, fromHex(head.wrap.proof));
+  require(sound, "sealing.bad_proof", "the wrapped key was not made for this record, compartment and author");
   const { parts, liars } = soundParts(head, context, commitments, partials);
   const count = `${parts.size} of the ${commitments.length} parts that are needed are sound`;
   const enough = parts.size === commitments.length;

@@ -53,11 +53,22 @@ export function combine(parts) {
   const indexes = [...parts.keys()].sort((one, other) => one - other);
   const terms = indexes.map((index) => {
     const point = parts.get(index);
-    return indexes.length === 1 ? point : multiply(weightAtZero(index, indexes), point);
+    return indexes.length === 1 ? point : multiply(cachedWeight(index, indexes), point);
   });
   const total = terms.reduce((sum, term) => add(sum, term));
   require(isPoint(total), "sealing.bad_point", "the parts combine to no point of the group");
   return total;
+}
+
+const WEIGHTS_MAX = 256;
+/** The same custodians answer for all records of a compartment, so their Lagrange coefficients recur. */
+const weights = new Map();
+
+function cachedWeight(index, indexes) {
+  const name = `${index}/${indexes}`;
+  if (weights.size >= WEIGHTS_MAX) weights.clear();
+  if (!weights.has(name)) weights.set(name, weightAtZero(index, indexes));
+  return weights.get(name);
 }
 
 /** @param {number} index @param {number[]} indexes */
