@@ -52,6 +52,7 @@ class LoopbackConnections:
         )
         self._room = asyncio.Semaphore(connections_max)
         self._idle: list[_Connection] = []
+        self._is_closed = False
 
     async def post(
         self, body: bytes, headers: Mapping[str, str], bytes_max: int, heard: Callable[[], None]
@@ -74,13 +75,14 @@ class LoopbackConnections:
                 is_reusable = stays_open and response.status == 200
                 return response
             finally:
-                if is_reusable:
+                if is_reusable and not self._is_closed:
                     self._idle.append((reader, writer))
                 else:
                     writer.transport.abort()
 
     def close(self) -> None:
-        """Close the idle connections."""
+        """Close the idle connections now, and each other one after its request."""
+        self._is_closed = True
         while self._idle:
             _, writer = self._idle.pop()
             writer.transport.abort()

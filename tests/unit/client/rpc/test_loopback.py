@@ -95,6 +95,13 @@ async def test_concurrent_requests_share_a_bounded_pool():
     assert len({connections.get_nowait() for _ in range(6)}) <= 2
 
 
+async def test_a_request_that_outlives_its_pool_leaves_no_connection_open():
+    async with answering(KEPT, requests_per_connection=2) as (url, _):
+        pool = loopback.LoopbackConnections(url, 1)
+        pool.close()
+        assert (await outcome(pool, url), pool._idle) == (b"{}", [])
+
+
 async def test_a_cancelled_request_closes_its_connection():
     async with answering(None) as (url, connections):
         request = asyncio.create_task(outcome(loopback.LoopbackConnections(url, 1), url))
