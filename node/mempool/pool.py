@@ -443,7 +443,7 @@ class Mempool:
         author.batches += 1
         author.batch_bytes += len(batch.raw)
         author.transactions += len(batch.transactions)
-        expiries = {transaction.id: transaction.value.valid_until for transaction in batch.transactions}
+        expiries: dict[bytes, int] = {one.id: one.value.valid_until for one in batch.transactions}
         if len(expiries) == len(batch.transactions) and self._known.keys().isdisjoint(expiries):
             self._known.update(expiries)
             return
