@@ -30,7 +30,7 @@ from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.dirty_branches import DirtyBranches, DirtySnapshot
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, get_without_compaction
-from consilium.storage.node_cache import NodeCache, new_node_cache
+from consilium.storage.node_cache import new_node_cache
 
 BRANCHES_OF_CACHE: Final = 2
 """Branches use at most 1/BRANCHES_OF_CACHE of the cache, and buckets the rest.
@@ -86,6 +86,7 @@ class TrieStore:
         self._ring = ring
         self._cache_bytes = cache_bytes
         self._branches, self._buckets = new_node_cache(), new_node_cache()
+        self._has_native_caches = compiled.loops is not None
         height = last_height(store)
         row = store.get(schema.at_height(schema.ROOT, height)) if height >= 0 else b""
         self.root = schema.root_of(row or b"")
@@ -100,7 +101,7 @@ class TrieStore:
 
     def prepare(self, paths: list[bytes], value_hashes: list[bytes | None]) -> PreparedTrie:
         """Compute the update for ascending key hashes and their value hashes, without changing the trie."""
-        if compiled.loops is not None and not isinstance(self._buckets, NodeCache):
+        if compiled.loops is not None and self._has_native_caches:
             with suppress(compiled.loops.Irregular):
                 after, branches, buckets, moves = compiled.loops.apply_sorted(
                     self, trie.kind_of(self.root), paths, value_hashes, (self._branches, self._buckets)
