@@ -721,6 +721,13 @@ class GatewaySection(Section, frozen=True):
         list[Host],
         Meta(max_length=16, description="The URLs of that node's portal, to which a login may return."),
     ] = []
+    recorder_process: Annotated[
+        bool,
+        Meta(
+            description="Record accepted writes in a process of their own, so that they do not delay reads. "
+            "false: save that process's memory."
+        ),
+    ] = True
     mllp_host: Annotated[
         Host,
         Meta(description="The address to listen on for HL7 v2 messages (docs/guides/integrators/hl7.md)."),

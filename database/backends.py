@@ -15,6 +15,7 @@ import threading
 import weakref
 import zlib
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
@@ -23,6 +24,7 @@ from typing import Final
 import sqlalchemy as sa
 from sqlalchemy.dialects import sqlite
 
+from consilium.database import direct
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import SECRET_MODE, sync_folder
 
@@ -78,6 +80,8 @@ class Backend(ABC):
     """A pool of connections to one SQLite file or PostgreSQL schema. Its methods block and are thread-safe."""
 
     schema: str | None = None
+    _kept_connections = 0
+    """How many connections stay checked out of the pool, because a checkout costs more than a small query."""
     _begin_read: tuple[str, ...]
     _begin_write: tuple[str, ...]
 
@@ -85,11 +89,10 @@ class Backend(ABC):
         self.engine = engine
         self.name = name
         """The file or the server's address, without a password, for messages."""
-        self.upserts: dict[tuple[sa.Table, tuple[str, ...]], sa.Executable] = {}
-        """The statements of `DatabaseTransaction.upsert`, which take longer to build than to run."""
         self._writer = threading.Lock()
         self._is_blocked = False
-        self.close = weakref.finalize(self, engine.dispose)
+        self._idle: deque[sa.Connection] = deque()
+        self.close = weakref.finalize(self, _dispose, engine, self._idle)
 
     @contextmanager
     def transaction(self, *, write: bool) -> Iterator[sa.Connection]:
@@ -97,11 +100,11 @@ class Backend(ABC):
         with self._only_writer() if write else nullcontext(), self.connection() as connection:
             try:
                 for statement in self._begin_write if write else self._begin_read:
-                    connection.exec_driver_sql(statement)
+                    direct.control(connection, statement)
                 if write:
                     self._is_blocked = False
                 yield connection
-                connection.exec_driver_sql("COMMIT")
+                direct.control(connection, "COMMIT")
             except BaseException:
                 with suppress(sa.exc.SQLAlchemyError):  # The engine may have rolled back or disconnected.
                     connection.exec_driver_sql("ROLLBACK")
@@ -112,12 +115,27 @@ class Backend(ABC):
         """Yield a connection outside a transaction. Failures of the engine become Refused `database.*`."""
         pool = self.engine.pool
         try:
-            with self._engine_errors(), self.engine.connect() as connection:
-                yield connection
+            with self._engine_errors():
+                try:
+                    connection = self._idle.pop()
+                except IndexError:
+                    connection = self.engine.connect()
+                try:
+                    yield connection
+                    is_kept = len(self._idle) < self._kept_connections and not connection.closed
+                    if is_kept and connection.in_transaction():
+                        connection.rollback()  # This resets the connection, as the pool would.
+                except BaseException:
+                    connection.close()
+                    raise
+                if is_kept:
+                    self._idle.append(connection)
+                else:
+                    connection.close()
         finally:
             if not self.close.alive:  # A cancelled task's thread has returned its connection after `close`.
+                self.disconnect()
                 pool.dispose()
-                self.engine.pool.dispose()
 
     @contextmanager
     def _engine_errors(self) -> Iterator[None]:
@@ -131,6 +149,10 @@ class Backend(ABC):
             if (code := self._code_of(error)) is None:
                 raise
             raise Refused(code, f"{self.name}: {str(error.orig).splitlines()[0]}") from None
+
+    def disconnect(self) -> None:
+        """Close the idle connections. Later calls open new ones."""
+        _dispose(self.engine, self._idle)
 
     def has_table(self, name: str) -> bool:
         """Return whether a table exists."""
@@ -153,8 +175,9 @@ class Backend(ABC):
     def create(self) -> None:
         """Create the file or schema if it does not exist."""
 
+    @staticmethod
     @abstractmethod
-    def insert(self, table: sa.Table) -> sqlite.Insert:
+    def insert(table: sa.Table) -> sqlite.Insert:
         """Return an INSERT statement that supports ON CONFLICT."""
 
     @abstractmethod
@@ -173,6 +196,7 @@ class Backend(ABC):
 class SqliteBackend(Backend):
     """An SQLite file in WAL mode that is synced on each commit. Only `create` creates the file."""
 
+    _kept_connections = IDLE_CONNECTIONS_MAX
     _begin_read = ("BEGIN",)
     _begin_write = ("BEGIN IMMEDIATE",)
 
@@ -206,7 +230,8 @@ class SqliteBackend(Backend):
     def has_table(self, name: str) -> bool:
         return self.path.exists() and super().has_table(name)
 
-    def insert(self, table: sa.Table) -> sqlite.Insert:
+    @staticmethod
+    def insert(table: sa.Table) -> sqlite.Insert:
         return sqlite.insert(table)
 
     def scrub(self, timeout_s: float) -> bool:
@@ -278,7 +303,8 @@ class PostgresqlBackend(Backend):
                 if not sa.inspect(connection).has_schema(self.schema):
                     connection.execute(sa.schema.CreateSchema(self.schema))
 
-    def insert(self, table: sa.Table) -> sqlite.Insert:
+    @staticmethod
+    def insert(table: sa.Table) -> sqlite.Insert:
         from sqlalchemy.dialects import postgresql
 
         return postgresql.insert(table)  # type: ignore[return-value]  # Both dialects have the same methods.
@@ -300,6 +326,13 @@ class PostgresqlBackend(Backend):
             return code
         is_outage = error.connection_invalidated or isinstance(error, sa.exc.OperationalError)
         return "database.unreachable" if is_outage else None
+
+
+def _dispose(engine: sa.Engine, idle: deque[sa.Connection]) -> None:
+    with suppress(IndexError):
+        while True:
+            idle.pop().close()
+    engine.dispose()
 
 
 def _postgresql_url(url: str) -> sa.URL:

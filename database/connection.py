@@ -6,24 +6,28 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import Final, ParamSpec, Self, TypeVar
+from typing import Any, Final, Literal, ParamSpec, Self, TypeVar
 
 import sqlalchemy as sa
 
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
-from consilium.database import legacy, versions
+from consilium.database import direct, legacy, versions
 from consilium.database.backends import Backend
 from consilium.database.keys import KeyStore, PatientRef
 from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
+from consilium.runtime.batching import Batcher
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import Bulkhead
 
 CALL_TIMEOUT_S: Final = 30.0
+GROUPED_CALLS_MAX: Final = 128
+"""The number of grouped calls in one transaction, which bounds how long other writers wait."""
 DATA_SCRUB_TIMEOUT_S: Final = 0.1
 LOCK_POLL: Final = Retry(first_s=0.005, max_s=0.1)
 
@@ -35,8 +39,8 @@ _T = TypeVar("_T")
 class Database:
     """The database and key store of an institution, from `open_database` or `open_at`.
 
-    All methods are thread-safe, and all except `run`, `query`, `exclusive`, `lookup` and `patient_ref` block. Those
-    that block raise Refused `database.*` if the engine fails.
+    All methods are thread-safe, and all except the coroutines, `lookup` and `patient_ref` block. Those that block
+    raise Refused `database.*` if the engine fails.
 
     Attributes:
         folder: The folder of the process that opened the database.
@@ -98,6 +102,9 @@ class Database:
             yield current
             return
         try:
+            if (shared := getattr(self._thread, "snapshot", None)) is not None:
+                yield shared
+                return
             with self.backend.transaction(write=False) as connection:
                 yield DatabaseTransaction(self, connection, is_write=False)
         except Refused as refusal:
@@ -119,6 +126,7 @@ class Database:
             with current.savepoint():
                 yield current
             return
+        self._thread.snapshot = None  # Later reads must see this write.
         with self.backend.transaction(write=True) as connection:
             _require_not_moved(connection)
             self._thread.transaction = transaction = DatabaseTransaction(self, connection, is_write=True)
@@ -138,6 +146,54 @@ class Database:
     async def query(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Run a function that only reads, as `run` does, but in threads that writers cannot occupy while they wait."""
         return await self._queries.run(work, *args, **kwargs)
+
+    async def query_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Run a lookup of a few rows, as `query` does. Concurrent calls share one thread switch and snapshot."""
+        result: _T = await self._batcher("lookups").call(partial(work, *args, **kwargs))
+        return result
+
+    async def read_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Do as `query_grouped` does for a function that also computes for a millisecond. It delays no lookup."""
+        result: _T = await self._batcher("reads").call(partial(work, *args, **kwargs))
+        return result
+
+    async def write_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Run a short function in a write transaction that concurrent calls share, and return once that is durable.
+
+        If the function raises an exception, only its own changes are undone. The timeout is that of `run`.
+        """
+        result: _T = await self._batcher("writes").call(partial(work, *args, **kwargs))
+        return result
+
+    def _batcher(self, name: Literal["lookups", "reads", "writes"]) -> Batcher[Callable[[], Any], Any]:
+        """Return a batcher for this thread's event loop."""
+        batcher: Batcher[Callable[[], Any], Any] | None = getattr(self._thread, name, None)
+        if batcher is None:
+
+            async def work(calls: list[Callable[[], Any]]) -> list[Any]:
+                if name == "writes":
+                    return await self.run(self._write_all, calls)
+                return await self.query(self._read_all, calls)
+
+            batcher = Batcher(work, GROUPED_CALLS_MAX, "database.locked")
+            setattr(self._thread, name, batcher)
+        return batcher
+
+    def _read_all(self, calls: list[Callable[[], Any]]) -> list[Any]:
+        with self.read() as self._thread.snapshot:
+            try:
+                return [_outcome(call) for call in calls]
+            finally:
+                self._thread.snapshot = None
+
+    def _write_all(self, calls: list[Callable[[], Any]]) -> list[Any]:
+        with self.write() as transaction:
+
+            def atomically(call: Callable[[], Any]) -> Any:
+                with transaction.savepoint():
+                    return call()
+
+            return [_outcome(partial(atomically, call)) for call in calls]
 
     @asynccontextmanager
     async def exclusive(self, name: str, timeout_s: float) -> AsyncIterator[None]:
@@ -207,8 +263,18 @@ class Database:
         return getattr(self._thread, "transaction", None)
 
 
+def _outcome(call: Callable[[], Any]) -> Any:
+    """Return a call's result or exception. An error of the engine ends the whole transaction."""
+    try:
+        return call()
+    except sa.exc.SQLAlchemyError:
+        raise
+    except Exception as error:  # noqa: BLE001 (its caller raises it)
+        return error
+
+
 def _require_not_moved(connection: sa.Connection) -> None:
-    if moved_to := connection.execute(_MOVED_TO).scalar():
+    if moved_to := direct.execute(connection, _MOVED_TO).scalar():
         raise Refused("database.unreachable", f"the database has moved to {moved_to}; restart this process")
 
 

@@ -20,6 +20,7 @@ import sqlalchemy as sa
 from consilium.client.crypto import boxes
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.generations import Generations, database_secret
+from consilium.database import direct
 from consilium.database.backends import LOCK_TIMEOUT_S, Backend
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -219,7 +220,7 @@ class KeyStore:
 
     def _find(self, statement: sa.Executable, value: bytes) -> Key | None:
         with self.backend.connection() as connection:
-            row = connection.execute(statement, {"value": value}).first()
+            row = direct.execute(connection, statement, {"value": value}).first()
         return None if row is None else self._unwrap(row)
 
     def _unwrap(self, row: sa.Row[Any]) -> Key:

@@ -5,19 +5,23 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 import msgspec
 import sqlalchemy as sa
 
+from consilium.database import direct
 from consilium.database.keys import Key, PatientRef, key_id_of
 from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
+    from consilium.database.backends import Backend
     from consilium.database.connection import Database
 
 CACHED_KEYS_MAX: Final = 4_096
+CACHED_INSERTS_MAX: Final = 1_024
 STREAM_PAGE_ROWS: Final = 500
 
 Values: TypeAlias = Mapping[str, Any] | Sequence[Mapping[str, Any]]
@@ -40,7 +44,7 @@ class DatabaseTransaction:
         """Execute a SQLAlchemy Core statement, once for each mapping of a list."""
         if statement.is_dml and not self.is_write:
             raise RuntimeError("a read transaction cannot change the database")
-        result = self.connection.execute(statement, values)
+        result = direct.execute(self.connection, statement, values)
         if isinstance(statement, sa.UpdateBase) and isinstance(table := statement.table, sa.Table):
             is_exposed = self.counts_rows and table.info.get("backed_up") and not table.info["journaled"]
             # A driver may not count the rows of a list.
@@ -59,19 +63,18 @@ class DatabaseTransaction:
         """Add this transaction's counts to WRITTEN_ROWS. `Database.write` calls this before it commits."""
         if self._written:
             rows = [{"source": source, "rows": count} for source, count in self._written.items()]
-            self.connection.execute(self.database.add_written_rows, rows)
+            direct.execute(self.connection, self.database.add_written_rows, rows)
 
     def insert(self, table: sa.Table, values: Values) -> None:
         """Insert any number of rows. An existing primary key raises SQLAlchemy's IntegrityError."""
         if values:
-            self.execute(table.insert(), values)
+            self.execute(_insert(type(self.database.backend), table, None), values)
 
     def insert_new(self, table: sa.Table, values: Values) -> int:
         """Insert the rows that conflict with no existing row, and return their number."""
         if not values:
             return 0
-        statement = self.database.backend.insert(table).on_conflict_do_nothing()
-        return self.execute(statement.execution_options(preserve_rowcount=True), values).rowcount
+        return self.execute(_insert(type(self.database.backend), table, ()), values).rowcount
 
     def upsert(self, table: sa.Table, values: Values) -> None:
         """Insert rows, or update the given columns of those whose primary key exists."""
@@ -79,16 +82,7 @@ class DatabaseTransaction:
             return
         given = values if isinstance(values, Mapping) else values[0]
         changed = tuple(name for name in given if not table.c[name].primary_key)
-        if not changed:
-            self.insert_new(table, values)
-            return
-        backend = self.database.backend
-        if (table, changed) not in backend.upserts:
-            insert = backend.insert(table)
-            backend.upserts[table, changed] = insert.on_conflict_do_update(
-                index_elements=list(table.primary_key), set_={name: insert.excluded[name] for name in changed}
-            )
-        self.execute(backend.upserts[table, changed], values)
+        self.execute(_insert(type(self.database.backend), table, changed), values)
 
     def pages(self, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> Iterator[Sequence[sa.Row[Any]]]:
         """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
@@ -124,7 +118,7 @@ class DatabaseTransaction:
         keys = self.database.keys
         if patient is None:
             return keys.institution_key.encrypt(plaintext)
-        key = self._keys.get(("patient", patient)) or self._cache("patient", patient, keys.require(patient))
+        key = self._keys.get(("patient", patient)) or self._cache(keys.require(patient), patient)
         return key.encrypt(plaintext)
 
     def decrypt(self, ciphertext: bytes) -> bytes:
@@ -133,7 +127,7 @@ class DatabaseTransaction:
         if (key := self._keys.get(("id", key_id))) is None:
             if (key := self.database.keys.by_id(key_id)) is None:
                 raise Refused("database.erased")
-            self._cache("id", key_id, key)
+            self._cache(key)
         return key.decrypt(ciphertext)
 
     def pack(self, patient: PatientRef | None, value: object) -> bytes:
@@ -150,23 +144,38 @@ class DatabaseTransaction:
     @contextmanager
     def savepoint(self) -> Iterator[DatabaseTransaction]:
         """Undo only the block's own changes if it raises an exception."""
-        self.connection.exec_driver_sql("SAVEPOINT nested")
-        written = self._written.copy()
+        direct.control(self.connection, "SAVEPOINT nested")
+        written = dict(self._written)
         try:
             yield self
         except BaseException:
-            self._written = written
+            self._written = Counter(written)
             with suppress(sa.exc.SQLAlchemyError):  # The engine may have ended the whole transaction.
                 self.connection.exec_driver_sql("ROLLBACK TO SAVEPOINT nested")
                 self.connection.exec_driver_sql("RELEASE SAVEPOINT nested")
             raise
-        self.connection.exec_driver_sql("RELEASE SAVEPOINT nested")
+        direct.control(self.connection, "RELEASE SAVEPOINT nested")
 
-    def _cache(self, kind: str, name: bytes, key: Key) -> Key:
+    def _cache(self, key: Key, patient: PatientRef | None = None) -> Key:
         if len(self._keys) >= CACHED_KEYS_MAX:
             self._keys.clear()
-        self._keys[kind, name] = key
+        self._keys["id", key.id] = key
+        if patient is not None:
+            self._keys["patient", patient] = key
         return key
+
+
+@lru_cache(CACHED_INSERTS_MAX)
+def _insert(backend: type[Backend], table: sa.Table, updated: tuple[str, ...] | None) -> sa.Executable:
+    """Return an INSERT statement. On a conflict it sets the `updated` columns, or fails if that is None."""
+    if updated is None:
+        return table.insert()
+    insert = backend.insert(table)
+    if not updated:
+        return insert.on_conflict_do_nothing().execution_options(preserve_rowcount=True)
+    return insert.on_conflict_do_update(
+        index_elements=list(table.primary_key), set_={name: insert.excluded[name] for name in updated}
+    )
 
 
 def pages_of(

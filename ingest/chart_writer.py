@@ -5,7 +5,6 @@ The transaction that completes the bundle also links each new version to the old
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -45,11 +44,11 @@ class BundleOutbox(NamedTuple):
 
     async def save(self, entry: Closing) -> None:
         """Store the transaction before it is sent."""
-        await asyncio.to_thread(self.journal.close, self.bundle, entry.transaction)
+        await self.journal.database.write_grouped(self.journal.close, self.bundle, entry.transaction)
 
     async def settle(self, entry: Closing, outcome: Outcome) -> None:
         """Finish or abandon the import."""
-        await asyncio.to_thread(
+        await self.journal.database.write_grouped(
             self.journal.finish if outcome == "committed" else self.journal.abandon, self.bundle
         )
 
@@ -67,6 +66,7 @@ class ChartWriter:
         self._session = session
         self._recorder = recorder
         self._journal = journal
+        self._database = journal.database
         self._vaults = vaults
 
     async def anchor(
@@ -81,13 +81,14 @@ class ChartWriter:
         """Record the payloads, and return the result and the number of records that were replaced.
 
         `digest` identifies the file or run, and `resumed` is the bundle that an earlier attempt left incomplete.
+        `class_map` must come from `class_map_from`.
 
         Raises:
             Refused: `records.id_taken` if that bundle has other records, and as `import_records`.
         """
         anchored = set() if resumed is None else await self._anchored(resumed, found.noted)
         bundle = resumed or new_id()
-        await asyncio.to_thread(self._begin, patient, digest, bundle, found)
+        await self._database.write_grouped(self._begin, patient, digest, bundle, found)
         links = found.corrected if found.corrected and await corrections.can_correct(self._session) else {}
         outbox = Outbox[Closing](self._recorder, BundleOutbox(self._journal, bundle))
         imported = await outbox.run(
@@ -103,11 +104,12 @@ class ChartWriter:
                 unsorted=class_map is None,
                 closing=partial(corrections.correction_operations, self._session, links),
                 anchored=anchored,
+                map_is_verified=True,
             ),
             Closing,
         )
         if links:
-            await asyncio.to_thread(self._journal.corrected, *links)
+            await self._database.write_grouped(self._journal.corrected, *links)
         await outbox.complete()
         return imported, len(links)
 
@@ -118,21 +120,20 @@ class ChartWriter:
 
     async def correct(self, patient: bytes) -> int:
         """Apply the version replacements that earlier imports left pending, and return their number."""
-        waiting = await asyncio.to_thread(self._journal.corrections, patient)
+        waiting = await self._database.read_grouped(self._journal.corrections, patient)
         if not waiting or not await corrections.can_correct(self._session):
             return 0
         done = len(waiting)
         if not await self._link(waiting):
             done = sum([await self._link({new: old}) for new, old in waiting.items()])
-        await asyncio.to_thread(self._journal.corrected, *waiting)
+        await self._database.write_grouped(self._journal.corrected, *waiting)
         return done
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
     def _begin(self, patient: bytes, digest: bytes, bundle: bytes, found: DeduplicationResult) -> None:
-        with self._journal.database.write():
-            self._journal.begin(digest, patient, bundle)
-            self._journal.note_recorded(patient, bundle, [*found.observed, *found.noted], found.corrected)
+        self._journal.begin(digest, patient, bundle)
+        self._journal.note_recorded(patient, bundle, [*found.observed, *found.noted], found.corrected)
 
     async def _link(self, outdated: Mapping[bytes, bytes]) -> bool:
         """Replace records. Return False if one has been erased or corrected manually in the meantime."""

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from consilium.client import wallet as wallets
+from consilium.client.custody import placement
 from consilium.client.operations.consent import representation
 from consilium.client.operations.records import records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
@@ -34,6 +35,8 @@ from consilium.database.managed_wallets import CLAIMED
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
 from consilium.ingest.chart_writer import ChartWriter
+from consilium.ingest.classification.classifier import Author
+from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import is_complete, settle_chart, settle_import
@@ -51,6 +54,7 @@ from consilium.ingest.matching.patient_matching import (
 )
 from consilium.ingest.matching.reconciliation import reconcile
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.payloads import Prepared
 from consilium.ingest.review.unresolved import hold_unresolved
 from consilium.ingest.revisions import Eraser, RevisionResolver, categories_of
 from consilium.ingest.validation.bundle import Bundle
@@ -284,6 +288,7 @@ class Intake:
         recorder: The session of a practitioner who signs the records on the institution's behalf.
         welcomed: A cache of patients whose accounts are already set up, for long-running importers.
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
+        issued: A cache of the Part 2 credentials on the ledger.
         lease: Keeps other writers out of a patient's chart while a file changes it (`ingest.queue.import_leases`).
     """
 
@@ -303,6 +308,7 @@ class Intake:
         recorder: Session | None = None,
         welcomed: dict[bytes, ClassMap] | None = None,
         reconciled: dict[bytes, Cursor] | None = None,
+        issued: IssuedCredentials | None = None,
         lease: Callable[[bytes], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
     ) -> None:
         self._rpc = rpc
@@ -315,7 +321,7 @@ class Intake:
         self._journal = journal
         self._others = dict(others or {})
         self._whose = PatientMatcher(accounts, journal, systems, word)
-        self._classing = ImportClassifier(self._session, journal, table)
+        self._classing = ImportClassifier(self._session, journal, table, issued)
         self._writer = ChartWriter(self._session, recorder or self._session, journal, tuple(vaults))
         self._revisions = RevisionResolver(self._session, self._classing.table)
 
@@ -409,26 +415,22 @@ class Intake:
         again: bool,
         run: QueuedRun | None,
     ) -> FileImportResult:
+        class_map, notes = None, owner.notes
         await settle_chart(self._session, self._journal, patient)
         if patient not in self._reconciled:
             await forget_discarded(self._session, self._journal, patient)
         corrected = await self._writer.correct(patient)
-        index = await self._index(patient, wallet)
-        prepared = await self._classing.prepare(file.bundle, patient, index.birth_date)
+        await self._reconcile(patient, wallet)
         # A queued run must decide alike in every attempt, so only the import of a file restores records.
-        lost = () if run else await lost_records(self._session, chain.from_iterable(index.resources))
-        found = await asyncio.to_thread(
-            self._deduplicator(patient, index, run.seed if run else b"").sort,
-            prepared.payloads,
-            file.bundle.entries,
-            run.deletions if run else (),
-            again=again,
-            recorded=run.recorded if run else (),
-            lost=lost,
+        lost = () if run else await self._lost(patient)
+        author = await self._classing.author_of(file.bundle)
+        prepared, found = await asyncio.to_thread(
+            self._compare, file.bundle, patient, author, lost, again=again, run=run
         )
-        class_map, notes = None, owner.notes
         if wallet is not None:
-            class_map = await self._prepare_account(wallet, file, owner.known.person)
+            class_map = await self._prepare_account(
+                wallet, file, owner.known.person, is_queued=run is not None
+            )
         else:
             await enrolment.require_custody(self._session, patient)
             await asyncio.to_thread(self._whose.opened, file, patient)
@@ -437,7 +439,7 @@ class Intake:
         if found.unresolved:
             database = self._journal.database
             await asyncio.to_thread(hold_unresolved, database, str(file.path), patient, found.unresolved)
-        if wallet is None:
+        if wallet is None and run is None:
             notes += await self._delivery_notes(patient, found.payloads)
         result = partial(FileImportResult, file.path, known=found.known, same=found.same)
         if not found.payloads:
@@ -461,13 +463,40 @@ class Intake:
             imported=imported,
             sensitive=_sensitive(found.payloads),
             unserved=()
-            if wallet is None
+            if wallet is None or run is not None
             else await enrolment.unserved(self._session, imported, self._others),
             notes=notes + found.notes + (() if linked else _unlinked_notes(found)),
             corrected=corrected + linked,
             wallet=accounts.path(owner.known.person)
             if isinstance(accounts, FolderAccounts | ManagedAccounts)
             else None,
+        )
+
+    async def _lost(self, patient: bytes) -> Collection[bytes]:
+        """Return the ids of the institution's records in a chart that no node has any more."""
+        index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
+        return await lost_records(self._session, chain.from_iterable(index.resources))
+
+    def _compare(
+        self,
+        bundle: Bundle,
+        patient: bytes,
+        author: Author,
+        lost: Collection[bytes],
+        *,
+        again: bool,
+        run: QueuedRun | None,
+    ) -> tuple[Prepared, DeduplicationResult]:
+        """Classify a bundle and compare it with the chart. This blocks, and only it holds the chart's index."""
+        index = RecordIndex(self._journal.recorded(patient))
+        prepared = self._classing.classify(bundle, patient, author, index.birth_date)
+        return prepared, self._deduplicator(patient, index, run.seed if run else b"").sort(
+            prepared.payloads,
+            bundle.entries,
+            run.deletions if run else (),
+            again=again,
+            recorded=run.recorded if run else (),
+            lost=lost,
         )
 
     async def correct(self, patient: bytes) -> int:
@@ -502,8 +531,8 @@ class Intake:
         key = await self._session.state(identity.KEYS, wallet.signing.public)
         return key is None or key.revoked_ms is not None
 
-    async def _index(self, patient: bytes, wallet: Wallet | None) -> RecordIndex:
-        """Return the index of the institution's records in a chart, including those that the journal lacked."""
+    async def _reconcile(self, patient: bytes, wallet: Wallet | None) -> None:
+        """Add to the journal those of the institution's records in a chart that it lacks."""
         found, cursor = await reconcile(self._session, self._journal, patient, self._reconciled.get(patient))
         if found:
             general, _, _ = await recording.general_compartment(self._session, patient)
@@ -514,7 +543,6 @@ class Intake:
             )
             await asyncio.to_thread(self._journal.note_recorded, patient, b"", [one for _, one in found], {})
         self._reconciled[patient] = cursor
-        return await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
 
     def _deduplicator(self, patient: bytes, index: RecordIndex, seed: bytes = b"") -> RecordDeduplicator:
         return RecordDeduplicator(Fingerprinter(self._session.wallet.root, patient), index, seed)
@@ -553,18 +581,29 @@ class Intake:
             else:
                 await asyncio.to_thread(self._writer.observe, patient, found)
 
-    async def _prepare_account(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> ClassMap:
+    async def _prepare_account(
+        self, patient: Wallet, file: ValidatedFile, key: PatientKey, *, is_queued: bool
+    ) -> ClassMap:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category
         map.
         """
         if self._welcomed is not None and patient.identity in self._welcomed:
             return self._welcomed[patient.identity]
-        patient = await self._admit(patient, file, key)
+        if is_queued and await self._is_served(patient.identity):
+            await representation.entrust(Session(self._rpc, self._genesis, patient), self._session.identity)
+        else:
+            patient = await self._admit(patient, file, key)
         await writing.invite(Session(self._rpc, self._genesis, patient), self._session.identity)
         class_map = await recording.class_map_from(self._session, patient)
         if self._welcomed is not None:
             self._welcomed[patient.identity] = class_map
         return class_map
+
+    async def _is_served(self, patient: bytes) -> bool:
+        """Return whether an earlier import has delivered the key shares, and the custodians maintain them."""
+        if not await self._journal.database.read_grouped(self._journal.has_records, patient):
+            return False
+        return (await placement.membership(self._session)).is_replicated
 
     async def _delivery_notes(self, patient: bytes, payloads: Sequence[Payload]) -> tuple[str, ...]:
         """Return warnings about how records imported without the patient's wallet will appear to readers."""

@@ -7,9 +7,10 @@ import json
 from collections.abc import Iterable
 
 from consilium.client.session import Session
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.ingest.classification.classifier import Author
 from consilium.ingest.classification.links import SourcedResource, links_of, named_classes, plain_reference
-from consilium.ingest.classification.part2 import Part2Lookup
+from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.deduplication import DeduplicationResult
 from consilium.ingest.matching.earlier_records import EarlierClasses
@@ -22,10 +23,16 @@ from consilium.ingest.validation.bundle import Bundle
 class ImportClassifier:
     """Classifies the files of one import run. Raises Refused `database.*`, and as `RpcClient.events`."""
 
-    def __init__(self, session: Session, journal: IntakeJournal, table: Table | None = None) -> None:
+    def __init__(
+        self,
+        session: Session,
+        journal: IntakeJournal,
+        table: Table | None = None,
+        issued: IssuedCredentials | None = None,
+    ) -> None:
         self.table = table or network_table()
         self._journal = journal
-        self._programs = Part2Lookup(session)
+        self._programs = Part2Lookup(session, issued)
         self._earlier = EarlierClasses(journal, session.wallet)
         self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
         self._last: tuple[Bundle, list[SourcedResource]] | None = None
@@ -35,21 +42,28 @@ class ImportClassifier:
 
         `birth_date` is the one in the patient's chart. It applies if the bundle's Patient has none.
         """
-        author = await self._programs.author_of(bundle)
-        return await asyncio.to_thread(self._prepare, bundle, patient, author, birth_date)
+        return await asyncio.to_thread(
+            self.classify, bundle, patient, await self.author_of(bundle), birth_date
+        )
+
+    async def author_of(self, bundle: Bundle) -> Author:
+        """Return what the ledger says about a bundle's authors, for `classify`."""
+        return await self._programs.author_of(bundle)
 
     async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
         crash.
         """
-        await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
+        if any(one.classes != (GENERAL,) for one in prepared.classified):
+            await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
 
     async def note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
         """Durably store categories under the ids that the FHIR endpoint gives to the records.
 
         A client that writes a resource back refers to other records by those ids, not by their names in the file.
         """
-        await asyncio.to_thread(self._note_served_ids, patient, recorded)
+        if any(one.classes != (GENERAL,) for one in recorded.payloads):
+            await asyncio.to_thread(self._note_served_ids, patient, recorded)
 
     def _note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
         # The endpoint serves a resource under the id of its oldest readable version.
@@ -82,7 +96,8 @@ class ImportClassifier:
         self._met.setdefault(patient, {}).update(named)
         return named
 
-    def _prepare(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
+    def classify(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
+        """Do the work of `prepare` in this thread."""
         references = {
             one for sourced in self._sourced(bundle) for one in links_of(sourced.resource, self.table)
         }

@@ -19,7 +19,7 @@ from consilium.ledger.errors import Refused
 
 async def settle_chart(session: Session, journal: IntakeJournal, patient: bytes) -> None:
     """Settle a patient's interrupted imports. The caller must hold the patient's lease. Raises as `settle_import`."""
-    for started in await asyncio.to_thread(journal.unsettled, patient):
+    for started in await journal.database.read_grouped(journal.unsettled, patient):
         try:
             await settle_import(session, journal, started)
         except Refused as refusal:

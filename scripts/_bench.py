@@ -215,6 +215,18 @@ def _fhir(parser: argparse.ArgumentParser) -> None:
     add("--clients", type=int, default=8, help="concurrent readers (default 8)")
     add("--seconds", type=float, default=10.0, help="duration of the reads (default 10)")
     add("--write", action="store_true", help="measure writes, with concurrent reads")
+    add(
+        "--writes",
+        nargs="+",
+        choices=[f"{kind}-{count}" for kind in ("fhir", "hl7") for count in ("one", "few", "many")],
+        default=["fhir-many", "hl7-many", "fhir-few", "hl7-few", "fhir-one"],
+        help="the protocols and numbers of patients to measure (default: all except hl7-one)",
+    )
+    add("--patients", type=int, default=200, help="the number that counts as many patients (default 200)")
+    add("--read-written", action="store_true", help="read the charts that are being written")
+    add("--write-seconds", type=float, default=6.0, help="duration of each kind of writes (default 6)")
+    add("--senders", type=int, default=32, help="concurrent writers (default 32)")
+    add("--rate", type=float, default=340.0, help="resources offered a second; 0: no limit (default 340)")
 
 
 def _files(parser: argparse.ArgumentParser) -> None:

@@ -20,6 +20,7 @@ from consilium.cli.gateway.database import database_of
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
+from consilium.runtime.garbage_collection import tune_garbage_collector
 
 app = group()
 app.add_typer(clients.app, name="clients", help="Add, list and remove client applications.")
@@ -76,6 +77,7 @@ def start(
     def say(told: dict[str, Any]) -> None:
         report.answer(Answer(told, "\n".join(f"{name}: {value}" for name, value in told.items())))
 
+    tune_garbage_collector()
     run_in_foreground(beside, practitioner, say, stop_on_eof=stop_on_eof)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import json
 import os
 import secrets
@@ -38,12 +37,12 @@ from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.runtime import files
 from consilium.runtime.display_names import sanitise_name
+from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 
 GENERATED_BYTES: Final = 32
 GENERATED_FILE: Final = "passphrase"
 SHORT_CHARS: Final = 32
-GC_THRESHOLDS: Final = (50_000, 20, 50)
 
 app = group()
 
@@ -236,20 +235,10 @@ def start(
         from consilium.node.app.process import run_in_foreground
 
     config = node_config(folder)
-    _tune_garbage_collector()
+    tune_garbage_collector()
     run_in_foreground(config, stop_on_eof=stop_on_eof)
     if report.as_json:
         report.result({"stopped": True}, lambda console: None)
-
-
-def _tune_garbage_collector() -> None:
-    """Run the garbage collector less often, and exclude the objects that imports created.
-
-    A node allocates many short-lived objects and few cycles. The default thresholds cost a seventh of its time.
-    """
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
 
 
 @app.command("set", epilog=example("consilium node set ./node rpc.port=7201"))

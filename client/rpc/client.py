@@ -34,6 +34,7 @@ from consilium.client.rpc.results import (
     AccountingRow,
     Committed,
     EventAt,
+    EventQuery,
     Released,
     StoredBlock,
     Submission,
@@ -236,6 +237,26 @@ class RpcClient:
             found += [submission_of(one) for one in answer.results]
         return found
 
+    async def commit(
+        self, transactions: Sequence[bytes], timeout_s: float
+    ) -> list[tuple[Submission, Committed | None]]:
+        """Submit raw transactions as `submit` does, and add the outcome of each that commits within `timeout_s`."""
+        found: list[values.SettledValue] = []
+        for start in range(0, len(transactions), TRANSACTIONS_PER_CALL):
+            part = list(transactions[start : start + TRANSACTIONS_PER_CALL])
+            params = {"transactions": part, "timeout_ms": int(timeout_s * 1_000)}
+            answer = await self._call(
+                "transaction.commit", params, values.CommitResult, timeout_s=timeout_s + self._timeout_s
+            )
+            if len(answer.results) != len(part):
+                told = f"the node returned {len(answer.results)} results for {len(part)} transactions"
+                raise Refused("rpc.remote_error", told)
+            found += answer.results
+        return [
+            (submission_of(one), None if one.committed is None else committed_of(one.committed))
+            for one in found
+        ]
+
     async def submit_to_all(self, transaction: bytes) -> None:
         """Send an admitted transaction to all configured nodes, ignoring errors. The ledger executes it only once."""
 
@@ -286,26 +307,12 @@ class RpcClient:
 
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the certified values of any number of state keys in order, using batched requests."""
-        starts = range(0, len(keys), STATES_PER_MESSAGE)
-        room = asyncio.Semaphore(MESSAGES_AT_ONCE)
+        return [value for value, _ in await self.state_entries(keys)]
 
-        async def part(start: int) -> list[bytes | None]:
-            async with room:
-                return await self._states(keys[start : start + STATES_PER_MESSAGE])
-
-        return [value for found in await asyncio.gather(*map(part, starts)) for value in found]
-
-    async def _states(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        given = [{"key": key.hex()} for key in keys]
-        try:
-            answers = await self._batch("state.get", given, values.StateValue)
-        except Refused as refusal:
-            if refusal.code != "rpc.invalid_request" or len(keys) == 1:
-                raise
-            # The node is configured with a smaller batch limit.
-            half = len(keys) // 2
-            return [*await self._states(keys[:half]), *await self._states(keys[half:])]
-        return [one.value for one in answers]
+    async def state_entries(self, keys: Sequence[bytes]) -> list[tuple[bytes | None, int]]:
+        """Return what `state` returns for each of any number of keys, using batched requests."""
+        found = await self._call_each("state.get", [{"key": key.hex()} for key in keys], values.StateValue)
+        return [(one.value, one.height) for one in found]
 
     async def resolve(self, did: str) -> dict[str, Any]:
         """Resolve a DID (see `client.wallet.did_document`). The result comes from the node without proof.
@@ -360,10 +367,23 @@ class RpcClient:
             page = await self._call(
                 "events.list", {**params, "after": str(after), "limit": wanted}, values.EventsResult
             )
-            events += [EventAt(Cursor.parse(one.cursor), values.event_of(one.event)) for one in page.events]
+            events += _events_in(page)
             if len(page.events) < wanted or len(events) == limit:
                 return events
             after = events[-1].cursor
+
+    async def event_pages(self, queries: Sequence[EventQuery]) -> list[list[EventAt]]:
+        """Return one page of at most EVENTS_PER_CALL events for each query, using batched requests."""
+        given = [
+            {
+                "after": str(one.after),
+                "limit": one.limit,
+                "kinds": one.kinds,
+                "subject": None if one.subject is None else one.subject.hex(),
+            }
+            for one in queries
+        ]
+        return [_events_in(page) for page in await self._call_each("events.list", given, values.EventsResult)]
 
     def subscribe(
         self,
@@ -492,6 +512,26 @@ class RpcClient:
 
         return await self._exchange(method, body, read, timeout_s=timeout_s, privileged=privileged)
 
+    async def _call_each(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
+        """Call one public method any number of times, in batches that the node accepts."""
+        room = asyncio.Semaphore(MESSAGES_AT_ONCE)
+
+        async def part(some: Sequence[dict[str, Any]]) -> list[_T]:
+            try:
+                async with room:
+                    return await self._batch(method, some, kind)
+            except Refused as refusal:
+                if refusal.code != "rpc.invalid_request" or len(some) == 1:
+                    raise
+            # The node is configured with a smaller batch limit.
+            half = len(some) // 2
+            return [*await part(some[:half]), *await part(some[half:])]
+
+        parts = (
+            params[start : start + STATES_PER_MESSAGE] for start in range(0, len(params), STATES_PER_MESSAGE)
+        )
+        return [one for found in await asyncio.gather(*map(part, parts)) for one in found]
+
     async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
         """Call one public method many times in a batch. The first error fails the whole batch."""
         numbers, bodies = zip(*(request(method, one) for one in params), strict=True)
@@ -554,6 +594,10 @@ class RpcClient:
         if not privileged:
             self._current = place
         return answer
+
+
+def _events_in(page: values.EventsResult) -> list[EventAt]:
+    return [EventAt(Cursor.parse(one.cursor), values.event_of(one.event)) for one in page.events]
 
 
 def _slices(envelopes: Sequence[bytes]) -> list[list[bytes]]:

@@ -60,6 +60,16 @@ class EventAt:
 
 
 @dataclass(frozen=True, slots=True)
+class EventQuery:
+    """A request for one page of events, with the arguments of `RpcClient.events`."""
+
+    after: Cursor
+    limit: int
+    kinds: tuple[str, ...] | None
+    subject: bytes | None
+
+
+@dataclass(frozen=True, slots=True)
 class Withheld:
     """An allowed record (or a whole verdict, if `record` is None) that a custodian did not release, with the error.
 
@@ -99,7 +109,7 @@ class AccountingRow:
     line: bytes | None
 
 
-def submission_of(answer: values.SubmissionValue) -> Submission:
+def submission_of(answer: values.SubmissionValue | values.SettledValue) -> Submission:
     """Convert a submission result from its JSON form."""
     identifier = None if answer.id is None else bytes(answer.id)
     if answer.accepted:

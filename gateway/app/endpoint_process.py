@@ -27,6 +27,7 @@ from consilium.config.staff_names import note_login
 from consilium.database import new_staff
 from consilium.gateway.app import dev_auth
 from consilium.gateway.app.mllp_listener import running_mllp_listener
+from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.server import InstitutionContext, serve
 from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
@@ -104,7 +105,9 @@ async def _run(
     config, section = beside.config, beside.config.gateway
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-gateway"))
-        at_node = await stack.enter_async_context(connect_sidecar(beside))
+        at_node = await stack.enter_async_context(
+            connect_sidecar(beside, recorder_process=section.recorder_process)
+        )
         institution, road = at_node.institution, at_node.road
         asked = [await stack.enter_async_context(one.client()) for one in beside.institutions]
         certificate = None
@@ -112,7 +115,7 @@ async def _run(
             certificate = Certificate(*_pair(config), section="gateway")
         own = [
             asyncio.create_task(
-                reloads.run(partial(_reload_certificate, certificate)), name="gateway.configuration"
+                reloads.run(partial(_reload, certificate, at_node.recorder)), name="gateway.configuration"
             )
         ]
         if certificate is not None:
@@ -173,7 +176,14 @@ async def _run(
         await serve(
             section,
             InstitutionContext(
-                institution, at_node.custodians, url, road, config.folder, plugins.staff_actions(), audit
+                institution,
+                at_node.custodians,
+                url,
+                road,
+                config.folder,
+                plugins.staff_actions(),
+                audit,
+                at_node.recorder,
             ),
             hospital,
             askers,
@@ -202,8 +212,15 @@ def _pair(config: Config) -> tuple[str, str]:
     return str(config.folder / section.tls_certificate), str(config.folder / section.tls_key)
 
 
-async def _reload_certificate(certificate: Certificate | None, fresh: Config) -> None:
-    """Reload the configured certificate. Switching between HTTP and TLS changes the URL, so it needs a restart."""
+async def _reload(
+    certificate: Certificate | None, recorder: RecorderSupervisor | None, fresh: Config
+) -> None:
+    """Reload the configured certificate, and have the recorder process follow the log's rotation and settings.
+
+    Switching between HTTP and TLS changes the URL, so it needs a restart.
+    """
+    if recorder is not None:
+        recorder.reload(fresh.log)
     if certificate is not None and fresh.gateway.tls_certificate:
         await asyncio.to_thread(certificate.take, *_pair(fresh))
 

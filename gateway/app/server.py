@@ -19,6 +19,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.database import Database
 from consilium.database.schema import IDENTITY
+from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.stores import EndpointStores
 from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.bulk import wiring
@@ -100,6 +101,7 @@ class InstitutionContext:
         folder: The node's folder.
         desks: The applications' staff action handlers.
         audit: The audit feed, if one is configured.
+        recorder: The supervisor of the recorder process, if there is one.
     """
 
     session: Session
@@ -109,6 +111,7 @@ class InstitutionContext:
     folder: Path
     desks: StaffActionsByApplication
     audit: AuditFeed | None = None
+    recorder: RecorderSupervisor | None = None
 
 
 def routes_of(
@@ -184,7 +187,7 @@ async def serve(
         review = await asyncio.to_thread(
             ReviewRoutes, smart.at_portal, settings.reviewers, session, database, own.road, trail
         )
-    health = partial(_health, session.rpc, charts, database)
+    health = partial(_health, session.rpc, charts, database, own.recorder)
     routes = routes_of(
         askers,
         stores.charts,
@@ -280,8 +283,10 @@ async def _database_problem(database: Database) -> str:
     return ""
 
 
-async def _health(rpc: RpcClient, charts: OpenCharts, database: Database) -> dict[str, Any]:
-    """Return the endpoint's health. It needs a healthy node, a working feed of revocation events and the database."""
+async def _health(
+    rpc: RpcClient, charts: OpenCharts, database: Database, recorder: RecorderSupervisor | None = None
+) -> dict[str, Any]:
+    """Return the endpoint's health. It needs a healthy node, revocation events, the database and the recorder."""
     try:
         async with asyncio.timeout(HEALTH_S):
             status = await rpc.status()
@@ -290,10 +295,11 @@ async def _health(rpc: RpcClient, charts: OpenCharts, database: Database) -> dic
         reason = f"the node does not answer{f': {error}' if str(error) else ' in time'}"
     if not reason and not charts.is_told:
         reason = "the node is not delivering revocation events"
-    reason = reason or await _database_problem(database)
+    reason = reason or await _database_problem(database) or (recorder.problem if recorder else "")
     return {
         "healthy": not reason,
         "reason": reason,
         "charts": len(charts),
         "memory_bytes": charts.memory_bytes,
+        **({"recorder": {"running": recorder.is_running, "restarts": recorder.restarts}} if recorder else {}),
     }

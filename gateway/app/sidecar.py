@@ -6,34 +6,21 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import Config
-from consilium.database import Database, open_database
+from consilium.database import Database
+from consilium.gateway.app.pipeline_connection import NodeAddress, connect_pipeline
+from consilium.gateway.app.recorder_supervisor import RecorderSetup, RecorderSupervisor
 from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.syslog import SyslogServer
 from consilium.gateway.audit.trail import AuditTrail
-from consilium.gateway.smart.session_keys import stored_session
-from consilium.ingest.queue import wiring as receiving
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ledger.genesis import Genesis
-from consilium.runtime.clock import named_clock, wall_ms
-
-
-class NodeAddress(Protocol):
-    """A node that is reachable by RPC."""
-
-    @property
-    def url(self) -> str:
-        """The node's URL."""
-
-    def client(self) -> RpcClient:
-        """Return an RPC client for the node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +54,7 @@ class SidecarConnections:
     running: Sequence[asyncio.Task[None]]
     database: Database
     audit: AuditFeed | None = None
+    recorder: RecorderSupervisor | None = None
 
     @property
     def trail(self) -> AuditTrail | None:
@@ -75,27 +63,29 @@ class SidecarConnections:
 
 
 @asynccontextmanager
-async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnections]:
+async def connect_sidecar(
+    beside: SidecarConfig, *, recorder_process: bool = False
+) -> AsyncIterator[SidecarConnections]:
     """Open the database, connect to the node, and run the ingestion pipeline, wallet reloader and audit feed.
 
-    Raises the same errors as `open_database` and `open_pipeline`.
+    With `recorder_process`, a child process records the queued batches. Raises the same errors as `connect_pipeline`.
     """
     async with AsyncExitStack() as stack:
-        database = await asyncio.to_thread(open_database, beside.config, beside.institution)
-        stack.push_async_callback(asyncio.to_thread, database.close)
-        rpc = await stack.enter_async_context(beside.node.client())
-        others = [
-            await stack.enter_async_context(one.client())
-            for one in beside.custodians
-            if one.url != beside.node.url
-        ]
-        clock_ms = named_clock(beside.genesis.chain_id) or wall_ms
-        institution = Session(rpc, beside.genesis, beside.institution, clock_ms=clock_ms)
-        named = [rpc, *others] if beside.custodians else []
-        road = await receiving.open_pipeline(
-            beside.config, database, institution, named, partial(stored_session, database, institution)
+        database, institution, named, road = await stack.enter_async_context(
+            connect_pipeline(
+                beside.config, beside.genesis, beside.institution, beside.node, beside.custodians
+            )
         )
-        recording = await stack.enter_async_context(background_recording(road))
+        recorder = None
+        if recorder_process:
+            setup = RecorderSetup(
+                beside.config, beside.genesis, beside.node, beside.custodians, road.leases.holder
+            )
+            recorder = RecorderSupervisor(setup, beside.institution, road)
+            recording = asyncio.create_task(recorder.run(), name="receiving.supervisor")
+            stack.push_async_callback(end_task, recording)
+        else:
+            recording = await stack.enter_async_context(background_recording(road))
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)
         running, audit = [recording, wallet], None
@@ -104,7 +94,7 @@ async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnect
             audit = await database.run(AuditFeed, database, siem, institution.identity)
             running.append(asyncio.create_task(audit.run(), name="gateway.audit"))
             stack.push_async_callback(end_task, running[-1])
-        yield SidecarConnections(institution, named, road, running, database, audit)
+        yield SidecarConnections(institution, named, road, running, database, audit, recorder)
 
 
 async def end_task(task: asyncio.Task[Any]) -> None:

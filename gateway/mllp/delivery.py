@@ -34,9 +34,10 @@ from consilium.ingest.review.items import IDENTITY_CONFLICT, Finding, kind_of
 from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
+from consilium.runtime.light_work import LIGHT_BYTES, computed
 from consilium.runtime.transient_errors import is_transient_error
 
-_LOCKS: Final = 64
+_LOCKS: Final = 1_024
 _KEY: Final = Tag("consilium/messages-delivery/1")
 _RETRYABLE: Final = frozenset({"receiving.full", "records.enrolment_suspended", "review.full", *TRANSIENT})
 _UNKNOWN: Final = "receiving.unknown_patient"
@@ -84,7 +85,8 @@ class MessageDelivery:
     ) -> Delivered:
         """Queue a message's changes. Raises Refused if the message is invalid or cannot be stored."""
         key, result = message_key(message, header), Delivered()
-        parsed = await asyncio.to_thread(read, message, "utf-8", senders=self._senders)
+        size = sum(map(len, message.segments))
+        parsed = await computed(lambda: read(message, "utf-8", senders=self._senders), size)
         found = MessageFindings(key, message, parsed)
         if not parsed.is_converted:
             return Delivered(findings=[found.unknown()])
@@ -96,7 +98,8 @@ class MessageDelivery:
             for number in sorted({hash(part.all("PID")[0].source(3)) % _LOCKS for part in parts}):
                 await stack.enter_async_context(self._locks[number])
             # Every part is converted first, so that an invalid message records nothing.
-            effects = await asyncio.to_thread(
+            convert = self._standing.database.read_grouped if size < LIGHT_BYTES else asyncio.to_thread
+            effects = await convert(
                 lambda: [self._changes.of(one, one.original(message), received_ms, account) for one in parts]
             )
             for number, (part, changed) in enumerate(zip(parts, effects, strict=True)):
@@ -114,7 +117,7 @@ class MessageDelivery:
                     if refusal.code != "erasure.erased":
                         result.findings.append(own.rejected(refusal))
                 else:
-                    unconverted = await asyncio.to_thread(part.unconverted)
+                    unconverted = await computed(part.unconverted, size)
                     result.findings += own.partly_converted([one for one in unconverted if one.is_clinical])
         result.claims += claims(parsed, "")
         result.findings += found.merges(result.claims)
@@ -148,18 +151,22 @@ class MessageDelivery:
         earlier = await self._road.standing(key)
         if earlier is not None and earlier.standing is not QueuedBatchStatus.REFUSED:
             # The earlier attempt may have crashed before this step.
-            await asyncio.to_thread(self._standing.finish, key)
+            await self._standing.database.write_grouped(self._standing.finish, key)
             return [earlier]
         if changed.conflict is not None:
             raise changed.conflict
-        begun = await asyncio.to_thread(self._standing.begin, key, changed.said, changed.over)
+        begun = await self._standing.database.write_grouped(
+            self._standing.begin, key, changed.said, changed.over
+        )
         try:
             batches = await self._submit(key, changed, choice)
         except Refused as refusal:
             if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
-                await asyncio.to_thread(self._standing.undo, key, begun)
+                await self._standing.database.write_grouped(self._standing.undo, key, begun)
             raise
-        await asyncio.to_thread(self._standing.finish, key, changed.patient.reference, changed.traits)
+        await self._standing.database.write_grouped(
+            self._standing.finish, key, changed.patient.reference, changed.traits
+        )
         return batches
 
     async def _submit(

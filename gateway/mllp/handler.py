@@ -30,6 +30,7 @@ from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.problems import refuse
 from consilium.ledger.errors import Refused
+from consilium.runtime.light_work import computed
 from consilium.runtime.logging.throttle import LogThrottle
 
 BATCH_MESSAGES_MAX: Final = 10_000
@@ -66,7 +67,9 @@ class MessageHandler:
     async def answer(self, frame: Frame) -> bytes:
         """Process a frame. Return the framed acknowledgements, or empty bytes if the sender wants none."""
         found = (
-            Refused("mllp.unfinished") if frame.is_cut else await asyncio.to_thread(_messages, frame.content)
+            Refused("mllp.unfinished")
+            if frame.is_cut
+            else await computed(lambda: _messages(frame.content), len(frame.content))
         )
         if isinstance(found, Refused):
             return b"".join(

@@ -27,7 +27,7 @@ from consilium.gateway.writes.planning import WritePlanner
 from consilium.gateway.writes.requests import WriteRequest, WriteResult
 from consilium.gateway.writes.resolution import served_form
 from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
-from consilium.gateway.writes.steps import Step, located_at
+from consilium.gateway.writes.steps import Step, located_at, size_of
 from consilium.gateway.writes.store import (
     FULL_URL,
     OWN_ID,
@@ -45,6 +45,7 @@ from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.problems import BundleRefused, refuse
 from consilium.ingest.validation.sender_addresses import sender_base
 from consilium.ledger.errors import Refused
+from consilium.runtime.light_work import computed
 
 PLANS_MAX: Final = 4
 """A request fails if concurrent writes change its patients this many times while it waits for their locks."""
@@ -123,7 +124,7 @@ class ResourceWriter:
             results = [_result(requester, step, current[step.same_as or step]) for step in steps]
             return WriteEffects(effects.versions, effects.names, effects.moves), results
 
-        effects, results = await asyncio.to_thread(finish)
+        effects, results = await computed(finish, size_of(steps))
         if any(effects):
             await self._writes.save(effects)
         return results

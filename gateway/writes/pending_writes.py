@@ -66,8 +66,6 @@ class PendingWrites:
         self.clock_ms: Final = clock_ms
         self._database = store.database
         self._chain_id = chain_id
-        self._unsaved: list[tuple[WriteEffects, asyncio.Future[None]]] = []
-        self._saving: asyncio.Task[None] | None = None
 
     # --- charts -------------------------------------------------------------------------------------------------------
 
@@ -164,7 +162,7 @@ class PendingWrites:
         if kind == "Patient":
             return found or bytes.fromhex(identifier)
         if found is None:
-            accepted = await self._database.query(self.store.versions_of, kind, identifier)
+            accepted = await self._database.query_grouped(self.store.versions_of, kind, identifier)
             found = accepted[0].patient if accepted else None
         if found is None and (kept := await self.queue.find(bytes.fromhex(identifier))) is not None:
             found = kept.patient
@@ -177,7 +175,7 @@ class PendingWrites:
         require_patient(requester, patient)
         if (queued := await self._queued(kind, identifier)) is not None:
             return queued
-        accepted = await self._database.query(self.store.versions_of, kind, identifier)
+        accepted = await self._database.query_grouped(self.store.versions_of, kind, identifier)
         try:
             chart = await self.charts.open(requester, patient)
         except Refused as refusal:
@@ -190,7 +188,7 @@ class PendingWrites:
         return CurrentVersion(patient, found[0]) if found else None
 
     async def _queued(self, kind: str, identifier: str) -> CurrentVersion | None:
-        accepted = await self._database.query(self.store.versions_of, kind, identifier)
+        accepted = await self._database.query_grouped(self.store.versions_of, kind, identifier)
         if accepted and await self.status(accepted[0]) is QueuedBatchStatus.PENDING:
             return CurrentVersion(accepted[0].patient, self.entry_of(accepted[0]), accepted[0])
         return None
@@ -280,26 +278,7 @@ class PendingWrites:
 
     async def save(self, effects: WriteEffects) -> None:
         """Store a request's effects durably. Concurrent requests share one commit."""
-        saved: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._unsaved.append((effects, saved))
-        if self._saving is None:
-            self._saving = asyncio.create_task(self._save_all(), name="gateway.writes")
-        await asyncio.shield(saved)
-
-    async def _save_all(self) -> None:
-        try:
-            while self._unsaved:
-                group, self._unsaved = self._unsaved, []
-                try:
-                    await self._database.run(self.store.save, [effects for effects, _ in group])
-                except Exception as error:  # noqa: BLE001 (each request raises it)
-                    for _, saved in group:
-                        saved.set_exception(error)
-                else:
-                    for _, saved in group:
-                        saved.set_result(None)
-        finally:
-            self._saving = None
+        await asyncio.shield(self._database.write_grouped(self.store.save, [effects]))
 
     async def sweep(self) -> None:
         """Delete the expired versions that are on the ledger or were rejected, and keep the others for longer."""

@@ -25,7 +25,7 @@ from consilium.gateway.writes.references import links_in
 from consilium.gateway.writes.requests import WriteRequest
 from consilium.gateway.writes.resolution import ReferenceResolver, served_form
 from consilium.gateway.writes.sender_ids import SenderIds
-from consilium.gateway.writes.steps import Step, authors_meta, has_same_content, located_at
+from consilium.gateway.writes.steps import Step, authors_meta, has_same_content, located_at, size_of
 from consilium.gateway.writes.store import OWN_ID, Name
 from consilium.gateway.writes.targets import TargetFinder, parse_condition
 from consilium.gateway.writes.validation import require_valid
@@ -34,6 +34,7 @@ from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.demographics import SALT_BYTES, read_traits, something_agrees
 from consilium.ingest.validation.sender_addresses import FIRST_VERSION, sender_base
 from consilium.ledger.errors import Refused
+from consilium.runtime.light_work import computed
 
 REPEATS_MAX: Final = 8
 """An identical create is recognised as a retry until its resource has been changed or deleted this many times."""
@@ -82,15 +83,16 @@ class WritePlanner:
         await _for_each(others, self._plan_record)
         self._require_distinct()
         await _for_each(steps, self._references.resolve_others)
-        await asyncio.to_thread(self._finish)
+        await computed(self._finish, size_of(steps))
         return steps
 
     async def _load_names(self, steps: Sequence[Step]) -> None:
-        names = await asyncio.to_thread(self._references.names_used, steps)
+        names = await computed(lambda: self._references.names_used(steps), size_of(steps))
         names |= {Name(one.kind, OWN_ID, one.request.id) for one in steps if one.request.id}
         if names:
             store = self._writes.store
-            self._references.known |= await store.database.query(store.named, names, self._requester.sender)
+            read = store.database.query_grouped if len(steps) == 1 else store.database.query
+            self._references.known |= await read(store.named, names, self._requester.sender)
 
     # --- patients -----------------------------------------------------------------------------------------------------
 

@@ -42,12 +42,12 @@ class SenderIds:
 
     async def has_own_ids(self, requester: FhirRequester) -> bool:
         """Return whether the sender has assigned any id."""
-        return await self._database.query(self._store.has_names, requester.sender, OWN_ID)
+        return await self._database.query_grouped(self._store.has_names, requester.sender, OWN_ID)
 
     async def chart_id(self, requester: FhirRequester, kind: str, identifier: str) -> str:
         """Return the chart's id for one of the sender's own ids. Any other id is returned unchanged."""
         name = Name(kind, OWN_ID, identifier)
-        found = await self._database.query(self._store.named, [name], requester.sender)
+        found = await self._database.query_grouped(self._store.named, [name], requester.sender)
         return next(
             (one.id for one in found.get(name, ()) if covers_patient(requester, one.patient)), identifier
         )
@@ -64,7 +64,7 @@ class SenderIds:
             for item in split(value, ",")
         }
         wanted = {one for some in names.values() for one in some}
-        if not wanted or not await self._database.query(self._store.has_names, requester.sender):
+        if not wanted or not await self._database.query_grouped(self._store.has_names, requester.sender):
             return TranslatedSearch(list(given))
         known = await self._database.query(self._store.named, wanted, requester.sender)
         patients: dict[bytes, None] = {}
@@ -91,9 +91,8 @@ class SenderIds:
 
         is_heavy = len(body) >= HEAVY_BYTES
         resources = await asyncio.to_thread(served) if is_heavy else served()
-        names = (
-            await self._database.query(self._store.names_of, requester.sender, resources) if resources else []
-        )
+        read = self._database.query_grouped if len(resources) == 1 else self._database.query
+        names = await read(self._store.names_of, requester.sender, resources) if resources else []
         # If a sender has several ids for one patient, the one in the URL or else the newest applies.
         in_url = set(re.split(r"[^A-Za-z0-9.-]", url))
         ordered = sorted(names, key=lambda one: (one.name.text in in_url, one.at_ms))

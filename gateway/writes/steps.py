@@ -21,6 +21,8 @@ from consilium.gateway.writes.store import Name
 from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION
 from consilium.ledger.errors import Refused
 
+STEP_BYTES: Final = 512
+"""The size that a step counts for in addition to its resources."""
 _SET_BY_SERVER: Final = ("versionId", "lastUpdated", "source")
 _canonical: Final = msgspec.json.Encoder(decimal_format="number", order="sorted")
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
@@ -93,6 +95,13 @@ class Step:
         if self.before is None or not self.before.entry.record:
             return 1
         return int(self.before.entry.version) + 1
+
+
+def size_of(steps: Sequence[Step]) -> int:
+    """Return the bytes of the steps' resources and of the versions that they replace, as a measure of their work."""
+    return sum(
+        STEP_BYTES + len(one.raw) + (len(one.before.entry.original) if one.before else 0) for one in steps
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,21 @@ SWEPT_AT_ONCE: Final = 500
 CACHED_BYTES_MAX: Final = 64 * 1024 * 1024
 OWN_ID, IDENTIFIER, FULL_URL = "id", "identifier", "url"
 
+_OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
+_SOME: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
+_IS_SENDERS: Final = NAMES.c.sender == _OF
+_ANY_NAME: Final = sa.select(NAMES.c.form).where(_IS_SENDERS).limit(1)
+_ANY_NAME_OF_FORM: Final = _ANY_NAME.where(NAMES.c.form == sa.bindparam("form"))
+_BY_NAME: Final = NAMES.select().where(NAMES.c.name.in_(_SOME))
+_SENDERS_BY_NAME: Final = _BY_NAME.where(_IS_SENDERS)
+_SENDERS_BY_RESOURCE: Final = NAMES.select().where(NAMES.c.resource.in_(_SOME), _IS_SENDERS)
+_VERSIONS_OF: Final = sa.select(VERSIONS.c.version).where(VERSIONS.c.resource == _OF)
+_VERSIONS_IN: Final = sa.select(VERSIONS.c.version).where(VERSIONS.c.patient == _OF)
+_EXPIRED: Final = (
+    sa.select(VERSIONS.c.version).where(VERSIONS.c.until_ms <= sa.bindparam("of")).limit(SWEPT_AT_ONCE)
+)
+_VERSIONS: Final = VERSIONS.select().where(VERSIONS.c.version.in_(_SOME))
+
 
 class Name(NamedTuple):
     """A name for a resource of type `kind`. `form` is OWN_ID, IDENTIFIER (a search token) or FULL_URL."""
@@ -115,32 +130,34 @@ class WriteStore:
 
     def has_names(self, sender: bytes, form: str | None = None) -> bool:
         """Return whether a sender has any name, or any name of one form."""
-        conditions = [NAMES.c.sender == self._sender(sender), *([NAMES.c.form == form] if form else [])]
         with self.database.read() as transaction:
-            return rows.first(transaction, NAMES, *conditions) is not None
+            query = _ANY_NAME_OF_FORM if form else _ANY_NAME
+            return transaction.execute(query, {"of": self._sender(sender), "form": form}).first() is not None
 
     def named(self, names: Collection[Name], sender: bytes | None) -> dict[Name, list[NamedResource]]:
         """Map each known name to its resources, newest first. If `sender` is None, every sender's names count."""
         keys = [self._name(one) for one in names]
-        only = [] if sender is None else [NAMES.c.sender == self._sender(sender)]
         found: dict[Name, list[NamedResource]] = {}
-        for one in self._select_names(NAMES.c.name, keys, *only):
+        for one in self._select_names(_BY_NAME if sender is None else _SENDERS_BY_NAME, keys, sender):
             found.setdefault(one.name, []).append(one)
         return found
 
     def names_of(self, sender: bytes, resources: Collection[tuple[str, str]]) -> list[NamedResource]:
         """Return a sender's names for the resources with these types and ids, newest first."""
         keys = [self._resource(*one) for one in resources]
-        return self._select_names(NAMES.c.resource, keys, NAMES.c.sender == self._sender(sender))
+        return self._select_names(_SENDERS_BY_RESOURCE, keys, sender)
 
     def _select_names(
-        self, column: sa.Column[bytes], keys: Sequence[bytes], *conditions: sa.ColumnElement[bool]
+        self, query: sa.Executable, keys: Sequence[bytes], sender: bytes | None
     ) -> list[NamedResource]:
         found: list[NamedResource] = []
         with self.database.read() as transaction:
             for some in rows.batches(keys):
-                matching = transaction.execute(NAMES.select().where(column.in_(some), *conditions)).all()
-                transaction.load_keys(list({row.patient for row in matching}))
+                matching = transaction.execute(
+                    query, {"some": some, "of": sender and self._sender(sender)}
+                ).all()
+                if len(patients := {row.patient for row in matching}) > 1:
+                    transaction.load_keys(list(patients))
                 found += [transaction.unpack(row.value, NamedResource) for row in matching]
         return sorted(found, key=lambda one: -one.at_ms)
 
@@ -187,15 +204,15 @@ class WriteStore:
 
     def versions_of(self, kind: str, identifier: str) -> list[AcceptedVersion]:
         """Return a resource's recently accepted versions, newest first."""
-        return self._versions(VERSIONS.c.resource == self._resource(kind, identifier))
+        return self._versions(_VERSIONS_OF, self._resource(kind, identifier))
 
     def versions_in(self, patient: bytes) -> list[AcceptedVersion]:
         """Return the recently accepted versions in a patient's chart, newest first."""
-        return self._versions(VERSIONS.c.patient == self.database.patient_ref(patient))
+        return self._versions(_VERSIONS_IN, self.database.patient_ref(patient))
 
     def expired(self, now_ms: int) -> list[AcceptedVersion]:
         """Return some of the versions whose time has passed."""
-        return self._versions(VERSIONS.c.until_ms <= now_ms, SWEPT_AT_ONCE)
+        return self._versions(_EXPIRED, now_ms)
 
     def sweep(self, done: Sequence[AcceptedVersion], pending: Sequence[AcceptedVersion], now_ms: int) -> None:
         """Delete the `done` versions, and keep the `pending` ones for longer."""
@@ -207,12 +224,12 @@ class WriteStore:
             for one in done:
                 self._uncache(self._version(one))
 
-    def _versions(self, condition: sa.ColumnElement[bool], limit: int | None = None) -> list[AcceptedVersion]:
+    def _versions(self, query: sa.Executable, value: bytes | int) -> list[AcceptedVersion]:
         with self.database.read() as transaction:
-            keys = transaction.execute(sa.select(VERSIONS.c.version).where(condition).limit(limit)).scalars()
+            keys = transaction.execute(query, {"of": value}).scalars()
             found = {key: self._cache.get(key) for key in keys.all()}
             for some in rows.batches([key for key, known in found.items() if known is None]):
-                for row in transaction.execute(VERSIONS.select().where(VERSIONS.c.version.in_(some))).all():
+                for row in transaction.execute(_VERSIONS, {"some": some}).all():
                     found[row.version] = self._keep(
                         row.version, transaction.unpack(row.value, AcceptedVersion)
                     )

@@ -12,7 +12,8 @@ from functools import partial
 from typing import Any, Final
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network.history import events_of
+from consilium.client.events import Bookmark, events_of
+from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet.did import parse_did
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
@@ -24,18 +25,51 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.transaction import identity_of
+from consilium.runtime.batching import WAITING_CALLS_MAX, Batcher
 
 PART2: Final = "part2"
+IDENTITIES_MAX: Final = 10_000
 _STANDING: Final = (None, "credential.unknown")
 """`credential.unknown` counts as valid, because certified state lags one block behind a new credential."""
 _PRACTITIONERS: Final = ("Practitioner", "PractitionerRole")
 
 
+class IssuedCredentials:
+    """The Part 2 credentials that were ever issued to each identity. A long-running importer shares one instance.
+
+    An institution is a subject of each of its records' events, so each lookup continues where the last one ended.
+    """
+
+    def __init__(self, rpc: RpcClient) -> None:
+        self._rpc = rpc
+        self._known: dict[bytes, tuple[Bookmark, set[bytes]]] = {}
+        self._lookups = Batcher(self._look_up, WAITING_CALLS_MAX, "rpc.busy")
+
+    async def of(self, identity: bytes) -> set[bytes]:
+        """Return the ids of an identity's credentials, whether or not they are still valid."""
+        return await self._lookups.call(identity)
+
+    async def _look_up(self, identities: list[bytes]) -> list[set[bytes]]:
+        if len(self._known) > IDENTITIES_MAX:
+            self._known.clear()
+        for identity in set(identities):
+            stored, found = self._known.get(identity, (None, set[bytes]()))
+            bookmark = await Bookmark.resume(self._rpc, None if stored is None else str(stored))
+            height = await self._rpc.certified_height()
+            async for item in events_of(self._rpc, (credentials.ISSUED.name,), identity, bookmark.position):
+                issued = codec.decode(item.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
+                if issued.subject == identity and issued.kind == PART2:
+                    found = found | {issued.credential}
+            self._known[identity] = bookmark.at(Cursor(height + 1, -1)), found
+        return [self._known[one][1] for one in identities]
+
+
 class Part2Lookup:
     """Looks up Part 2 credentials on the ledger, caching the result for each identity."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, issued: IssuedCredentials | None = None) -> None:
         self._session = session
+        self._issued = issued or IssuedCredentials(session.rpc)
         self._known: dict[bytes, bool] = {}
 
     async def author_of(self, bundle: Bundle) -> Author:
@@ -49,26 +83,22 @@ class Part2Lookup:
 
     async def _is_program(self, identity: bytes) -> bool:
         if identity not in self._known:
-            self._known[identity] = await is_program(self._session, identity)
+            self._known[identity] = await self._holds_valid(identity)
         return self._known[identity]
 
-
-async def is_program(session: Session, identity: bytes) -> bool:
-    """Return whether an identity (16 bytes) holds a valid Part 2 credential."""
-    state, now_ms = CertifiedState(session.rpc), await session.tip_ms()
-    async for item in events_of(session.rpc, (credentials.ISSUED.name,), identity):
-        issued = codec.decode(item.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
-        if issued.subject == identity and issued.kind == PART2:
+    async def _holds_valid(self, identity: bytes) -> bool:
+        state = CertifiedState(self._session.rpc)
+        for credential in await self._issued.of(identity):
             asked = partial(
                 credentials.problem_of,
-                credential=issued.credential,
+                credential=credential,
                 subject=identity,
                 kind=PART2,
-                time_ms=now_ms,
+                time_ms=await self._session.tip_ms(),
             )
             if await state.judge(asked) in _STANDING:
                 return True
-    return False
+        return False
 
 
 def _practitioners(bundle: Bundle) -> dict[str, bytes]:

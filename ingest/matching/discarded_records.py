@@ -17,10 +17,12 @@ async def may_have_lost_blocks(session: Session) -> bool:
 
 async def forget_discarded(session: Session, journal: IntakeJournal, patient: bytes) -> None:
     """Remove from the journal those of a patient's records that the ledger no longer has."""
+    if not await may_have_lost_blocks(session):
+        return
     known = list(
         {one.record: None for one in await asyncio.to_thread(journal.recorded, patient) if one.record}
     )
-    if not known or not await may_have_lost_blocks(session):
+    if not known:
         return
     await wait_until_visible(session.rpc)
     entries = await session.states(records.RECORDS, known)

@@ -52,6 +52,13 @@ _IMPORTS_OF_FILE: Final = IMPORTS.select().where(IMPORTS.c.file == sa.bindparam(
 _UNSETTLED: Final = IMPORTS.select().where(IMPORTS.c.patient == _PATIENT, IMPORTS.c.closing.is_not(None))
 _IMPORT: Final = IMPORTS.select().where(IMPORTS.c.bundle == sa.bindparam("of"))
 _UPDATE_IMPORT: Final = IMPORTS.update().where(IMPORTS.c.bundle == sa.bindparam("of"))
+_FINISHED_IMPORT: Final = (
+    sa.select(IMPORTS.c.bundle).where(IMPORTS.c.patient == _PATIENT, IMPORTS.c.is_done).limit(1)
+)
+_LAST_POSITION: Final = {
+    table: sa.select(sa.func.max(table.c.position)).where(table.c.patient == _PATIENT)
+    for table in (CONFIRMATIONS, CORRECTIONS, FINGERPRINTS)
+}
 
 
 class StartedImport(NamedTuple):
@@ -316,6 +323,12 @@ class IntakeJournal:
             rows = (transaction.execute(_IMPORT, {"of": self._bundle(one)}).first() for one in bundles)
             return all(row is not None and row.is_done for row in rows)
 
+    def has_records(self, identity: bytes) -> bool:
+        """Return whether an import for an account has finished."""
+        with self.database.read() as transaction:
+            found = transaction.execute(_FINISHED_IMPORT, {"of": self.database.patient_ref(identity)})
+            return found.first() is not None
+
     def is_legacy(self, started: StartedImport) -> bool:
         """Return whether release ef180154 made an import. Its fingerprints have no resource type."""
         query = sa.select(FINGERPRINTS.c.fingerprints).where(
@@ -384,7 +397,7 @@ def _started(transaction: DatabaseTransaction, row: sa.Row[Any]) -> StartedImpor
 
 
 def _next_position(transaction: DatabaseTransaction, table: sa.Table, patient: PatientRef) -> int:
-    last = transaction.execute(sa.select(sa.func.max(table.c.position)).where(table.c.patient == patient))
+    last = transaction.execute(_LAST_POSITION[table], {"of": patient})
     return (last.scalar() or 0) + 1
 
 

@@ -86,11 +86,17 @@ async def reconcile(
     events = [one async for one in events_of(session.rpc, kinds, patient, after or BEFORE_ALL)]
     cursor = events[-1].cursor if events else after or BEFORE_ALL
     bundles = [
-        codec.decode(one.event.data, records.Completed, EVENT_BYTES_MAX).bundle
+        codec.decode(one.event.data, records.Completed, EVENT_BYTES_MAX)
         for one in events
         if one.event.subjects[1] == session.identity
     ]
-    if not bundles or (after is not None and await asyncio.to_thread(journal.has_finished, bundles)):
+    if not bundles:
+        return [], cursor
+    if after is not None:
+        is_known = await journal.database.read_grouped(journal.has_finished, [one.bundle for one in bundles])
+    else:
+        is_known = await asyncio.to_thread(_knows_chart, journal, patient, bundles)
+    if is_known:
         return [], cursor
     lines = await own_lines(session, patient)
     known = await asyncio.to_thread(_by_record, journal, patient)
@@ -129,6 +135,14 @@ async def fingerprint_records(
     completed = await asyncio.to_thread(_completed, lines, missing, known, found, sources)
     linked = await asyncio.to_thread(legacy.link, [one for _, one in completed])
     return [(line, linked.get(one.record, one)) for line, one in completed]
+
+
+def _knows_chart(journal: IntakeJournal, patient: bytes, bundles: Sequence[records.Completed]) -> bool:
+    """Return whether the journal has a full fingerprint of every record in the institution's bundles."""
+    if not journal.has_finished(one.bundle for one in bundles):
+        return False
+    known = _by_record(journal, patient).values()
+    return len(known) == sum(one.count for one in bundles) and all(one.kind for one in known)
 
 
 def _by_record(journal: IntakeJournal, patient: bytes) -> dict[bytes, RecordFingerprint]:

@@ -64,7 +64,12 @@ _NEXT_PARTS: Final = (
 _ARE_THESE: Final = (PARTS.c.patient == _OF) & PARTS.c.number.in_(_NUMBERS)
 _CONTENTS: Final = sa.select(PARTS.c.contents).where(_ARE_THESE).order_by(PARTS.c.number)
 _SIZES: Final = sa.select(PARTS.c.batch, PARTS.c.size).where(_ARE_THESE)
+_ASSIGN_GROUP: Final = PARTS.update().where(_ARE_THESE)
+_DELETE_PARTS: Final = PARTS.delete().where(_ARE_THESE)
+_DELETE_RUNS: Final = RUNS.delete().where(RUNS.c.patient == _OF)
+_UPDATE_PERSON: Final = PEOPLE.update().where(PEOPLE.c.patient == _OF)
 _TOTALS: Final = TOTALS.select()
+_UPDATE_TOTALS: Final = TOTALS.update()
 _HEIGHT, _CODE = sa.bindparam("at", type_=sa.BigInteger), sa.bindparam("error", type_=sa.Text)
 _PART_DONE: Final = (
     BATCHES.update()
@@ -299,10 +304,11 @@ class Inbox:
 
     # --- recording ----------------------------------------------------------------------------------------------------
 
-    def next_group(self, patient: PatientRef) -> Group | None:
+    def next_group(self, patient: PatientRef, bytes_max: int | None = None) -> Group | None:
         """Take a patient's lease, and return the group that was already started, or else as many parts as fit.
 
-        Return None if another process has the lease, or if nothing is pending.
+        Return None if another process has the lease, or if nothing is pending. If the group is larger than `bytes_max`,
+        its `parts` are left empty.
         """
         if not self.leases.claim(patient):
             return None
@@ -311,15 +317,17 @@ class Inbox:
             numbers: list[int] = []
             size = 0
             for row in rows:
-                size += row.size
                 is_foreign = row.group_id is None and row.session_at not in (None, rows[0].session_at)
-                if numbers and (row.group_id != rows[0].group_id or size > GROUP_BYTES_MAX or is_foreign):
+                is_full = size + row.size > GROUP_BYTES_MAX
+                if numbers and (row.group_id != rows[0].group_id or is_full or is_foreign):
                     break
+                size += row.size
                 numbers.append(row.number)
             if not numbers:
                 return None
             person = transaction.execute(_PERSON, {"of": patient}).one()
-            parts = transaction.execute(_CONTENTS, {"of": patient, "numbers": numbers}).scalars().all()
+            wanted = numbers if bytes_max is None or size <= bytes_max else []
+            parts = transaction.execute(_CONTENTS, {"of": patient, "numbers": wanted}).scalars().all()
             return Group(
                 transaction.unpack(person.person, QueuedPatient).identity,
                 rows[0].group_id,
@@ -335,7 +343,7 @@ class Inbox:
             self.leases.require(transaction, patient)
             self.leases.require_no_import(transaction, patient)
             values = {"of": patient, "numbers": list(numbers), "group_id": group}
-            transaction.execute(PARTS.update().where(_ARE_THESE), values)
+            transaction.execute(_ASSIGN_GROUP, values)
 
     def note_run(self, person: bytes, digest: bytes, run: Run) -> None:
         """Durably store an import's progress until `arrived` is called."""
@@ -378,9 +386,8 @@ class Inbox:
                     for assigned, actual in same.items()
                 ]
                 transaction.execute(_UPDATE_RECORD, rows)
-            transaction.execute(RUNS.delete().where(RUNS.c.patient == patient))
-            mine = PEOPLE.update().where(PEOPLE.c.patient == patient)
-            transaction.execute(mine, {"recorded_by": self.leases.holder})
+            transaction.execute(_DELETE_RUNS, {"of": patient})
+            transaction.execute(_UPDATE_PERSON, {"of": patient, "recorded_by": self.leases.holder})
             following = transaction.execute(_NEXT_PARTS, {"of": patient}).first()
             self.leases.finish(transaction, patient, None if following is None else following.number)
             if following and following.session_at not in (
@@ -495,7 +502,7 @@ def add_to_totals(transaction: DatabaseTransaction, size: int, parts: int = 0) -
     totals = transaction.execute(_TOTALS).first()
     held, last = (0, 0) if totals is None else (totals.pending_bytes, totals.last_number)
     values = {"one": 1, "pending_bytes": held + size, "last_number": last + parts}
-    transaction.execute(TOTALS.insert() if totals is None else TOTALS.update(), values)
+    transaction.execute(TOTALS.insert() if totals is None else _UPDATE_TOTALS, values)
     return held + size, last + 1
 
 
@@ -505,7 +512,7 @@ def remove_parts(
     """Delete a patient's parts, and add their outcome to their batches' status. Return those batches' keyed hashes."""
     which = {"of": patient, "numbers": list(numbers)}
     if parts := transaction.execute(_SIZES, which).all():
-        transaction.execute(PARTS.delete().where(_ARE_THESE), which)
+        transaction.execute(_DELETE_PARTS, which)
         transaction.execute(_PART_DONE, [{"of": one.batch, "at": height, "error": code} for one in parts])
         add_to_totals(transaction, -sum(one.size for one in parts))
     return [one.batch for one in parts]

@@ -42,6 +42,7 @@ _AVAILABLE: Final = (
 _LEASE: Final = LEASES.select().where(LEASES.c.patient == sa.bindparam("of"))
 _UPDATE: Final = LEASES.update().where(LEASES.c.patient == sa.bindparam("of"))
 _CLAIM: Final = _UPDATE.where(_IS_AVAILABLE)
+_DELETE: Final = LEASES.delete().where(LEASES.c.patient == sa.bindparam("of"))
 _UPDATE_OWN: Final = _UPDATE.where(LEASES.c.holder == _HOLDER)
 
 
@@ -49,7 +50,7 @@ class Leases:
     """One process's leases. Methods are thread-safe, block, and raise Refused `database.*`.
 
     Attributes:
-        holder: The random id of this process.
+        holder: The random id of this process. A gateway shares it with its recorder process.
         is_recording: Whether this process records batches. If so, it gets the first lease on those that it accepts.
     """
 
@@ -113,7 +114,7 @@ class Leases:
     def finish(self, transaction: DatabaseTransaction, patient: PatientRef, following: int | None) -> None:
         """End the work under a claimed lease. `following` is the number of the patient's next part, if there is one."""
         if following is None:
-            transaction.execute(LEASES.delete().where(LEASES.c.patient == patient))
+            transaction.execute(_DELETE, {"of": patient})
         else:
             transaction.execute(_UPDATE, {"of": patient, "number": following})
         self._claimed.pop(patient, None)

@@ -111,13 +111,16 @@ class PatientResolver:
         return people
 
     async def _is_patient(self, identity: bytes) -> bool:
+        if await self._inbox.database.query_grouped(self._journal.has_records, identity):
+            await self._require_not_erased(identity)
+            self._note_sound(identity)
+            return True
         known = await self._session.state(identities.IDENTITIES, identity)
         if known is None:  # A newly created account may not be enrolled yet.
             return await asyncio.to_thread(self._inbox.knows, identity)
         if known.kind != identities.PATIENT:
             return False
-        if await self._session.state(tombstones.ERASED_PATIENTS, identity) is not None:
-            raise Refused("erasure.erased", "the patient")
+        await self._require_not_erased(identity)
         try:
             await enrolment.require_custody(self._session, identity)
         except Refused as refusal:
@@ -125,10 +128,17 @@ class PatientResolver:
             if is_enrolling and await asyncio.to_thread(self._inbox.knows, identity):
                 return True
             raise
+        self._note_sound(identity)
+        return True
+
+    async def _require_not_erased(self, identity: bytes) -> None:
+        if await self._session.state(tombstones.ERASED_PATIENTS, identity) is not None:
+            raise Refused("erasure.erased", "the patient")
+
+    def _note_sound(self, identity: bytes) -> None:
         if len(self._sound) >= SOUND_ACCOUNTS_MAX:
             self._sound.clear()
         self._sound.add(identity)
-        return True
 
     async def met(
         self,

@@ -1,7 +1,8 @@
 """The ingestion pipeline: accepts batches and records them on the ledger in the background.
 
 Concurrent batches share one disk commit. While a patient's records are in flight, further ones accumulate, so many
-small batches need few transactions.
+small batches need few transactions. Patients are recorded concurrently, and share database commits, requests to the
+node and blocks.
 """
 
 from __future__ import annotations
@@ -24,20 +25,26 @@ from consilium.database import PatientRef, errors as database_errors
 from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.contents import Share, decode_share
 from consilium.ingest.queue.held_parts import HeldParts
-from consilium.ingest.queue.inbox import Inbox, Row, State
+from consilium.ingest.queue.inbox import Group, Inbox, Row, State
 from consilium.ingest.queue.leases import RENEW_EVERY_S
 from consilium.ingest.queue.recorder import QueueRecorder, RecordingProgress
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
+from consilium.runtime.batching import Batcher
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.threads import own_threads
 from consilium.runtime.transient_errors import is_transient_error
 
-AT_ONCE_MAX: Final = 8
-"""The number of patients whose records are submitted concurrently."""
+AT_ONCE_MAX: Final = 64
+"""The number of patients whose records are submitted concurrently, unless the caller of `run` chooses another."""
+SMALL_BYTES: Final = 32 * 1024
+"""Up to this size, a batch is split together with others, and a group needs no place among the large ones."""
+LARGE_AT_ONCE_MAX: Final = 8
+"""The number of large or retried groups that are recorded concurrently, which bounds the memory."""
+STORED_AT_ONCE_MAX: Final = 256
 LOOK_EVERY_S: Final = 0.5
 """The polling interval for batches that another process has queued."""
 TRY_AGAIN_MS: Final = 2_000
@@ -78,13 +85,22 @@ class Recorders:
         self._ended: deque[bytes] = deque(maxlen=RECORDERS_MAX)
         """The keys that the ledger has rejected, although they may still be stored."""
         self._known: OrderedDict[bytes, Session] = OrderedDict()
+        self._noted: set[bytes] = set()
 
-    def note(self, session: Session) -> None:
-        """Remember a practitioner's session."""
+    def note(self, session: Session) -> bool:
+        """Remember a practitioner's session, and return whether its key is new."""
+        before = self._known.get(session.identity)
         self._known[session.identity] = session
         self._known.move_to_end(session.identity)
+        self._noted.add(session.identity)
         while len(self._known) > RECORDERS_MAX:
-            self._known.popitem(last=False)
+            self._noted.discard(self._known.popitem(last=False)[0])
+        return before is None or before.wallet.signing.public != session.wallet.signing.public
+
+    def take_noted(self, *, everybody: bool = False) -> list[Session]:
+        """Return the sessions that were noted since the last call, or all of them."""
+        noted, self._noted = self._noted, set()
+        return [self._known[one] for one in (self._known if everybody else noted)]
 
     async def recall(self, identities: Iterable[bytes]) -> None:
         """Load the stored sessions of those practitioners whom this process does not know."""
@@ -101,13 +117,18 @@ class Recorders:
 
     def forget(self, identity: bytes) -> bool:
         """Drop an ended session, and return whether it was cached."""
+        self._noted.discard(identity)
         if (session := self._known.pop(identity, None)) is not None:
             self._ended.append(session.wallet.signing.public)
         return session is not None
 
 
 class IngestionPipeline:
-    """Implements `IngestionQueue`. Any number of processes can accept and record batches (`ingest.queue.leases`)."""
+    """Implements `IngestionQueue`. Any number of processes can accept and record batches (`ingest.queue.leases`).
+
+    Attributes:
+        news: Set when there may be something new to record. Whatever records clears it.
+    """
 
     def __init__(
         self,
@@ -123,11 +144,12 @@ class IngestionPipeline:
         self._sorting = sorting
         self._recording = recording
         self._withdrawing = withdrawing
-        self._recorders = recorders
-        self._leases = inbox.leases
-        self._arriving: list[tuple[Row, asyncio.Future[State | None]]] = []
-        self._writing: asyncio.Task[None] | None = None
-        self._news = asyncio.Event()
+        self.recorders = recorders
+        self.leases = inbox.leases
+        self._database = inbox.database
+        self._storing = Batcher(self._store, STORED_AT_ONCE_MAX, "receiving.full")
+        self._large = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
+        self.news = asyncio.Event()
         self._decided = asyncio.Event()
         """Set and replaced whenever a batch is recorded or rejected."""
         self._swept_s = -SWEEP_EVERY_S
@@ -155,19 +177,18 @@ class IngestionPipeline:
         return {"consilium.height": found.height} if found is not None and found.height else {}
 
     async def _take(self, delivery: IngestionBatch) -> AcceptedBatch:
-        if delivery.recorder is not None:
-            self._recorders.note(delivery.recorder)
-        known, row = await asyncio.to_thread(self._known_or_sorted, delivery)
+        if delivery.recorder is not None and self.recorders.note(delivery.recorder):
+            self.news.set()  # A recorder process must have the key before it finds the batch.
+        if sum(len(one.resource or b"") for one in delivery.changes) <= SMALL_BYTES:
+            known, row = await self._database.read_grouped(self._known_or_sorted, delivery)
+        else:
+            known, row = await asyncio.to_thread(self._known_or_sorted, delivery)
         if known is not None and not known.code:
             return _taken(known)
         row = row or await self._sorting.sort(
             replace(delivery, is_retry=delivery.is_retry or known is not None)
         )
-        kept: asyncio.Future[State | None] = asyncio.get_running_loop().create_future()
-        self._arriving.append((row, kept))
-        if self._writing is None:
-            self._writing = asyncio.create_task(self._write(), name="receiving.write")
-        if (state := await kept) is None:
+        if (state := await self._storing.call(row)) is None:
             raise Refused("erasure.erased", "the patient")
         return replace(_taken(state), patients=tuple(one.identity for one in row.people))
 
@@ -176,38 +197,34 @@ class IngestionPipeline:
         known = self._inbox.state(delivery.key)
         return known, self._sorting.sort_at_hand(delivery) if known is None else None
 
-    async def _write(self) -> None:
-        """Commit arriving batches in groups until none is left."""
-        try:
-            while self._arriving:
-                arriving, self._arriving = self._arriving, []
-                try:
-                    states = await asyncio.to_thread(self._inbox.keep, [row for row, _ in arriving])
-                except Refused as refusal:
-                    for _, kept in arriving:
-                        if not kept.done():
-                            kept.set_exception(Refused(refusal.code, refusal.detail))
-                    continue
-                for (_, kept), state in zip(arriving, states, strict=True):
-                    if not kept.done():
-                        kept.set_result(state)
-                self._news.set()
-        finally:
-            self._writing = None
+    async def _store(self, rows: list[Row]) -> list[State | None]:
+        states = await self._database.write_grouped(self._inbox.keep, rows)
+        self.news.set()
+        return states
 
     async def standing(self, key: bytes) -> AcceptedBatch | None:
         """Return a batch's status, or None if it is unknown."""
-        state = await asyncio.to_thread(self._inbox.state, key)
+        state = await self._database.query_grouped(self._inbox.state, key)
         return None if state is None else _taken(state)
 
     async def settled(self, key: bytes) -> AcceptedBatch | None:
         """Wait until a batch is recorded or rejected. This also polls, because another process may record it."""
         while True:
-            news = self._decided
+            news = self.decided
             found = await self.standing(key)
             if found is None or found.standing is not QueuedBatchStatus.PENDING:
                 return found
             await _wait_or_poll(news)
+
+    @property
+    def decided(self) -> asyncio.Event:
+        """An event that is set when the next batch is recorded or rejected."""
+        return self._decided
+
+    def note_decided(self) -> None:
+        """Wake those who wait for a batch's outcome."""
+        self._decided.set()
+        self._decided = asyncio.Event()
 
     def hindrance(self, within_s: float) -> str:
         """Describe what has delayed batches in the last `within_s` seconds, as far as this process knows."""
@@ -220,7 +237,7 @@ class IngestionPipeline:
 
     async def find(self, record: bytes) -> AcceptedRecord | None:
         """Return the accepted record with this id, or None."""
-        return await asyncio.to_thread(self._find, record)
+        return await self._database.query_grouped(self._find, record)
 
     def _find(self, record: bytes) -> AcceptedRecord | None:
         found = self._inbox.record(record)
@@ -236,41 +253,45 @@ class IngestionPipeline:
 
     # --- recording ----------------------------------------------------------------------------------------------------
 
-    async def run(self) -> None:
-        """Record pending batches until cancelled."""
-        self._leases.is_recording = True
+    async def run(self, at_once_max: int | None = None, interval_s: float = 0.0) -> None:
+        """Record pending batches until cancelled.
+
+        Patients are started together, at most every `interval_s`. A longer interval makes larger and cheaper batches.
+        """
+        self.leases.is_recording = True
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._renew_leases(), name="receiving.leases")
-                await self._record(group)
+                await self._record(group, at_once_max or AT_ONCE_MAX, interval_s)
         finally:
-            self._leases.is_recording = False
+            self.leases.is_recording = False
             with contextlib.suppress(Refused):  # The leases then expire by themselves.
-                await asyncio.to_thread(self._leases.release_all)
+                await asyncio.to_thread(self.leases.release_all)
 
     async def _renew_leases(self) -> None:
         while True:
             await asyncio.sleep(RENEW_EVERY_S)
             if self._busy:
                 try:
-                    await asyncio.to_thread(self._leases.renew, set(self._busy))
+                    await asyncio.to_thread(self.leases.renew, set(self._busy))
                 except Refused as refusal:
                     self._log_delay("receiving.stands_still", refusal)
 
-    async def _record(self, group: asyncio.TaskGroup) -> None:
+    async def _record(self, group: asyncio.TaskGroup, at_once_max: int, interval_s: float) -> None:
         """Run the recording loop. Errors such as a full disk are logged and retried, so that reads keep working."""
         has_caught_up = False
         while True:
-            self._news.clear()
+            self.news.clear()
             try:
                 if not has_caught_up:
                     await self._recording.catch_up()
                     has_caught_up = True
                 await self._sweep()
-                await self._begin(group)
+                if await self._begin(group, at_once_max):
+                    await asyncio.sleep(interval_s)
             except Refused as refusal:
                 self._log_delay("receiving.stands_still", refusal)
-            await _wait_or_poll(self._news)
+            await _wait_or_poll(self.news)
 
     async def _sweep(self) -> None:
         if monotonic_s() - self._swept_s > SWEEP_EVERY_S:
@@ -304,13 +325,14 @@ class IngestionPipeline:
                 for key in keys:
                     await self.settled(key)
 
-    async def _begin(self, group: asyncio.TaskGroup) -> None:
-        """Start tasks for patients with pending records, up to AT_ONCE_MAX."""
-        room = AT_ONCE_MAX - len(self._busy)
-        if room > 0:
-            for person in await asyncio.to_thread(self._leases.available, set(self._busy), room):
-                self._busy.add(person)
-                group.create_task(self._of(person), name="receiving.record")
+    async def _begin(self, group: asyncio.TaskGroup, at_once_max: int) -> bool:
+        """Start tasks for patients with pending records, and return whether there were any."""
+        room = at_once_max - len(self._busy)
+        people = await asyncio.to_thread(self.leases.available, set(self._busy), room) if room > 0 else []
+        for person in people:
+            self._busy.add(person)
+            group.create_task(self._of(person), name="receiving.record")
+        return bool(people)
 
     async def _of(self, person: PatientRef) -> None:
         """Record a patient's next group of batches, postponing it after a transient error."""
@@ -320,12 +342,12 @@ class IngestionPipeline:
             self._log_delay("receiving.put_off", refusal)
             until_ms = wall_ms() + TRY_AGAIN_MS
             with contextlib.suppress(Refused):
-                await asyncio.to_thread(self._leases.postpone, person, until_ms)
+                await self._database.write_grouped(self.leases.postpone, person, until_ms)
             # Holding the slot limits the request rate while the network is down.
             await asyncio.sleep(TRY_AGAIN_MS / 1000)
         finally:
             self._busy.discard(person)
-            self._news.set()
+            self.news.set()
 
     def _log_delay(self, event: str, refusal: Refused) -> None:
         """Log a delay, with throttling because one cause usually affects thousands of patients."""
@@ -334,17 +356,37 @@ class IngestionPipeline:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=unsaid)
 
     async def _next(self, patient: PatientRef) -> None:
-        group = await asyncio.to_thread(self._inbox.next_group, patient)
-        if group is None:
+        """Record a patient's next group. A large or retried one first waits for its turn."""
+        started = await self._database.write_grouped(self._start, patient, SMALL_BYTES)
+        if started is None:
             return
+        group, batch = started
+        if group.parts and group.id is None:
+            await self._record_group(
+                group, batch, await self._database.read_grouped(self._as_they_stand, group.parts)
+            )
+            return
+        async with self._large:
+            if (started := await asyncio.to_thread(self._start, patient, None)) is not None:
+                group, batch = started
+                await self._record_group(
+                    group, batch, await asyncio.to_thread(self._as_they_stand, group.parts)
+                )
+
+    def _start(self, patient: PatientRef, bytes_max: int | None) -> tuple[Group, bytes] | None:
+        """Return a patient's next group with its id, which is stored unless the group exceeds `bytes_max`."""
+        if (group := self._inbox.next_group(patient, bytes_max)) is None:
+            return None
+        batch = group.id or secrets.token_bytes(BATCH_BYTES)
+        if group.parts and group.id is None:
+            self._inbox.leave(group.identity, batch, group.numbers)
+        return group, batch
+
+    async def _record_group(self, group: Group, batch: bytes, shares: Sequence[Share]) -> None:
         person, numbers, is_again = group.identity, group.numbers, group.id is not None
         if is_again or group.follows_another:
             await self._recording.catch_up()
-        batch = group.id or secrets.token_bytes(BATCH_BYTES)
-        if not is_again:
-            await asyncio.to_thread(self._inbox.leave, person, batch, numbers)
-        shares = await asyncio.to_thread(self._as_they_stand, group.parts)
-        await self._recorders.recall(one.recorder for one in shares)
+        await self.recorders.recall(one.recorder for one in shares)
         arrived = RecordingProgress()
         try:
             await self._recording.record(person, batch, shares, arrived, is_again=is_again)
@@ -353,7 +395,7 @@ class IngestionPipeline:
             if is_transient_error(refusal) or refusal.code in _LATER:
                 raise
             if refusal.code in _LOGGED_OUT:
-                left = [self._recorders.forget(one.recorder) for one in shares]
+                left = [self.recorders.forget(one.recorder) for one in shares]
                 if any(left):
                     return  # The retry will be signed by the institution.
             await self._split_group(person, numbers, shares, arrived, refusal)
@@ -398,18 +440,16 @@ class IngestionPipeline:
         """Remove finished parts from the queue. The same transaction moves a rejected one to the review queue."""
 
         def settle() -> None:
-            with self._inbox.database.write():
-                code = "" if refusal is None else refusal.code
-                self._inbox.arrived(person, numbers, height=arrived.height, code=code, same=arrived.same)
-                for share in shares:
-                    if refusal is None and share.is_retry:
-                        self._held.resolve(person, share)
-                    elif refusal is not None and not self._inbox.is_erased(person, ()):
-                        self._held.hold(person, share, refusal)
+            code = "" if refusal is None else refusal.code
+            self._inbox.arrived(person, numbers, height=arrived.height, code=code, same=arrived.same)
+            for share in shares:
+                if refusal is None and share.is_retry:
+                    self._held.resolve(person, share)
+                elif refusal is not None and not self._inbox.is_erased(person, ()):
+                    self._held.hold(person, share, refusal)
 
-        await asyncio.to_thread(settle)
-        self._decided.set()
-        self._decided = asyncio.Event()
+        await self._database.write_grouped(settle)
+        self.note_decided()
 
 
 async def _wait_or_poll(news: asyncio.Event) -> None:

@@ -8,6 +8,7 @@ is very large, so that readers see all of a correction at once. An interrupted r
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import itertools
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -24,6 +25,7 @@ from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records, tombstones
+from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake, QueuedRun
 from consilium.ingest.matching.deduplication import Deletion
@@ -44,6 +46,9 @@ JOINED_ITEMS_MAX: Final = 100
 RUN_BYTES_MAX: Final = 32 * 1024 * 1024
 WELCOMED_S: Final = 300.0
 """How long an account's completed set-up is cached."""
+WELCOMED_MAX: Final = 20_000
+ENROLMENTS_AT_ONCE_MAX: Final = 16
+"""The number of patients without records whose accounts are set up concurrently."""
 _BEFORE: Final = "records.imported_before"
 _FIRST, _RESUME, _AFRESH = range(3)
 """The attempts at a run: without looking at the ledger, continuing what it has, and abandoning that."""
@@ -107,6 +112,8 @@ class QueueRecorder:
         self._welcomed: dict[bytes, ClassMap] = {}
         self._reconciled: dict[bytes, Cursor] = {}
         self._since_s = monotonic_s()
+        self._issued = IssuedCredentials(session.rpc)
+        self._enrolling = asyncio.Semaphore(ENROLMENTS_AT_ONCE_MAX)
 
     async def catch_up(self) -> None:
         """Wait until certified state includes all committed blocks, so that another process's records are visible.
@@ -129,12 +136,17 @@ class QueueRecorder:
 
         Errors from `Intake.take` and `RecordWithdrawer` propagate.
         """
-        for number, (share, promised) in enumerate(runs(shares)):
-            items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
-            digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
-            if not (is_again and await self._arrived_before(identity, share, items, digest, arrived)):
-                await self._run(identity, share, items, digest, arrived, _RESUME if is_again else _FIRST)
-            arrived.items += len(promised)
+        journal = self._journal
+        is_known = identity in self._welcomed or await journal.database.read_grouped(
+            journal.has_records, identity
+        )
+        async with contextlib.nullcontext() if is_known else self._enrolling:
+            for number, (share, promised) in enumerate(runs(shares)):
+                items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
+                digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
+                if not (is_again and await self._arrived_before(identity, share, items, digest, arrived)):
+                    await self._run(identity, share, items, digest, arrived, _RESUME if is_again else _FIRST)
+                arrived.items += len(promised)
 
     async def _run(
         self,
@@ -160,7 +172,9 @@ class QueueRecorder:
 
         async def keep(known: Mapping[bytes, bytes]) -> None:
             if same := meant(known):
-                await asyncio.to_thread(self._inbox.note_run, identity, digest, Run(same, is_done=False))
+                await self._inbox.database.write_grouped(
+                    self._inbox.note_run, identity, digest, Run(same, is_done=False)
+                )
 
         run = QueuedRun(
             [_deletion(one) for one in items if one.raw is None],
@@ -185,7 +199,7 @@ class QueueRecorder:
             return
         if not taken.imported.records:
             # The journal has no entry for this run, and repeating it would undo later runs.
-            await asyncio.to_thread(
+            await self._inbox.database.write_grouped(
                 self._inbox.note_run, identity, digest, Run(meant(taken.same), is_done=True)
             )
         arrived.height = max(arrived.height, taken.imported.height)
@@ -254,7 +268,7 @@ class QueueRecorder:
 
     async def _intake(self, share: Share, identity: bytes) -> Intake:
         others = await self._custodians()
-        if monotonic_s() - self._since_s > WELCOMED_S:
+        if monotonic_s() - self._since_s > WELCOMED_S or len(self._reconciled) > WELCOMED_MAX:
             self._welcomed.clear()
             self._reconciled.clear()
             self._since_s = monotonic_s()
@@ -262,15 +276,25 @@ class QueueRecorder:
             self._session.rpc,
             self._session.genesis,
             self._session.wallet,
-            await asyncio.to_thread(self._accounts.of, identity),
+            await self._journal.database.read_grouped(self._accounts.of, identity),
             self._journal,
             others=others,
             systems=self._systems,
             word=OperatorChoice(identity, basis="verified"),
             table=self._table,
-            recorder=self._recorder(share.recorder) if share.recorder else None,
+            recorder=self._signer(share.recorder),
             welcomed=self._welcomed,
             reconciled=self._reconciled,
+            issued=self._issued,
+        )
+
+    def _signer(self, practitioner: bytes) -> Session | None:
+        """Return a logged-in practitioner's session on the recorder's own client, which batches its requests."""
+        if not practitioner or (known := self._recorder(practitioner)) is None:
+            return None
+        own = self._session
+        return Session(
+            own.rpc, own.genesis, known.wallet, clock_ms=lambda: known.clock_ms, sender=practitioner
         )
 
     def _file(self, share: Share, items: Sequence[Item], digest: bytes) -> QueuedBundle:

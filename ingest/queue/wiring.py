@@ -9,6 +9,7 @@ from typing import Final
 
 from consilium.client.custody import institutions
 from consilium.client.rpc import RpcClient
+from consilium.client.rpc.batching import batching_client
 from consilium.client.session import Session
 from consilium.config.loader import Config
 from consilium.contracts.people.identity import CUSTODIAN
@@ -26,6 +27,7 @@ from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ingest.review.store import ReviewQueue
+from consilium.runtime.batching import WAITING_CALLS_MAX, Batcher
 from consilium.runtime.clock import monotonic_s
 
 KNOWN_S: Final = 60.0
@@ -59,11 +61,14 @@ async def open_pipeline(
     # The recorder's writes succeed only while this process has the patient's lease.
     fenced_journal = IntakeJournal(database, inbox.leases.require)
     withdrawing = RecordWithdrawer(session, inbox, hasher)
+    batching = Session(
+        batching_client(session.rpc), session.genesis, session.wallet, clock_ms=lambda: session.clock_ms
+    )
     return IngestionPipeline(
         inbox,
-        BatchSplitter(PatientResolver(session, inbox, hasher, accounts, journal, systems), inbox, hasher),
+        BatchSplitter(PatientResolver(batching, inbox, hasher, accounts, journal, systems), inbox, hasher),
         QueueRecorder(
-            session,
+            batching,
             Accounts(folder, ManagedWallets(database, inbox.leases.require), fenced_journal),
             fenced_journal,
             inbox,
@@ -87,6 +92,7 @@ class _Custodians:
         self._named = named
         self._known: dict[bytes, RpcClient] = {}
         self._expires_s = -math.inf
+        self._probing = Batcher(self._probe, WAITING_CALLS_MAX, "rpc.busy")
 
     async def answering(self) -> Mapping[bytes, RpcClient]:
         """Return the recently reachable custodians by institution.
@@ -94,9 +100,14 @@ class _Custodians:
         Raises Refused `rpc.*` if the local node is down.
         """
         if monotonic_s() >= self._expires_s:
+            await self._probing.call(None)
+        return self._known
+
+    async def _probe(self, callers: list[None]) -> list[None]:
+        if monotonic_s() >= self._expires_s:
             session = self._session
             clients = self._named or list((await institutions.discover(session.rpc, CUSTODIAN)).values())
             found, errors = await institutions.probe(clients)
             self._known = {one: client for one, client in found.items() if one != session.identity}
             self._expires_s = monotonic_s() + (INCOMPLETE_S if errors else KNOWN_S)
-        return self._known
+        return callers

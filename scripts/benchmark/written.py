@@ -1,71 +1,93 @@
-"""`scripts/bench fhir --write`: measure FHIR writes while clinicians read.
+"""`scripts/bench fhir --write`: measure FHIR and HL7 v2 writes while clinicians read.
 
-Concurrent clients write single resources for several patients in turn. A resource counts when it is encrypted,
-stored, synced and anchored on a real cluster of four nodes. The baseline is the rate at which all cores can only
-encrypt such resources.
+Concurrent senders write single resources or single results, to one patient, to twenty, or to each of many in turn. A
+resource counts when it is encrypted, stored, synced and anchored on a real cluster of four nodes. The readers read
+from open charts of other patients. With `--read-written` they read the charts that are written, and then often wait for
+the ledger to log their access to the new records. The targets are scaled by the time of one verification.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import itertools
 import json
-import os
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
-import aiohttp
+import psutil  # type: ignore[import-untyped]
 
 from consilium import sdk
-from consilium.client.crypto.envelope import Context, HeaderFields
-from consilium.client.crypto.records import AuthorKeys, seal
-from consilium.client.crypto.sharing import make_compartment
+from consilium.client.events import events_of
+from consilium.client.rpc import BEFORE_ALL
 from consilium.client.wallet import Wallet
+from consilium.contracts.records import records
+from consilium.ingest.backlog import backlog_of
+from consilium.ledger import codec
+from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.runtime.net.ports import Reservation
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
-from consilium.testkit.synthetic.patients import generate_bundle
+from scripts.benchmark import ceiling, probe
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import at
 from tests.cluster.endpoint import Endpoint, endpoint_of
 
-PATIENTS: Final = 20
+FEW_PATIENTS: Final = 20
+READ_CHARTS: Final = 5
 READERS: Final = 2
-SEALED_S: Final = 1.0
-SETTLED_S: Final = 300.0
+READ_PAUSE_S: Final = 0.01
+DRAINING: Final = Retry(first_s=0.2, within_s=600.0)
+TARGET_A_SECOND: Final = 300.0
+TARGET_READ_P99_MS: Final = 15.0
+RESULT_RESOURCES: Final = 3
+"""A result message becomes an Observation, a DiagnosticReport and the original."""
 
 Progress = Callable[[str], None]
+Send = Callable[[int, int], Awaitable[None]]
+"""Sends one write, given the numbers of the sender and of the patient."""
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
-    sealed = _sealed_a_second() * (os.cpu_count() or 1)
+    slowness = ceiling.scaled(1.0, ceiling.measure(0.3).verify_cpu_us)
+    found: dict[str, Any] = {
+        "target": {
+            "anchored_a_second": TARGET_A_SECOND / slowness,
+            "read_p99_ms": TARGET_READ_P99_MS * slowness,
+        }
+    }
     async with LocalCluster(4) as cluster:
         kim = Wallet.create("Kim", "practitioner")
         await sdk.records.enrol(cluster.session(0), "practitioner", kim)
-        async with endpoint_of(cluster, 0, kim.identity) as endpoint:
-            progress(f"{PATIENTS} patients")
-            writer = _Writer(endpoint)
-            await writer.admit()
-            progress(f"{options.clients} clients write for {options.seconds:g} s")
-            alone = await writer.read(options.seconds / 2, lambda: False)
-            found = await writer.measure(options.clients, options.seconds)
-    found["read_alone_ms"] = _latency(alone)
-    found["sealed_a_second"] = sealed
-    found["ratio_to_sealing"] = found["anchored_a_second"] / sealed
+        with Reservation(1) as held:
+            port = held.ports[0]
+            held.yield_to_nodes()
+            async with endpoint_of(
+                cluster, 0, kim.identity, mllp_port=str(port), recorder_process="true"
+            ) as endpoint:
+                hospital = _Hospital(cluster, endpoint)
+                await hospital.connect(port, options.senders)
+                progress(f"enrolling {options.patients} patients")
+                await hospital.admit(options.patients, is_read=options.read_written)
+                found["read_alone_ms"] = _latency(
+                    await hospital.read(asyncio.ensure_future(asyncio.sleep(1)))
+                )
+                for kind, patients in _scenarios(options):
+                    progress(f"{kind}, {patients} patients")
+                    send, each = (hospital.post, 1) if kind == "fhir" else (hospital.report, RESULT_RESOURCES)
+                    rate = options.rate / slowness / each
+                    found[f"{kind}_{patients}"] = await hospital.measure(
+                        send, patients, options.write_seconds, rate
+                    )
+                hospital.disconnect()
     return {"options": given(options), "median": found}
 
 
-def _sealed_a_second() -> float:
-    """How many such resources one core seals in a second."""
-    author, custodian = Wallet.create("author", "institution"), Wallet.create("custodian", "institution")
-    place = make_compartment(1, 1).commitments[0]
-    keys, header = author.author_keys, HeaderFields("Observation", "", "application/fhir+json")
-    raw, began, count = _pulse("ab" * 16, 1), time.perf_counter(), 0
-    while time.perf_counter() - began < SEALED_S:
-        context = Context(bytes(32), count.to_bytes(16, "big"), bytes(16), 0, author.identity)
-        seal(raw, context, place, AuthorKeys(*keys), (custodian.encryption_public,), header)
-        count += 1
-    return count / (time.perf_counter() - began)
+def _scenarios(options: argparse.Namespace) -> list[tuple[str, int]]:
+    counts = {"one": 1, "few": min(FEW_PATIENTS, options.patients), "many": options.patients}
+    return [(kind, counts[count]) for kind, _, count in (one.partition("-") for one in options.writes)]
 
 
 def _pulse(patient: str, number: int) -> bytes:
@@ -80,89 +102,158 @@ def _pulse(patient: str, number: int) -> bytes:
     return json.dumps(value).encode()
 
 
-class _Writer:
-    def __init__(self, endpoint: Endpoint) -> None:
+def _result(patient: int, number: int) -> bytes:
+    """Return an MLLP frame with one laboratory result for an order of its own."""
+    taken = time.strftime("%Y%m%d%H%M", time.gmtime(1_700_000_000 + 60 * (number % 1_000_000)))
+    segments = (
+        f"MSH|^~\\&|LAB|KH|EHR|KH|{taken}00+0000||ORU^R01^ORU_R01|{number}|P|2.5.1",
+        f"PID|1||{100_000 + patient}^^^KH&1.2.276.0.99999.1&ISO^MR||Meyer^Alex||19580303|M",
+        f"OBR|1|P{number}|F{number}|57021-8^CBC^LN|||{taken}+0000||||||||||||||||||F",
+        "OBX|1|NM|718-7^Hemoglobin^LN||13.2|g/dL^^UCUM|12-16|N|||F",
+    )
+    return b"\x0b" + "".join(f"{one}\r" for one in segments).encode() + b"\x1c\r"
+
+
+class _Hospital:
+    """The senders and readers at one gateway."""
+
+    def __init__(self, cluster: LocalCluster, endpoint: Endpoint) -> None:
+        self._cluster = cluster
         self._endpoint = endpoint
         self._headers = {
             "Authorization": f"Bearer {endpoint.token}",
             "Content-Type": "application/fhir+json",
             "Prefer": "return=minimal",
         }
+        self._streams: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
         self._patients: list[str] = []
         self._read: list[str] = []
-        self._number = 0
+        self._numbers = itertools.count(1)
+        self._cursor = BEFORE_ALL
 
-    async def _post(self, path: str, raw: bytes) -> tuple[aiohttp.ClientResponse, bytes]:
-        address = f"{self._endpoint.url}/{path}".rstrip("/")
+    async def connect(self, port: int, senders: int) -> None:
+        """Open an MLLP connection for each sender."""
+        self._streams = [await asyncio.open_connection("localhost", port) for _ in range(senders)]
+
+    def disconnect(self) -> None:
+        """Close the MLLP connections."""
+        for _, writer in self._streams:
+            writer.close()
+
+    async def post(self, sender: int, patient: int) -> None:
+        """Create an Observation."""
+        address, raw = (
+            f"{self._endpoint.url}/Observation",
+            _pulse(self._patients[patient], next(self._numbers)),
+        )
         async with self._endpoint.http.post(address, headers=self._headers, data=raw) as answer:
-            told = await answer.read()
-            if answer.status not in (200, 201):
-                raise RuntimeError(f"{path}: {answer.status} {told[:500]!r}")
-            return answer, told
+            body = await answer.read()
+            if answer.status != 201:
+                raise RuntimeError(f"{answer.status} {body[:500]!r}")
 
-    async def admit(self) -> None:
-        """Create patients, each with a small chart that is already loaded."""
-        for seed in range(PATIENTS):
-            _, told = await self._post("", generate_bundle(seed, 10))
-            places = [
-                one["response"]["location"].partition("/_history")[0] for one in json.loads(told)["entry"]
-            ]
-            self._patients.append(next(one for one in places if one.startswith("Patient/")).partition("/")[2])
-            await self._anchored(places[-1])
-            self._read += places
+    async def report(self, sender: int, patient: int) -> None:
+        """Send a result message, and wait for its acknowledgement."""
+        reader, writer = self._streams[sender]
+        writer.write(_result(patient, next(self._numbers)))
+        if b"MSA|AA|" not in (answer := await reader.readuntil(b"\x1c\r")):
+            raise RuntimeError(repr(answer))
 
-    async def _anchored(self, place: str) -> None:
-        async with asyncio.timeout(SETTLED_S):
-            while True:
-                told = await self._endpoint.get(f"{place}/$anchor")
-                if told["parameter"][0]["valueCode"] != "pending":
-                    return
-                await asyncio.sleep(0.02)
+    async def admit(self, patients: int, *, is_read: bool) -> None:
+        """Create patients with one result each, and open some charts. `is_read` makes them the first written ones."""
+        for patient in range(patients + READ_CHARTS):
+            await self.report(0, patient)
+            if patient in (READ_CHARTS - 1, patients - 1, patients + READ_CHARTS - 1):
+                await self._drained()
+                self._patients += await self._recorded()
+        await self.open(self._patients[:READ_CHARTS] if is_read else self._patients[-READ_CHARTS:])
 
-    async def measure(self, clients: int, seconds: float) -> dict[str, Any]:
-        """Write resources while clients read, and wait until the ledger has committed all writes."""
-        began, last, took = time.perf_counter(), {}, []  # type: ignore[var-annotated]
-        is_over = False
+    async def open(self, accounts: Sequence[str]) -> None:
+        """Open the charts that the readers read."""
+        for account in accounts:
+            chart = await self._endpoint.get(f"Patient/{account}/$everything")
+            found = [one["resource"] for one in chart["entry"] if one["search"]["mode"] == "match"]
+            self._read += [f"{one['resourceType']}/{one['id']}" for one in found]
 
-        async def client(number: int) -> None:
-            while time.perf_counter() - began < seconds:
-                self._number += 1
-                patient, asked_s = self._patients[self._number % PATIENTS], time.perf_counter()
-                answer, _ = await self._post("Observation", _pulse(patient, self._number))
-                took.append(time.perf_counter() - asked_s)
-                last[patient] = answer.headers["Location"].partition("/fhir/")[2].partition("/_history")[0]
+    async def _drained(self) -> None:
+        """Wait until the queue is empty."""
+        config = self._cluster.nodes[0].config()
+        backlog = await DRAINING.poll(
+            lambda: asyncio.to_thread(backlog_of, config), lambda one: not one.pending
+        )
+        if backlog.pending:
+            raise RuntimeError(f"{backlog.pending} writes are still pending")
+        if backlog.review.open:
+            raise RuntimeError(f"writes were held for review: {backlog.review.kinds}")
 
-        reading = asyncio.create_task(self.read(SETTLED_S, lambda: is_over))
-        await asyncio.gather(*map(client, range(clients)))
-        written_s = time.perf_counter() - began
-        for place in last.values():
-            await self._anchored(place)
-        anchored_s = time.perf_counter() - began
-        is_over = True
+    async def _recorded(self) -> dict[str, int]:
+        """Return the number of records that the ledger has gained for each patient since the last call."""
+        counts: dict[str, int] = {}
+        async for one in events_of(self._cluster.clients[0], [records.COMPLETED.name], None, self._cursor):
+            self._cursor, patient = one.cursor, one.event.subjects[0].hex()
+            completed = codec.decode(one.event.data, records.Completed, EVENT_BYTES_MAX)
+            counts[patient] = counts.get(patient, 0) + completed.count
+        return counts
+
+    def _cpu_s(self) -> dict[str, float]:
+        gateway = psutil.Process(self._endpoint.process.pid)
         return {
-            "accepted_a_second": len(took) / written_s,
-            "anchored_a_second": len(took) / anchored_s,
-            "accepted_ms": _latency(took),
-            "read_ms": _latency(await reading),
+            "gateway": sum(gateway.cpu_times()[:2]),
+            "recorder": sum(sum(one.cpu_times()[:2]) for one in gateway.children()),
+            "nodes": probe.cpu_s(self._cluster, range(len(self._cluster.nodes))),
+            "clients": time.process_time(),
         }
 
-    async def read(self, seconds: float, is_over: Callable[[], bool]) -> list[float]:
-        """Read individual resources from the loaded charts."""
+    async def measure(self, send: Send, patients: int, seconds: float, rate: float) -> dict[str, Any]:
+        """Send `rate` writes a second (0: as many as are accepted), and wait until the ledger has all of them."""
+        before, began, turns = self._cpu_s(), time.perf_counter(), itertools.count()
         took: list[float] = []
-        began = time.perf_counter()
+
+        async def sender(number: int) -> None:
+            for turn in turns:
+                due_s = max(began + turn / rate if rate else 0.0, time.perf_counter())
+                if due_s - began >= seconds:
+                    return
+                await asyncio.sleep(due_s - time.perf_counter())
+                await send(number, turn % patients)
+                took.append(time.perf_counter() - due_s)
+
+        async def write() -> float:
+            await asyncio.gather(*map(sender, range(len(self._streams))))
+            written_s = time.perf_counter() - began
+            await self._drained()
+            return written_s
+
+        writing = asyncio.ensure_future(write())
+        read = await self.read(writing)
+        written_s, anchored_s, after = await writing, time.perf_counter() - began, self._cpu_s()
+        count = sum((await self._recorded()).values())
+        if count < len(took):
+            raise RuntimeError(f"{len(took)} writes were accepted, but the ledger has {count} records")
+        return {
+            "accepted_a_second": count / written_s,
+            "anchored_a_second": count / anchored_s,
+            "drained_s": anchored_s - written_s,
+            "accepted_ms": _latency(took),
+            "read_ms": _latency(read),
+            "cpu_ms_a_resource": {name: 1000 * (after[name] - before[name]) / count for name in after},
+        }
+
+    async def read(self, until: asyncio.Future[Any]) -> list[float]:
+        """Read individual resources from the open charts, and return the time of each read."""
+        took: list[float] = []
 
         async def client(place: int) -> None:
-            while time.perf_counter() - began < seconds and not is_over():
+            while not until.done():
                 place = (place + 7) % len(self._read)
                 asked_s = time.perf_counter()
                 await self._endpoint.get(self._read[place])
                 took.append(time.perf_counter() - asked_s)
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(READ_PAUSE_S)
 
         await asyncio.gather(*map(client, range(READERS)))
         return took
 
 
-def _latency(took_s: list[float]) -> dict[str, float]:
+def _latency(took_s: Sequence[float]) -> dict[str, float]:
     ordered = sorted(took_s)
     return {"p50": 1000 * (at(ordered, 0.5) or 0.0), "p99": 1000 * (at(ordered, 0.99) or 0.0)}

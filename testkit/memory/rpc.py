@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from collections.abc import Sequence
 from dataclasses import replace
@@ -10,6 +11,7 @@ from typing import Any
 
 from consilium.client import rpc
 from consilium.client.rpc.own_writes import NEVER_WAIT, OwnWrites
+from consilium.client.rpc.results import EventQuery
 from consilium.client.rpc.values import decode_json, encode_json, from_json_value
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
@@ -146,6 +148,17 @@ class MemoryRpcClient:
         self._called("submit")
         return await self.service.submit(transactions)
 
+    async def commit(
+        self, transactions: Sequence[bytes], timeout_s: float
+    ) -> list[tuple[rpc.Submission, rpc.Committed | None]]:
+        async def outcome(one: rpc.Submission) -> rpc.Committed | None:
+            if one.id is not None and one.code is None:
+                with contextlib.suppress(Refused):
+                    return await self.wait(one.id, timeout_s)
+            return None
+
+        return [(one, await outcome(one)) for one in await self.submit(transactions)]
+
     async def wait(self, transaction: bytes, timeout_s: float = 20, certified: bool = False) -> rpc.Committed:
         self._called("wait")
         committed = await self.service.wait(transaction, timeout_s, certified)
@@ -185,6 +198,13 @@ class MemoryRpcClient:
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
         self._called("states")
         return list(self.service._store.state_at(await self._certified()).get_all(keys))
+
+    async def state_entries(self, keys: Sequence[bytes]) -> list[tuple[bytes | None, int]]:
+        found, height = await self.states(keys), await self._certified()
+        return [(value, height) for value in found]
+
+    async def event_pages(self, queries: Sequence[EventQuery]) -> list[list[rpc.EventAt]]:
+        return [await self.events(one.after, one.limit, one.kinds, one.subject) for one in queries]
 
     async def events(
         self,

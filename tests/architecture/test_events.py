@@ -8,6 +8,7 @@ DIRECT_READ = re.compile(r"\b_?(?:rpc|client)\.(?:subscribe|events)\(|\bcertifie
 ALLOWED = {
     "client/events.py": "It implements the cursor.",
     "client/operations/network/history.py": "It defines the released name `certified_events_of`.",
+    "client/rpc/batching.py": "It passes its callers' requests on, and stores no position.",
     "gateway/charts/watcher.py": "A revocation closes charts without waiting for the next block.",
     "applications/accounts/operations/queries.py": "A binary search reads single events.",
     "applications/accounts/operations/statement.py": "It reads the time of the oldest event.",

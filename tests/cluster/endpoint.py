@@ -114,10 +114,10 @@ async def endpoint_of(
 async def endpoint_at(
     folder: Path, practitioner: bytes | None, environment: Mapping[str, str]
 ) -> AsyncIterator[Endpoint]:
-    """Start the gateway of the node in a folder."""
+    """Start the gateway of the node in a folder. It starts no recorder process, unless the environment asks for one."""
     tried = () if practitioner is None else ("--try", practitioner.hex())
     arguments = (str(folder), *tried, "--stop-on-eof", "--json")
-    process = Process([*COMMAND, *arguments], environment)
+    process = Process([*COMMAND, *arguments], {"CONSILIUM_GATEWAY_RECORDER_PROCESS": "false", **environment})
     try:
         told = await asyncio.to_thread(process.first_answer)
         assert "url" in told, f"the endpoint did not start: {told}"

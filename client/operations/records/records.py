@@ -326,6 +326,7 @@ async def import_records(
     unsorted: bool = False,
     closing: Callable[[], Awaitable[Sequence[Operation]]] | None = None,
     anchored: Collection[bytes] = (),
+    map_is_verified: bool = False,
 ) -> Imported:
     """Encrypt payloads to their compartments, store the envelopes, and anchor them as one bundle.
 
@@ -343,6 +344,7 @@ async def import_records(
         closing: Returns operations, such as corrections, for the transaction that completes the bundle. They take
             effect together with the records. Those that do not fit follow in further transactions.
         anchored: The ids of the payloads that an interrupted call has anchored, at the same positions of `bundle`.
+        map_is_verified: Whether `class_map` comes from `class_map_from`, so that it need not be checked again.
 
     Returns:
         The ids of the new records, bundle and transactions.
@@ -356,7 +358,9 @@ async def import_records(
             "records.bundle_too_large",
             f"{len(payloads)} records; a bundle has 1 to {records.BUNDLE_RECORDS_MAX}",
         )
-    places = await _places(session, patient, payloads, class_map, unsorted=unsorted)
+    general, places = await _places(
+        session, patient, payloads, class_map, unsorted=unsorted, map_is_verified=map_is_verified
+    )
     bundle = bundle or new_id()
     total = 2 * len(payloads)
     sealed = await _stored(session, payloads, places, Vaults(vaults), lambda done: progress(done, total))
@@ -388,7 +392,6 @@ async def import_records(
     committed_.append(await session.submit(last, keep=keep_last))
     committed_ += [await session.submit(part) for part in following]
     progress(total, total)
-    general, _, _ = await general_compartment(session, patient)
     return Imported(
         patient=patient,
         compartment=general,
@@ -559,7 +562,7 @@ async def place_for(
         Refused: `records.*`.
     """
     payload = Payload(b"", HeaderFields("Binary", "", "application/octet-stream"), classes)
-    places = await _places(session, patient, [payload], class_map, unsorted=class_map is None)
+    _, places = await _places(session, patient, [payload], class_map, unsorted=class_map is None)
     return places[classes]
 
 
@@ -570,33 +573,37 @@ async def _places(
     class_map: ClassMap | None,
     *,
     unsorted: bool = False,
-) -> dict[tuple[int, ...], Place]:
-    """Return the encryption target for each combination of sensitivity categories among the payloads."""
-    compartments = await _compartments(session, patient)
+    map_is_verified: bool = False,
+) -> tuple[bytes, dict[tuple[int, ...], Place]]:
+    """Return the general compartment, and the encryption target for each combination of the payloads' categories."""
+    compartments = {} if class_map is not None and map_is_verified else await _compartments(session, patient)
     if class_map is not None:
         if class_map.patient != patient:
             raise Refused("records.class_map_wrong", class_map.patient.hex())
-        verify_class_map(class_map, session.chain_id, compartments)
+        if not map_is_verified:
+            verify_class_map(class_map, session.chain_id, compartments)
+        general = class_map.compartment(GENERAL)
+    elif not (general := next((one for one, known in compartments.items() if known.general), b"")):
+        raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no general compartment")
     places: dict[tuple[int, ...], Place] = {}
     for classes in dict.fromkeys(payload.classes for payload in payloads):
-        if not [code for code in classes if code != GENERAL]:
-            identifier, number, epoch = await general_compartment(session, patient)
-            further: tuple[bytes, ...] = ()
-        elif class_map is None and unsorted:
-            identifier, *rest = sorted(one for one, known in compartments.items() if not known.general)
-            number, epoch = await current_epoch(session, identifier)
-            further = tuple(rest)
-        elif class_map is None:
-            raise Refused("records.class_map_missing", patient.hex())
+        # A sensitive record is never also general.
+        if not (codes := sorted({code for code in classes if code != GENERAL})):
+            chosen = [general]
+        elif class_map is not None:
+            chosen = [class_map.compartment(code) for code in codes]
+        elif unsorted:
+            chosen = sorted(one for one, known in compartments.items() if not known.general)
         else:
-            # A sensitive record is never also general.
-            codes = sorted({code for code in classes if code != GENERAL})
-            identifier, *rest = [class_map.compartment(code) for code in codes]
-            number, epoch = await current_epoch(session, identifier)
-            further = tuple(sorted(rest))
-        custodians = tuple([(await session.identity_of(one)).encryption_key for one in epoch.custodians])
-        places[classes] = Place(identifier, further, number, epoch.point, custodians)
-    return places
+            raise Refused("records.class_map_missing", patient.hex())
+        number, epoch = await current_epoch(session, chosen[0])
+        known = await session.states(identities.IDENTITIES, epoch.custodians)
+        keys = [
+            (one or await session.identity_of(custodian)).encryption_key
+            for custodian, one in zip(epoch.custodians, known, strict=True)
+        ]
+        places[classes] = Place(chosen[0], tuple(sorted(chosen[1:])), number, epoch.point, tuple(keys))
+    return general, places
 
 
 def _grouped(payloads: Sequence[Payload]) -> list[list[Payload]]:

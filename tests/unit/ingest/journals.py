@@ -35,8 +35,8 @@ def plaintext_in(database, values):
     cells = [cell for rows in rows_of(database).values() for row in rows for cell in row]
     stored = [one if isinstance(one, bytes) else str(one).encode() for one in cells]
     # Closing a descriptor of an open SQLite file would drop this process's locks on it.
-    database.backend.engine.dispose()
-    database.keys.backend.engine.dispose()
+    database.backend.disconnect()
+    database.keys.backend.disconnect()
     stored += [one.name.encode() + one.read_bytes() for one in database.folder.rglob("*") if one.is_file()]
     everything = b"\0".join(stored)
     return [one for one in values if one in everything or one.hex().encode() in everything]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from consilium.client.wallet import Wallet
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.config.loader import load_config
 from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import extended_table
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.deduplication import RecordDeduplicator
@@ -124,17 +126,18 @@ async def test_a_part_2_credential_makes_all_that_its_holder_writes_about_substa
         lee = await staff(care.south, "lee")
         given = bundle(observation(performer=[{"reference": "Practitioner/lee"}]), _practitioner("lee", lee))
         general, sensitive = ("general",), ("substance-use",)
-        assert await names(ImportClassifier(care.south, journal), PETRA, given) == [general, general]
+        classifier = partial(ImportClassifier, care.south, journal, issued=IssuedCredentials(care.south.rpc))
+        assert await names(classifier(), PETRA, given) == [general, general]
         await credentials.issue(care.north, lee.identity, "part2", later(care))
         await care.catch_up()
-        assert await names(ImportClassifier(care.south, journal), PETRA, given) == [sensitive, general]
+        assert await names(classifier(), PETRA, given) == [sensitive, general]
         mine, _ = await credentials.issue(care.north, care.south.identity, "part2", later(care))
         await care.catch_up()
-        assert await names(ImportClassifier(care.south, journal), PETRA, bundle(observation())) == [sensitive]
+        assert await names(classifier(), PETRA, bundle(observation())) == [sensitive]
         await care.tick()
         await credentials.revoke(care.north, mine)
         await care.tick()
-        assert await names(ImportClassifier(care.south, journal), PETRA, bundle(observation())) == [general]
+        assert await names(classifier(), PETRA, bundle(observation())) == [general]
 
 
 def _practitioner(identifier: str, who: Wallet) -> dict:

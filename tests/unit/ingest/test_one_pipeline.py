@@ -173,7 +173,7 @@ async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
         importing = asyncio.create_task(sources.file(message))
         await compared.wait()
         await sources.mllp(message)
-        leases, patient = sources.hospital.road._leases, sources.database.patient_ref(sources.account())
+        leases, patient = sources.hospital.road.leases, sources.database.patient_ref(sources.account())
         assert leases.available((), 8) == []
         with sources.database.read() as transaction, pytest.raises(Refused, match="taken_over"):
             leases.require_no_import(transaction, patient)

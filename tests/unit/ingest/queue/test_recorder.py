@@ -20,6 +20,7 @@ from consilium.ingest.validation.conditions import Condition
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.queue.test_pipeline import (
     ADA,
+    BOB,
     SOURCE,
     Ended,
     database_setting as database_setting,
@@ -60,8 +61,9 @@ async def cut_off(opened, monkeypatch, where=None):
             elif where:
                 hospital.care.rpc.fail[where] = [Ended()]
             async with background_recording(hospital.road) as recording, asyncio.timeout(60):
-                with pytest.RaisesGroup(Ended):
+                with pytest.raises(BaseExceptionGroup) as ended:
                     await recording
+            assert all(isinstance(one, Ended) for one in ended.value.exceptions)
             await hospital.care.tick()
 
 
@@ -265,3 +267,25 @@ async def test_a_disk_that_is_full_for_a_moment_refuses_nothing_that_was_accepte
         last = await take(hospital, result("7", 61), result("8", 62))
         assert await chart(hospital, last, first) == (3, 3)
     assert not faults
+
+
+@pytest.mark.parametrize("where", ["put_envelopes", "wait", "arrived"])
+async def test_concurrent_patients_are_recorded_once_despite_a_crash_and_a_rejection(
+    opened, monkeypatch, where
+):
+    async with opened() as hospital:
+        ada, bob = await hospital.bring(ADA), await hospital.bring(BOB)
+    async with opened(records=False) as hospital:
+        adas = await take(hospital, result("7", 61))
+        bobs = await take(hospital, Change("Observation/8", pulse(62, "8", "Patient/2")))
+    await cut_off(opened, monkeypatch, where)
+    async with opened() as hospital:
+        outdated = Condition(is_update=True, version="9")
+        rejected, later = await asyncio.gather(
+            take(hospital, Change("Observation/9", pulse(1, "9"), condition=outdated)),
+            take(hospital, Change("Observation/10", pulse(63, "10", "Patient/2"))),
+        )
+        assert (await hospital.settled(rejected)).standing is QueuedBatchStatus.REFUSED
+        assert await chart(hospital, adas, ada) == (2, 2)
+        assert (await hospital.settled(bobs)).standing is QueuedBatchStatus.ANCHORED
+        assert await chart(hospital, later, bob) == (3, 3)

@@ -1,0 +1,133 @@
+"""A client whose concurrent callers share requests, for programs that write to many charts at once.
+
+Every caller keeps its own transaction and its own errors. Nothing is cached, so each read is as current as a read
+through the wrapped client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Any, Final, TypeVar, cast
+
+from consilium.client.rpc.client import CALL_TIMEOUT_S, EVENTS_PER_CALL, RpcClient
+from consilium.client.rpc.results import Committed, EventAt, EventQuery, Submission
+from consilium.client.rpc.values import BEFORE_ALL, Cursor
+from consilium.ledger.errors import Refused
+from consilium.runtime.batching import Batcher
+
+CALLS_PER_BATCH: Final = 512
+SHARED_BYTES_MAX: Final = 32 * 1024
+"""A call that sends more than this gains nothing from a batch, and is made alone."""
+SENDING_CALLS_PER_BATCH: Final = 200
+COMMIT_WAIT_S: Final = 2.0
+"""How long a batch of transactions waits for its block. Each caller then waits for its own transaction."""
+OUTCOMES_MAX: Final = 4_096
+BUSY: Final = "rpc.busy"
+
+_T = TypeVar("_T")
+
+
+def batching_client(rpc: RpcClient) -> RpcClient:
+    """Return a view of an open client that batches state reads, events, envelopes and submissions."""
+    return cast("RpcClient", _BatchingClient(rpc))
+
+
+class _BatchingClient:
+    def __init__(self, rpc: RpcClient) -> None:
+        self._rpc = rpc
+        self._status = Batcher(self._read_status, CALLS_PER_BATCH, BUSY)
+        self._states = Batcher(self._read_states, CALLS_PER_BATCH, BUSY)
+        self._events = Batcher(self._read_events, CALLS_PER_BATCH, BUSY)
+        self._envelopes = Batcher(partial(_joined, self._put), SENDING_CALLS_PER_BATCH, BUSY)
+        self._transactions = Batcher(partial(_joined, self._submit), SENDING_CALLS_PER_BATCH, BUSY)
+        self._outcomes: dict[bytes, Committed] = {}
+        """The outcomes that arrived with a batch's submission, until their callers ask for them."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._rpc, name)
+
+    async def status(self) -> dict[str, Any]:
+        return await self._status.call(None)
+
+    async def state(self, key: bytes) -> tuple[bytes | None, int]:
+        return (await self._states.call([key]))[0]
+
+    async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        return [value for value, _ in await self._states.call(keys)] if keys else []
+
+    async def events(
+        self,
+        after: Cursor = BEFORE_ALL,
+        limit: int | None = None,
+        kinds: Sequence[str] | None = None,
+        subject: bytes | None = None,
+    ) -> list[EventAt]:
+        if limit is None or limit > EVENTS_PER_CALL:
+            return await self._rpc.events(after, limit, kinds, subject)
+        return await self._events.call(
+            EventQuery(after, limit, None if kinds is None else tuple(kinds), subject)
+        )
+
+    async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
+        return await (self._envelopes.call if _is_small(envelopes) else self._put)(envelopes)
+
+    async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
+        return await (self._transactions.call if _is_small(transactions) else self._rpc.submit)(transactions)
+
+    async def wait(
+        self, transaction: bytes, timeout_s: float = CALL_TIMEOUT_S, certified: bool = False
+    ) -> Committed:
+        known = self._outcomes.pop(transaction, None)
+        if known is not None and (known.certified or not certified):
+            return known
+        return await self._rpc.wait(transaction, timeout_s=timeout_s, certified=certified)
+
+    async def _read_status(self, calls: list[None]) -> list[dict[str, Any]]:
+        return [await self._rpc.status()] * len(calls)
+
+    async def _read_states(self, calls: list[Sequence[bytes]]) -> list[list[tuple[bytes | None, int]]]:
+        keys = list(dict.fromkeys(key for some in calls for key in some))
+        values = [await self._rpc.state(keys[0])] if len(keys) == 1 else await self._rpc.state_entries(keys)
+        found = dict(zip(keys, values, strict=True))
+        return [[found[key] for key in some] for some in calls]
+
+    async def _read_events(self, calls: list[EventQuery]) -> list[list[EventAt] | Refused]:
+        queries = list(dict.fromkeys(calls))
+        pages = await _joined(self._rpc.event_pages, [[one] for one in queries])
+        found = {
+            one: page if isinstance(page, Refused) else page[0]
+            for one, page in zip(queries, pages, strict=True)
+        }
+        return [found[one] for one in calls]
+
+    async def _put(self, envelopes: Sequence[bytes]) -> list[bytes]:
+        return await self._rpc.put_envelopes(envelopes)
+
+    async def _submit(self, transactions: Sequence[bytes]) -> list[Submission]:
+        if len(transactions) == 1:
+            return await self._rpc.submit(transactions)
+        results = await self._rpc.commit(transactions, COMMIT_WAIT_S)
+        if len(self._outcomes) > OUTCOMES_MAX:  # Cancelled callers have left theirs behind.
+            self._outcomes.clear()
+        self._outcomes.update((outcome.id, outcome) for _, outcome in results if outcome is not None)
+        return [submission for submission, _ in results]
+
+
+def _is_small(items: Sequence[bytes]) -> bool:
+    return 0 < len(items) <= CALLS_PER_BATCH and sum(map(len, items)) <= SHARED_BYTES_MAX
+
+
+async def _joined(
+    send: Callable[[Sequence[Any]], Awaitable[list[_T]]], calls: Sequence[Sequence[Any]]
+) -> list[list[_T] | Refused]:
+    """Send several calls' items together. If the node refuses them, find the calls that are at fault."""
+    try:
+        results = iter(await send([item for some in calls for item in some]))
+    except Refused as refusal:
+        if len(calls) == 1 or refusal.code in ("rpc.behind", BUSY, "rpc.timeout", "rpc.unreachable"):
+            return [refusal] * len(calls)
+        half = len(calls) // 2
+        return [*await _joined(send, calls[:half]), *await _joined(send, calls[half:])]
+    return [list(islice(results, len(some))) for some in calls]

@@ -1,0 +1,153 @@
+"""Execute repeated statements directly on SQLite's driver.
+
+SQLAlchemy spends about ten times as long on a small statement as SQLite does. If the same statement object is executed
+again, as a module constant is, its SQL and type conversions are therefore kept and reused. A statement that needs more
+of SQLAlchemy, such as a column default or RETURNING, always takes the ordinary path.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple, cast
+from weakref import WeakKeyDictionary
+
+import sqlalchemy as sa
+from sqlalchemy.engine.result import IteratorResult, SimpleResultMetaData
+from sqlalchemy.sql.compiler import SQLCompiler
+
+ROWS_PER_FETCH: Final = 500
+
+_Convert = Callable[[Any], Any] | None
+_Values = Mapping[str, Any] | Sequence[Mapping[str, Any]] | None
+
+
+class _Parameter(NamedTuple):
+    """A bound parameter. `value` applies if the caller gives none, and an `expanding` one takes a list."""
+
+    name: str
+    value: Any
+    convert: _Convert
+    expanding: bool
+
+
+class _Result(IteratorResult[Any]):
+    """The rows of a query, or the number of rows that a statement has changed."""
+
+    rowcount = -1
+
+
+class _Compiled:
+    """A statement's SQL for one set of parameter names."""
+
+    def __init__(self, compiled: SQLCompiler, columns: Sequence[sa.ColumnElement[Any]]) -> None:
+        dialect, self._sql = compiled.dialect, compiled.string
+        self._parameters = [
+            _Parameter(
+                name, bind.value, bind.type.dialect_impl(dialect).bind_processor(dialect), bind.expanding
+            )
+            for name in compiled.positiontup or ()
+            for bind in (compiled.binds[name],)
+        ]
+        self.expands = any(one.expanding for one in self._parameters)
+        self._columns = [(one,) for one in columns]
+        converters = [one.type.dialect_impl(dialect).result_processor(dialect, None) for one in columns]
+        self._converters = converters if any(converters) else None
+        self._metadata: SimpleResultMetaData | None = None
+
+    def run(self, driver: sqlite3.Connection, rows: Sequence[Mapping[str, Any]]) -> _Result:
+        try:
+            if len(rows) == 1:
+                cursor = driver.execute(*self._bind(rows[0]))
+            else:
+                cursor = driver.executemany(self._sql, [self._bind(row)[1] for row in rows])
+        except sqlite3.Error as error:
+            raise _wrapped(error, self._sql) from error
+        if self._metadata is None:
+            names = [column[0] for column in cursor.description or ()]
+            self._metadata = SimpleResultMetaData(names, self._columns, _processors=self._converters)
+        result = _Result(self._metadata, self._rows(cursor))
+        result.rowcount = cursor.rowcount
+        return result
+
+    def _bind(self, given: Mapping[str, Any]) -> tuple[str, list[Any]]:
+        sql = self._sql
+        values: list[Any] = []
+        for name, default, convert, expanding in self._parameters:
+            value = given.get(name, default)
+            if expanding:
+                sql = sql.replace(f"__[POSTCOMPILE_{name}]", ",".join("?" * len(value)), 1)
+                values.extend(value if convert is None else map(convert, value))
+            else:
+                values.append(value if convert is None else convert(value))
+        return sql, values
+
+    def _rows(self, cursor: sqlite3.Cursor) -> Iterator[Any]:
+        try:
+            while len(rows := cursor.fetchmany(ROWS_PER_FETCH)) == ROWS_PER_FETCH:
+                yield from rows
+            yield from rows
+        except sqlite3.Error as error:
+            raise _wrapped(error, self._sql) from error
+
+
+_statements: Final[WeakKeyDictionary[sa.Executable, dict[tuple[str, ...], _Compiled | None]]] = (
+    WeakKeyDictionary()
+)
+
+
+def execute(
+    connection: sa.Connection, statement: sa.Executable, values: _Values = None
+) -> sa.CursorResult[Any]:
+    """Execute a statement on either engine, as `Connection.execute` does."""
+    rows: Sequence[Mapping[str, Any]] = values if isinstance(values, Sequence) else (values or {},)
+    if not rows or (driver := _driver(connection)) is None:
+        return connection.execute(statement, values)
+    if (forms := _statements.get(statement)) is None:
+        _statements[statement] = {}
+        return connection.execute(statement, values)
+    if (names := tuple(rows[0])) not in forms:
+        forms[names] = _compile(connection.dialect, statement, names)
+    compiled = forms[names]
+    is_uneven = len(rows) > 1 and any(row.keys() != rows[0].keys() for row in rows)
+    if compiled is None or is_uneven or (len(rows) > 1 and compiled.expands):
+        return connection.execute(statement, values)
+    return cast("sa.CursorResult[Any]", compiled.run(driver, rows))
+
+
+def control(connection: sa.Connection, sql: str) -> None:
+    """Execute a statement that begins or ends a transaction or savepoint."""
+    if (driver := _driver(connection)) is None:
+        connection.exec_driver_sql(sql)
+        return
+    try:
+        driver.execute(sql)
+    except sqlite3.Error as error:
+        raise _wrapped(error, sql) from error
+
+
+def _driver(connection: sa.Connection) -> sqlite3.Connection | None:
+    """Return the SQLite connection, or None for PostgreSQL or if a listener must see every statement."""
+    if connection.dialect.name != "sqlite" or connection.engine.dispatch.before_cursor_execute:
+        return None
+    return cast("sqlite3.Connection", connection.connection.dbapi_connection)
+
+
+def _compile(dialect: sa.Dialect, statement: sa.Executable, names: Sequence[str]) -> _Compiled | None:
+    """Compile a statement, or return None if only SQLAlchemy can execute it or report its error."""
+    if not isinstance(statement, sa.Select | sa.Insert | sa.Update | sa.Delete):
+        return None
+    compiled = statement.compile(dialect=dialect, column_keys=list(names))
+    if compiled.prefetch or compiled.effective_returning or compiled.literal_execute_params:
+        return None
+    for name in compiled.positiontup or ():
+        bind = compiled.binds.get(name)
+        if bind is None or bind.callable or isinstance(bind.type, sa.TupleType | sa.types.NullType):
+            return None
+        if bind.required and name not in names:
+            return None
+    return _Compiled(compiled, list(statement.selected_columns) if isinstance(statement, sa.Select) else [])
+
+
+def _wrapped(error: sqlite3.Error, sql: str) -> Exception:
+    return sa.exc.DBAPIError.instance(sql, None, error, sqlite3.Error, hide_parameters=True)

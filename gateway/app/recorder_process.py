@@ -1,0 +1,147 @@
+"""The gateway's recorder process, which `recorder_supervisor` starts. It ends when its standard input closes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import pickle
+import sys
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+import structlog
+
+from consilium.client.session import Session
+from consilium.client.wallet import HeldWallet, Wallet
+from consilium.gateway.app.pipeline_connection import PipelineConnection, connect_pipeline
+from consilium.gateway.app.recorder_supervisor import (
+    ALIVE,
+    DECIDED,
+    HEARTBEAT_S,
+    STOP_TIMEOUT_S,
+    RecorderSetup,
+    RecorderUpdate,
+)
+from consilium.ingest.queue.pipeline import IngestionPipeline
+from consilium.ledger.errors import Refused
+from consilium.runtime.garbage_collection import tune_garbage_collector
+from consilium.runtime.hardening import keep_secrets_in
+from consilium.runtime.logging.setup import configure_logging, flush_log, log_uncaught, reopen_log
+
+PATIENTS_AT_ONCE_MAX: Final = 512
+START_INTERVAL_S: Final = 0.2
+"""Under load, patients are started together this often. The first write after a pause does not wait."""
+THREADS: Final = 4
+NICENESS: Final = 5
+"""The process yields the processor to the gateway and the node, whose clients are waiting."""
+
+_log: Final = structlog.get_logger("gateway")
+
+
+def main() -> int:
+    """Record until the gateway closes the pipe, and return the exit status."""
+    keep_secrets_in()
+    try:
+        setup, first = _receive(), _receive()
+    except EOFError:
+        return 0
+    if not isinstance(setup, RecorderSetup) or not isinstance(first, RecorderUpdate):
+        raise TypeError("only a gateway can start its recorder process")
+    configure_logging(setup.config.log.level, setup.config.log.format)
+    log_uncaught()
+    try:
+        asyncio.run(_run(setup, first))
+    except Refused as refusal:
+        _log.error("receiving.stands_still", code=refusal.code, detail=refusal.detail)
+        return 1
+    return 0
+
+
+def _receive() -> object:
+    """Read the gateway's next message. Raises EOFError if the gateway has stopped."""
+    try:
+        return pickle.load(sys.stdin.buffer)
+    except pickle.UnpicklingError:  # The gateway was killed while it wrote.
+        raise EOFError from None
+
+
+async def _run(setup: RecorderSetup, first: RecorderUpdate) -> None:
+    loop, wallet, stop = asyncio.get_running_loop(), HeldWallet(Wallet.decoded(first.wallet)), asyncio.Event()
+    loop.set_default_executor(ThreadPoolExecutor(THREADS))
+    async with connect_pipeline(setup.config, setup.genesis, wallet, setup.node, setup.custodians) as opened:
+        opened.pipeline.leases.holder = setup.holder
+        _apply(first, wallet, opened)
+        os.nice(NICENESS)
+        tune_garbage_collector()
+
+        def pass_on(update: object) -> None:
+            if isinstance(update, RecorderUpdate):
+                loop.call_soon_threadsafe(_apply, update, wallet, opened)
+            else:
+                loop.call_soon_threadsafe(stop.set)
+
+        threading.Thread(target=_read_updates, args=(pass_on,), name="updates", daemon=True).start()
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(opened.pipeline.run(PATIENTS_AT_ONCE_MAX, START_INTERVAL_S)),
+                group.create_task(_report(opened.pipeline)),
+            ]
+            await stop.wait()
+            for task in tasks:
+                task.cancel()
+
+
+def _read_updates(pass_on: Callable[[object], None]) -> None:
+    """Pass on each update, and None at the end. Then end the process, even if its event loop hangs."""
+    with contextlib.suppress(RuntimeError):  # The event loop has closed.
+        with contextlib.suppress(EOFError):
+            while True:
+                pass_on(_receive())
+        pass_on(None)
+    time.sleep(STOP_TIMEOUT_S)
+    os._exit(1)
+
+
+def _apply(update: RecorderUpdate, wallet: HeldWallet, opened: PipelineConnection) -> None:
+    institution, recorders = opened.institution, opened.pipeline.recorders
+    if update.wallet:
+        wallet.take(Wallet.decoded(update.wallet))
+    for practitioner, encoded in update.sessions.items():
+        known = recorders.find(practitioner)
+        if known is None or known.wallet.encoded() != encoded:
+            known = Session(
+                institution.rpc,
+                institution.genesis,
+                Wallet.decoded(encoded),
+                clock_ms=lambda: institution.clock_ms,
+                sender=practitioner,
+            )
+        recorders.note(known)
+    if update.log is not None:
+        configure_logging(update.log.level, update.log.format)
+        reopen_log()
+    opened.pipeline.news.set()
+
+
+async def _report(pipeline: IngestionPipeline) -> None:
+    """Tell the gateway that this process is alive, and when a batch has an outcome."""
+    output, answer = sys.stdout.fileno(), ALIVE
+    os.set_blocking(output, False)
+    while True:
+        decided = pipeline.decided
+        with contextlib.suppress(BlockingIOError, BrokenPipeError):  # The gateway is busy, or it has ended.
+            os.write(output, answer)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(HEARTBEAT_S):
+                await decided.wait()
+        answer = DECIDED if decided.is_set() else ALIVE
+
+
+if __name__ == "__main__":
+    status = main()
+    flush_log(STOP_TIMEOUT_S)
+    os._exit(status)  # A normal exit would wait for the thread that reads standard input.

@@ -1,0 +1,78 @@
+"""Combine concurrent calls into batches, so that they share one request, commit or thread switch.
+
+No call waits for a timer. The calls that arrive while one batch runs form the next one, so batches grow with the load.
+A call never joins a batch that has started, and therefore sees every effect that was complete when it was made.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Generic, TypeVar
+
+from consilium.ledger.errors import Refused
+
+WAITING_CALLS_MAX: Final = 4_096
+
+_I = TypeVar("_I")
+_O = TypeVar("_O")
+
+
+class Batcher(Generic[_I, _O]):
+    """Runs one batch at a time, in the order of the calls. Use it from one event loop.
+
+    Args:
+        work: Returns a result or an exception for each item. If it raises an exception, all of those calls raise it.
+        size_max: The maximum number of items in a batch.
+        busy_code: The error code for a call that finds WAITING_CALLS_MAX others waiting.
+    """
+
+    def __init__(
+        self, work: Callable[[list[_I]], Awaitable[Sequence[_O | Exception]]], size_max: int, busy_code: str
+    ) -> None:
+        self._work = work
+        self._size_max = size_max
+        self._busy_code = busy_code
+        self._waiting: deque[tuple[_I, asyncio.Future[_O]]] = deque()
+        self._callers = 0
+        self._task: asyncio.Task[None] | None = None
+
+    async def call(self, item: _I) -> _O:
+        """Add an item to the next batch, and return its result. If the caller is cancelled, the item may still run."""
+        if len(self._waiting) >= WAITING_CALLS_MAX:
+            raise Refused(self._busy_code, f"{WAITING_CALLS_MAX} calls are already waiting")
+        result: asyncio.Future[_O] = asyncio.get_running_loop().create_future()
+        self._waiting.append((item, result))
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._run(), name="batcher")
+        self._callers += 1
+        try:
+            return await result
+        finally:
+            self._callers -= 1
+            if not self._callers and self._task is not None:
+                self._task.cancel()
+                self._task = None
+                self._waiting.clear()
+
+    async def _run(self) -> None:
+        while self._waiting:
+            taken = (self._waiting.popleft() for _ in range(min(len(self._waiting), self._size_max)))
+            batch = [(item, result) for item, result in taken if not result.done()]
+            outcomes: Sequence[_O | BaseException]
+            try:
+                outcomes = await self._work([item for item, _ in batch]) if batch else ()
+            except (asyncio.CancelledError, GeneratorExit):
+                for _, result in batch:
+                    result.cancel()
+                raise
+            except BaseException as error:  # noqa: BLE001 (each caller raises it)
+                outcomes = [error] * len(batch)
+            for (_, result), outcome in zip(batch, outcomes, strict=True):
+                if result.done():
+                    continue
+                if isinstance(outcome, BaseException):
+                    result.set_exception(outcome)
+                else:
+                    result.set_result(outcome)

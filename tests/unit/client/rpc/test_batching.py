@@ -1,0 +1,38 @@
+"""Concurrent writers share requests, but neither transactions nor errors."""
+
+import asyncio
+
+from consilium.client.operations.records import records
+from consilium.client.rpc.batching import batching_client
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import empty_network
+
+
+async def test_a_rejected_transaction_does_not_affect_the_others_in_its_call():
+    async with empty_network() as network:
+        own = network.north
+        session = Session(batching_client(own.rpc), own.genesis, own.wallet, clock_ms=lambda: own.clock_ms)
+        wallets = [Wallet.create("", "patient") for _ in range(3)]
+        await records.enrol(own, "patient", wallets[1])
+        network.rpc.calls.clear()
+        calls = [session.submit([records.enrolment(own, "patient", one)]) for one in wallets]
+        first, second, third = await asyncio.gather(*calls, return_exceptions=True)
+        assert second.code == "identity.key_taken"
+        assert first.id != third.id
+        assert [len(one.leaf.results) for one in (first, third)] == [1, 1]
+        assert (network.rpc.calls.count("submit"), network.rpc.calls.count("status")) == (1, 1)
+
+
+async def test_a_refused_envelope_fails_only_its_own_caller():
+    class Vault:
+        async def put_envelopes(self, envelopes):
+            if b"bad" in envelopes:
+                raise Refused("vault.oversized")
+            return [one.upper() for one in envelopes]
+
+    client = batching_client(Vault())
+    calls = [client.put_envelopes(one) for one in ([b"a", b"b"], [b"bad"], [b"c"])]
+    first, second, third = await asyncio.gather(*calls, return_exceptions=True)
+    assert (first, second.code, third) == ([b"A", b"B"], "vault.oversized", [b"C"])
