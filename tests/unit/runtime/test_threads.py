@@ -105,8 +105,17 @@ async def test_so_many_wait_for_a_thing_and_no_more() -> None:
 async def test_whoever_waits_for_what_does_not_answer_is_told_in_time() -> None:
     go_on = threading.Event()
     disk = threads.Bulkhead("disk", "rpc.timeout", timeout_s=0.05, waiting_max=1)
+    begun = threading.Event()
+
+    def hang() -> None:
+        begun.set()
+        go_on.wait(TIMEOUT_S)
+
+    hanging = asyncio.create_task(disk.run(hang))
+    await asyncio.sleep(0)
+    assert begun.wait(TIMEOUT_S)  # Block the loop, because a call that times out before it starts is dropped.
     with pytest.raises(Refused, match="has not answered"):
-        await disk.run(go_on.wait, TIMEOUT_S)
+        await hanging
     with pytest.raises(Refused, match="are already waiting for the disk"):
         await disk.run(lambda: None)
     go_on.set()

@@ -15,7 +15,7 @@ from consilium.gateway.subscriptions import sender, topics
 from consilium.gateway.subscriptions.store import Store
 from tests.unit.gateway.endpoints import CLINIC, PATIENT, chart_of, written_of
 from tests.unit.gateway.stored import stored_bytes
-from tests.unit.gateway.subscriptions.desk import FakeLedger, FakeRpc, desk, hook, said
+from tests.unit.gateway.subscriptions.desk import END_S, FakeLedger, FakeRpc, desk, hook, said
 
 pytestmark = pytest.mark.integration
 
@@ -106,7 +106,7 @@ async def test_a_hook_that_fails_for_long_is_in_error_and_misses_nothing(
         assert found["error"] == "The webhook returned status 500."
         await one.happens(one.record(2))
         path = f"Subscription/{made['id']}/$events"
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(END_S):
             while len(_numbers(await one.endpoint.get(path))) < 2:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
         assert _numbers(await one.endpoint.get(f"{path}?eventsSinceNumber=2")) == ["2"]
@@ -224,7 +224,7 @@ async def test_what_waits_is_on_the_disk(database, monkeypatch: pytest.MonkeyPat
         await one.until(made, "active")
         one.ledger.is_away = True
         await one.happens(one.record(1))
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(END_S):
             store = Store(database)
             while store.waiting(made["id"]) is None:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
@@ -329,7 +329,7 @@ async def test_whenever_it_is_killed_each_event_has_one_number(
                 await one.happens(one.record(number))
                 await asyncio.sleep(chance.uniform(0, 0.03))
         at[0].answers = []
-        async with desk(database, monkeypatch, rpc, ledger, at), asyncio.timeout(10):
+        async with desk(database, monkeypatch, rpc, ledger, at), asyncio.timeout(END_S):
             while len(told) < 20:
                 _, body, _ = await at[0].got.get()
                 for event, focus in said(body)["events"]:
@@ -347,7 +347,7 @@ async def test_what_is_no_news_fills_no_queue(database, monkeypatch: pytest.Monk
         found = await one.until(made, "error")
         one.ledger.closed.add(one.record(2).record)
         store = Store(database)
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(END_S):
             for number in range(12):
                 await one.happens(one.record(2))
                 while store.heard() != one.rpc.events[number + 1].cursor or store.waiting(made["id"]):  # noqa: ASYNC110
