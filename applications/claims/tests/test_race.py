@@ -54,7 +54,9 @@ async def test_a_service_is_billed_once_and_a_claim_is_paid_once() -> None:
         granted = await client.submit(cluster.session(0), card, text, number=0)
         reply = Reply(document=b"", names=(), claim=asked.names, outcome="granted", currency="USD", lines=())
         said = signed(payer, cluster.genesis.chain_id, granted, reply)
+        await cluster.wait_level()  # Each client rehearses its operation at its own node.
         await client.answer(cluster.session(1), card, granted, said)
+        await cluster.wait_level()
 
         primary = await primary_of(cluster)
         first, second, _ = (number for number in range(NODES) if number != primary)

@@ -30,6 +30,7 @@ NAME = "Kept appointments"
 async def test_somebody_earns_on_their_phone(consilium_cluster: Any, visitor: Visitor) -> None:
     clinic, fund, pharmacy, bank = map(consilium_cluster.session, (CLINIC, FUND, PHARMACY, BANK))
     await accounts.open(bank, "USD", 1_000_00)
+    await consilium_cluster.wait_level()  # The fund's client checks the currency at its own node.
     usd, programme = currency_of(bank.identity, "USD"), programme_of(fund.identity, NAME)
     rules = contract.Open(
         name=NAME,

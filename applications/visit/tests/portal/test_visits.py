@@ -51,6 +51,7 @@ async def opened(cluster: Any, lee: Wallet) -> voucher.Voucher:
     await accounts.open(board, "USD", 1_000_00)
     usd = currency_of(board.identity, "USD")
     await accounts.transfer(board, usd, [Part(clinic.identity, 250_00, None)])
+    await cluster.wait_level()  # The clinic's client checks the balance at its own node.
     await accounts.give(clinic, usd, [200_00], until_ms, vouchers=[paper])
     return paper
 
