@@ -40,3 +40,9 @@ async def log_in(visitor: Visitor, cluster: Any, index: int, name: str) -> None:
     await visitor.page.get_by_role("button", name="Log in").click()
     await visitor.page.locator("cs-place").wait_for()
     await visitor.loaded()
+
+
+async def lock(visitor: Visitor) -> None:
+    """Lock a staff member's page, and wait until it has saved their drafts and revoked their login."""
+    async with visitor.page.expect_response("**/smart/revoke"):
+        await visitor.page.get_by_role("button", name="Lock", exact=True).click()

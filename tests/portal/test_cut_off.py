@@ -209,7 +209,11 @@ async def test_two_windows_with_one_patient_undo_nothing(consilium_cluster: Any,
         await first.get_by_text("Draft saved.").wait_for()
         await second.get_by_role("textbox").fill("No fever.")
         await second.get_by_text("You also wrote about this patient").wait_for()
-        await windows[1].turn_to("patients")  # somebody does not mind
+        # Somebody ignores the notice. The page merges both drafts in the background when they leave it.
+        async with second.expect_response(
+            lambda one: one.ok and one.request.method == "POST" and f"/unfinished/{who}" in one.url
+        ):
+            await windows[1].turn_to("patients")
         await second.get_by_role("link", name="Continue your note").wait_for()
 
         await first.get_by_role("button", name="Record in the chart").click()

@@ -180,7 +180,6 @@ async def test_a_patient_shares_by_a_link(consilium_cluster: Any, visitor: Visit
     for one in await sdk.history.consents_of(ada.rpc, ada.identity):
         if one.grantee == link.guest:
             await sdk.consent.revoke(ada, one.consent)
-    await consilium_cluster.wait_level()
     await visitor.turn_to("access")
     await visitor.turn_to("links")
     await page.get_by_text("No one at the moment.").wait_for()

@@ -45,7 +45,8 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
         await visitor.go(cluster, HOME)
         await page.get_by_role("link", name="Emergencies and alarms").click()
         await page.get_by_text("One review is overdue.").wait_for()
-        assert owner.identity.hex()[:4] not in await page.locator("main").inner_text()
+        # The portal shortens an id to two groups of four digits. One group alone can occur by chance.
+        assert owner.identity.hex()[:8] not in "".join((await page.locator("main").inner_text()).split())
 
         async with endpoint_with(cluster, REVIEWER, Wallet.create("Kim", "practitioner")):
             await log_in(visitor, cluster, REVIEWER, "Kim")

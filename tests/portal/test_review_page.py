@@ -17,7 +17,7 @@ from consilium import sdk
 from consilium.cli.main import app
 from consilium.client.wallet import Wallet
 from tests.cluster.endpoint import endpoint_of, gateway_command
-from tests.portal.at_work import NO_PASSWORD, log_in
+from tests.portal.at_work import NO_PASSWORD, lock, log_in
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 from tests.unit.ingest.queue.test_pipeline import patient, pulse
 from tests.unit.ingest.readers.hl7v2.messages import message, result
@@ -84,7 +84,7 @@ async def test_a_reviewer_and_an_operator_empty_the_queue(
                 method, f"{origin}/staff/review{path}", headers=token
             ) as response:
                 assert response.status == 403
-        await page.get_by_role("button", name="Lock", exact=True).click()
+        await lock(visitor)
 
         await log_in(visitor, cluster, 1, "Lee")
         await page.get_by_role("link", name="Review queue").click()
@@ -104,7 +104,7 @@ async def test_a_reviewer_and_an_operator_empty_the_queue(
         await page.get_by_label("Replay the original").check()
         await page.get_by_role("button", name="Replay").click()
         await page.get_by_text("The item is resolved.").wait_for()
-        await page.get_by_role("button", name="Lock", exact=True).click()
+        await lock(visitor)
         STOPPED_ENDPOINTS.add(origin)
 
     shown = await command("review", "show", conflict["id"], "--node", node)

@@ -138,8 +138,8 @@ async def test_a_page_that_was_closed_says_what_became_of_a_decision(
     await dialog.get_by_label("Who?").select_option(label="node-2")
     async with page.expect_request(lambda one: "transaction.wait" in (one.post_data or "")):
         await dialog.get_by_role("button", name="Block them").click()
-    await page.unroute("**/rpc")
     await page.reload()
+    await page.unroute("**/rpc")  # This releases the request, so the old page must be gone by now.
     await page.get_by_label("Passphrase").fill(PASSPHRASE)
     await page.keyboard.press("Enter")
     await page.get_by_text("Your change was saved.").wait_for()

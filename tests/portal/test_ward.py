@@ -13,7 +13,7 @@ from playwright.async_api import Page, expect
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
-from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.at_work import endpoint_with, lock, log_in
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -74,7 +74,7 @@ async def test_two_break_the_glass_and_no_note_is_lost(
         await page.get_by_text("Draft saved.").wait_for()
         await visitor.look("note")
         await page.get_by_role("textbox").press_sequentially(" No fever.")
-        await page.get_by_role("button", name="Lock", exact=True).click()
+        await lock(visitor)
         assert await page.evaluate("() => localStorage.length + sessionStorage.length") == 0
 
         await log_in(visitor, cluster, 1, "Dr Lee")

@@ -43,6 +43,7 @@ class Visitor:
         self.page = page
         self.complaints: list[str] = []
         self._folder = folder
+        self._cluster: Any = None
         page.set_default_timeout(PATIENCE_MS)
         page.on("console", self._heard)
         page.on("pageerror", lambda error: self.complaints.append(str(error)))
@@ -70,7 +71,9 @@ class Visitor:
         return other
 
     async def go(self, cluster: Any, node: int = 0) -> None:
-        """To the portal of a node."""
+        """Open the portal of a node, once that node shows everything that has been written."""
+        self._cluster = cluster
+        await cluster.wait_level()
         address = cluster.clients[node].urls[0].removesuffix("/rpc").replace("127.0.0.1", "localhost")
         if port := cluster.nodes[node].config().rpc.portal_port:
             address = f"http://localhost:{port}"
@@ -95,7 +98,12 @@ class Visitor:
         await self.page.locator("cs-place").wait_for()
 
     async def turn_to(self, page: str) -> None:
-        """To a page by its name in the address, once it has loaded."""
+        """Open a page by its name in the address, and wait until it has loaded.
+
+        Most pages read the ledger only once, so the node must first show everything that has been written.
+        """
+        if self._cluster is not None:
+            await self._cluster.wait_level()
         await self.page.evaluate("page => { location.hash = `#/${page}`; }", page)
         await self.page.locator(f".page[data-shown='{page.partition('/')[0]}']").wait_for(state="attached")
         await self.loaded()

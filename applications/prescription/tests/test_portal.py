@@ -154,7 +154,6 @@ async def _fetched(
     await counter.get_by_text("4 tablets given. Any pharmacy can give the rest.").wait_for()
     await counter.get_by_role("button", name="Next prescription").click()
 
-    await cluster.wait_level()
     await patient.turn_to(f"medicines/{ibuprofen}")  # as a practice's link has it
     await mine.get_by_role("heading", name="Ibuprofen").wait_for()
     await mine.get_by_role("link", name="All my medicines").click()
@@ -197,7 +196,6 @@ async def _fetched(
     assert found[0].text is not None
     board = cluster.session(BOARD)
     await client.accredit(board, found[0].text.doctor, "prescribe", 1)
-    await cluster.wait_level()
     await patient.turn_to("medicines")
     await mine.get_by_text("prescription.not_accredited").first.wait_for()
     await mine.get_by_role("link", name="Ramipril").click()
