@@ -164,6 +164,7 @@ class FolderAccounts:
         self._folder = folder
         self._passphrase = passphrase
         self._cost = cost
+        self._names: dict[PatientKey, str] = {}
         self._opened = _OpenWallets(passphrase)
 
     @classmethod
@@ -195,6 +196,7 @@ class FolderAccounts:
             wallet = Wallet.create("patient", identity.PATIENT)
             path = self._folder / wallet_name(wallet.identity, key)
             wallets.save(wallet, path, self._passphrase, self._cost)
+            self._names[key] = path.name
             return wallet
 
     def known(self, key: PatientKey) -> bytes | None:
@@ -207,7 +209,12 @@ class FolderAccounts:
 
     def path(self, key: PatientKey) -> Path:
         """Return the path of the patient's wallet."""
-        return wallet_path(self._folder, key)
+        name = self._names.get(key)
+        if name is not None and (self._folder / name).exists():
+            return self._folder / name
+        path = wallet_path(self._folder, key)  # This lists the whole folder.
+        self._names[key] = path.name
+        return path
 
 
 def _is_random(passphrase: str) -> bool:
@@ -324,6 +331,11 @@ class Intake:
         self._classing = ImportClassifier(self._session, journal, table, issued)
         self._writer = ChartWriter(self._session, recorder or self._session, journal, tuple(vaults))
         self._revisions = RevisionResolver(self._session, self._classing.table)
+
+    @property
+    def matcher(self) -> PatientMatcher:
+        """The matcher that decides whose files are."""
+        return self._whose
 
     async def require_importable(self, file: ValidatedFile, *, again: bool = False) -> None:
         """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not

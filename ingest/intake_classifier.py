@@ -17,7 +17,7 @@ from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.payloads import Prepared, prepare
-from consilium.ingest.validation.bundle import Bundle
+from consilium.ingest.validation.bundle import Bundle, Entry
 
 
 class ImportClassifier:
@@ -35,7 +35,6 @@ class ImportClassifier:
         self._programs = Part2Lookup(session, issued)
         self._earlier = EarlierClasses(journal, session.wallet)
         self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
-        self._last: tuple[Bundle, list[SourcedResource]] | None = None
 
     async def prepare(self, bundle: Bundle, patient: bytes, birth_date: str = "") -> Prepared:
         """Classify a bundle's entries. `patient` is the account id or a placeholder for it.
@@ -90,30 +89,25 @@ class ImportClassifier:
 
     def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
         """Remember a bundle's categories for later files of this run, and return them by reference name."""
-        named = named_classes(
-            self._sourced(bundle), [found.classes for found in prepared.classified], self.table
-        )
+        found = zip(bundle.entries, prepared.classified, strict=True)
+        sensitive = [(entry, one.classes) for entry, one in found if one.classes != (GENERAL,)]
+        sourced = _sourced(entry for entry, _ in sensitive)
+        named = named_classes(sourced, [classes for _, classes in sensitive], self.table)
         self._met.setdefault(patient, {}).update(named)
         return named
 
     def classify(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
         """Do the work of `prepare` in this thread."""
-        references = {
-            one for sourced in self._sourced(bundle) for one in links_of(sourced.resource, self.table)
-        }
+        sourced = _sourced(bundle.entries)
+        references = (link for one in sourced for link in links_of(one.resource, self.table))
         known = self._earlier.known(patient, references) | self._met.get(patient, {})
-        resources = [sourced.resource for sourced in self._sourced(bundle)]
+        resources = [one.resource for one in sourced]
         if bundle.beside is not None:
             birth_date = json.loads(bundle.beside.raw).get("birthDate", birth_date)
         return prepare(
             bundle, self.table, author, known, resources=resources, obeys=True, birth_date=birth_date
         )
 
-    def _sourced(self, bundle: Bundle) -> list[SourcedResource]:
-        """Return the bundle's parsed entries. The last bundle is cached because it is needed several times."""
-        if self._last is None or self._last[0] is not bundle:
-            self._last = (
-                bundle,
-                [SourcedResource(entry.full_url, json.loads(entry.raw)) for entry in bundle.entries],
-            )
-        return self._last[1]
+
+def _sourced(entries: Iterable[Entry]) -> list[SourcedResource]:
+    return [SourcedResource(entry.full_url, json.loads(entry.raw)) for entry in entries]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from pathlib import Path
+from typing import Final
 
 from consilium.client.wallet import Wallet, require_passphrase
 from consilium.client.wallet.weak_passphrases import is_common, require_uncommon
@@ -11,6 +13,9 @@ from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets, StoredWallet
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
+
+OPENED_MAX: Final = 256
+"""The number of wallets that stay open, which must exceed the number of patients that are imported concurrently."""
 
 
 class ManagedAccounts:
@@ -35,8 +40,8 @@ class ManagedAccounts:
     ) -> None:
         self._store, self._folder, self._passphrase, self._only = store, folder, passphrase, only
         self._reads_folder = reads_folder
-        self._opened: tuple[StoredWallet, Wallet] | None = None
-        """The wallet that was last returned or saved, from which `save` computes the changes."""
+        self._opened: OrderedDict[PatientKey, tuple[StoredWallet, Wallet]] = OrderedDict()
+        """Each patient's wallet as it was last returned or saved, from which `save` computes the changes."""
 
     @classmethod
     def open(cls, store: ManagedWallets, folder: Path, passphrase: str | None) -> ManagedAccounts:
@@ -60,16 +65,19 @@ class ManagedAccounts:
 
     def patient(self, key: PatientKey) -> Wallet:
         """Return the patient's wallet, and create it first if they have none."""
-        stored = self._find(key)
+        stored, opened = self._find(key), self._opened.pop(key, None)
         if stored is None:
             if self._only is not None:
                 raise Refused("database.erased")
             wallet = Wallet.create("patient", identity.PATIENT)
-            self._opened = StoredWallet.of(wallet, key, self._passphrase), wallet
-            stored = self._store.add(self._opened[0])
-        if self._opened is None or self._opened[0] != stored:
-            self._opened = stored, self._store.open(stored, self._ask)
-        return self._opened[1]
+            opened = StoredWallet.of(wallet, key, self._passphrase), wallet
+            stored = self._store.add(opened[0])
+        if opened is None or opened[0] != stored:
+            opened = stored, self._store.open(stored, self._ask)
+        self._opened[key] = opened
+        if len(self._opened) > OPENED_MAX:
+            self._opened.popitem(last=False)
+        return opened[1]
 
     def known(self, key: PatientKey) -> bytes | None:
         """Return the account of the patient's wallet, or None if they have none."""
@@ -79,16 +87,17 @@ class ManagedAccounts:
         return None if stored is None else stored.identity
 
     def save(self, key: PatientKey, wallet: Wallet) -> None:
-        """Store the changes to the wallet that `patient` returned last."""
-        if self._opened is None:
+        """Store the changes to the wallet that `patient` returned last for this key."""
+        if key not in self._opened:
             raise RuntimeError("a wallet must be opened before it is saved")
-        stored, before = self._opened
+        stored, before = self._opened[key]
         self._store.save_change(stored.identity, before, wallet, self._ask)
-        self._opened = stored, wallet
+        self._opened[key] = stored, wallet
 
     def path(self, key: PatientKey) -> Path | None:
-        """Return the path under which commands find the wallet that `patient` returned last."""
-        return None if self._opened is None else self._folder / self._opened[0].name
+        """Return the path under which commands find the wallet that `patient` returned last for this key."""
+        opened = self._opened.get(key)
+        return None if opened is None else self._folder / opened[0].name
 
     def _find(self, key: PatientKey) -> StoredWallet | None:
         return self._store.of_person(key) if self._only is None else self._store.of_account(self._only)

@@ -170,6 +170,17 @@ class Report:
         while self._when_told:
             self._when_told.pop(0)()
 
+    def result_list(self, items: Iterable[Any], show: Callable[[Console], None]) -> None:
+        """Print a list as `result` does, without holding all its items in memory."""
+        if self.as_json and not self._said:
+            self._said, opening = True, "["
+            for item in items:
+                sys.stdout.write(f"{opening}\n  " + _json_text(item).replace("\n", "\n  "))
+                opening = ","
+            sys.stdout.write("[]\n" if opening == "[" else "\n]\n")
+            sys.stdout.flush()
+        self.result(None, show)
+
     def answer(self, answer: Answer) -> None:
         """Print an `Answer`, and exit if its status is not OK."""
         shown = answer.shown
@@ -230,10 +241,17 @@ class Report:
         if (self.as_json and not sys.stderr.isatty()) or not self.errors.is_terminal:
             yield lambda done, total: None
             return
-        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+        from rich.progress import (
+            BarColumn,
+            MofNCompleteColumn,
+            Progress,
+            TextColumn,
+            TimeElapsedColumn,
+            TimeRemainingColumn,
+        )
 
         columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-        with Progress(*columns, console=self.errors, transient=True) as bar:
+        with Progress(*columns, TimeRemainingColumn(), console=self.errors, transient=True) as bar:
             task = bar.add_task(markup.escape(what), total=None)
             yield lambda done, total: bar.update(task, completed=done, total=total)
 
@@ -348,13 +366,17 @@ def with_notes(value: Any) -> Any:
 
 def write_value(value: Any) -> None:
     """Write one JSON value to standard output, escaping characters that its encoding cannot represent."""
+    sys.stdout.write(f"{_json_text(value)}\n")
+    sys.stdout.flush()
+
+
+def _json_text(value: Any) -> str:
     text = json.dumps(value, ensure_ascii=False, indent=2)
     try:
         text.encode(sys.stdout.encoding or "utf-8")
     except UnicodeError:
-        text = json.dumps(value, indent=2)
-    sys.stdout.write(f"{text}\n")
-    sys.stdout.flush()
+        return json.dumps(value, indent=2)
+    return text
 
 
 def error_value(code: str, detail: str) -> dict[str, str]:

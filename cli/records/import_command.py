@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from collections.abc import Mapping
+from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -108,7 +109,10 @@ def import_(
     custodian: options.Custodian = None,
     again: Annotated[bool, option("--again", "Import a file even if it was imported before.")] = False,
     partial: Annotated[
-        bool, option("--partial", "Skip and list invalid content, and import the rest.")
+        bool,
+        option(
+            "--partial", "Skip and list invalid content, and import the rest as far as the quota reaches."
+        ),
     ] = False,
     check: Annotated[
         bool, option("--check", "Dry run: show the sensitivity categories without importing.")
@@ -124,6 +128,8 @@ def import_(
     The first file for a patient creates the account, with the patient's own wallet or with one that the institution
     manages in a folder. Later files are matched by medical record number, unless birth date, sex or name conflict.
     If you know the account's id, as a laboratory does or after scanning a card, use --patient without a wallet.
+
+    Many patients are imported in groups, on all cores. If the command stops, run it again to import the rest.
 
     Exit status 2 means that a file is invalid or its patient cannot be determined.
     """
@@ -148,9 +154,13 @@ def import_(
     same = _same(same_patient or ())
     # The FHIR definitions and classification vocabulary load slowly, so import them only here.
     from consilium.cli.records import import_report, import_review, import_run, merge_assertions
+    from consilium.cli.records.import_results import ImportResults
+    from consilium.cli.records.import_workers import Importer, WorkerSetup
     from consilium.client.operations.charts.export_verification import is_export
     from consilium.ingest import intake
+    from consilium.ingest.classification.institution_table import table_of
     from consilium.ingest.matching.patient_matching import OperatorChoice
+    from consilium.runtime.workers import worker_processes
 
     is_named = named is not None or patient_wallet is not None
     if (genesis is not None or any(map(is_export, files))) and (
@@ -161,12 +171,13 @@ def import_(
         )
     chosen = target(node)
     targets = custodian_targets(custodian)
-    reading = (
-        import_report.read(report, files, same, chosen.config)
-        if genesis is None
-        else import_report.read_export(report, files[0], genesis)
-    )
-    with reading as delivery, ExitStack() as stack:
+    with ExitStack() as stack:
+        workers = stack.enter_context(worker_processes())
+        delivery = stack.enter_context(
+            import_report.read(report, files, same, chosen.config, workers=workers)
+            if genesis is None
+            else import_report.read_export(report, files[0], genesis)
+        )
         parts = import_report.accepted(
             report, delivery, files, partial=partial, is_named=is_named, is_check=check
         )
@@ -180,43 +191,55 @@ def import_(
             class_check.answer(report, chosen, institution, journal, parts)
             return
         accounts: intake.Accounts | intake.ExternalAccount
+        open_accounts = None
         if patient_wallet is not None:
             accounts, named = import_run.account_at(patient_wallet, passphrase_file)
         elif patients is None and named is not None:
             accounts = intake.ExternalAccount(named)
         else:
-            accounts = import_run.accounts_in(
-                patients or Path(), journal, optional_passphrase(passphrase_file)
-            )
+            folder, passphrase = patients or Path(), optional_passphrase(passphrase_file)
+            accounts = import_run.accounts_in(folder, journal, passphrase)
+            open_accounts = import_run.accounts_opener(folder, journal, passphrase)
         word = OperatorChoice(named, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip())
         recorder = None if wallet_file is None else anybody(chosen, wallet_file, speaks_for, passphrase_file)
         # An export's files carry no identifiers by which an erasure would find copies in the review queue.
         originals = files if genesis is None else []
         review = import_review.ImportReview(report, journal.database, delivery, originals, same)
-        taken = complete(
-            import_run.import_files(
-                report,
-                chosen,
-                institution,
-                journal,
-                accounts,
-                parts,
-                targets,
-                again,
-                word,
-                recorder,
-                agreed,
-                review.leave_out if partial else None,
-                review,
-            )
+        signer = (
+            None if recorder is None else (recorder.wallet, recorder.speaks_for or recorder.wallet.identity)
         )
-        value = import_report.import_results(delivery, [import_run.imported_file_value(one) for one in taken])
+        importer = Importer(chosen, institution, journal, accounts, targets, table_of(chosen.config), signer)
+        taken = stack.enter_context(closing(ImportResults()))
+        run = import_run.ImportRun(
+            report,
+            importer,
+            taken,
+            again=again,
+            word=word,
+            agreed=agreed,
+            left_out=review.leave_out if partial else None,
+            review=review,
+            workers=None if open_accounts is None else (workers, WorkerSetup.of(importer, open_accounts)),
+        )
+        complete(run.import_files(parts))
         said = merge_assertions.report_assertions(report, chosen, journal, node, patients, delivery)
-        value = [{**one, "claims": said.pop(one["file"], [])} for one in value]
-        value = [{**one, "review": review.held.numbers.get(Path(one["file"]), [])} for one in value]
-        for shown, one in zip(value, taken, strict=False):
-            shown["file"] = str(one.patient_file or one.path)
-        report.result(value, lambda console: import_run.show_imported_files(taken, console))
+        results = ({**import_run.imported_file_value(one), "shown": one.patient_file} for one in taken)
+        report.result_list(
+            (
+                _finished(one, said, review.held.numbers)
+                for one in import_report.import_results(delivery, results)
+            ),
+            lambda console: import_run.show_imported_files(taken, console),
+        )
+
+
+def _finished(
+    value: dict[str, Any], claims: dict[str, list[Any]], held: Mapping[Path, list[int]]
+) -> dict[str, Any]:
+    """Add a file's merge assertions and review items to its result, and name the patient's own file if there is one."""
+    file = value["file"]
+    shown = value.pop("shown", None) or file
+    return {**value, "file": str(shown), "claims": claims.pop(file, []), "review": held.get(Path(file), [])}
 
 
 def _for_one() -> typer.BadParameter:

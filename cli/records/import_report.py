@@ -6,7 +6,7 @@ patient data, such as a list of doctors or a README, are reported and skipped.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from functools import partial as partial_
 from pathlib import Path
@@ -16,16 +16,18 @@ from rich.console import Console
 
 from consilium.appkit.cli.output import Report, say
 from consilium.cli.records import export
+from consilium.cli.records.import_progress import progress
 from consilium.client.documents.package_files import open_package
 from consilium.client.operations.charts import export_verification
 from consilium.config.loader import Config
 from consilium.ingest.readers import patient_export
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
-from consilium.ingest.readers.input_files import InputFiles, Outcome, Part, Reader
+from consilium.ingest.readers.input_files import InputFiles, Outcome, Part, Reader, files_in
 from consilium.ingest.readers.spool import Spool
 from consilium.ingest.validation.problems import Problem, Problems
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
+from consilium.runtime.workers import Workers
 
 SHOWN_MAX: Final = 20
 """The most errors or kinds of warning that are printed per file. JSON output lists more."""
@@ -41,13 +43,14 @@ def read(
     config: Config | None,
     *,
     is_preview: bool = False,
+    workers: Workers | None = None,
 ) -> Iterator[InputFiles]:
     """Read and validate all files. The parsed data is available until the block ends."""
-    reader = Reader(same, SenderProfiles.of(config), is_preview=is_preview)
+    reader = Reader(same, SenderProfiles.of(config), is_preview=is_preview, workers=workers)
     try:
-        with report.progress("checking") as bar:
-            done = iter(range(1, 1 << 62))
-            delivery = reader.read(paths, lambda path: bar(next(done), 0))
+        files = list(files_in(paths))
+        with progress(report, "checking", "files", len(files)) as advance:
+            delivery = reader.read(files, lambda path: advance(1))
         yield delivery
     finally:
         reader.close()
@@ -109,27 +112,23 @@ def accepted(
 
 def leave_out(report: Report, delivery: InputFiles, part: Part, refusal: Refused) -> None:
     """Record and report that a previously accepted part is skipped."""
-    outcome = next(one for one in delivery.outcomes if one.path == part.path)
+    outcome = delivery.outcome_of(part.path)
     outcome.records -= len(part.places)
     outcome.left_out.add(Problem(refusal.code, "", refusal.words))
     report.note(f"{part.path}: left out: {refusal.words}")
 
 
-def import_results(delivery: InputFiles, taken: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return the import results as JSON, followed by the files from which nothing was imported.
+def import_results(delivery: InputFiles, taken: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Yield the import results as JSON, followed by the files from which nothing was imported.
 
     A file's warnings and skipped items are attached to its first result.
     """
-    values = [{**one, "warnings": [], "left_out": []} for one in taken]
-    first = {one["file"]: one for one in reversed(values)}
-    rest = []
-    for outcome in delivery.outcomes:
-        value = outcome_value(outcome)
-        if value["file"] in first:
-            first[value["file"]].update(warnings=value["warnings"], left_out=value["left_out"])
-        else:
-            rest.append(value)
-    return values + rest
+    outcomes = {str(one.path): one for one in delivery.outcomes}
+    for one in taken:
+        outcome = outcomes.pop(one["file"], None)
+        problems = (Problems(), Problems()) if outcome is None else (outcome.remarks, outcome.left_out)
+        yield {**one, "warnings": _problems(problems[0]), "left_out": _problems(problems[1])}
+    yield from (outcome_value(one) for one in delivery.outcomes if str(one.path) in outcomes)
 
 
 def outcome_value(one: Outcome) -> dict[str, Any]:
@@ -182,7 +181,7 @@ def _whose(delivery: InputFiles, *, is_named: bool) -> list[Part]:
         if is_named or part.chart.says_who:
             parts.append(part)
             continue
-        outcome = next(one for one in delivery.outcomes if one.path == part.path)
+        outcome = delivery.outcome_of(part.path)
         told = (
             f"{outcome.form or 'records'} without a patient: specify one with --patient ID or "
             "--patient-wallet FILE"

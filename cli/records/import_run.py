@@ -6,7 +6,9 @@ No other command loads this module, because it is slow to import.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import BrokenExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -23,23 +25,22 @@ from consilium.appkit.cli.managed_wallets import (
     open_managed_wallets,
 )
 from consilium.appkit.cli.output import Report, table
-from consilium.appkit.cli.signing import Signer
-from consilium.cli.context.custodians import custodians
 from consilium.cli.context.institutions import AgreeingParty, connect_institutions, institution_targets
 from consilium.cli.context.nodes import Target
 from consilium.cli.records import registration
+from consilium.cli.records.import_progress import progress
+from consilium.cli.records.import_results import ImportResults
 from consilium.cli.records.import_review import ImportReview
+from consilium.cli.records.import_workers import Connection, Importer, WorkerSetup, detached, import_in_worker
 from consilium.client.operations.records.records import author_of
-from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.weak_passphrases import require_uncommon
 from consilium.database import open_database, wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest import bulk, load_quota
 from consilium.ingest.intake import (
     Accounts,
-    ExternalAccount,
     FileImportResult,
     FolderAccounts,
     Intake,
@@ -48,13 +49,17 @@ from consilium.ingest.intake import (
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
-from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.readers.input_files import Part
-from consilium.ledger.errors import Refused
-from consilium.ledger.genesis import Genesis
+from consilium.ledger.errors import Refused, refused_by_others
+from consilium.runtime.workers import Workers
 
 PERSON_CODES: Final = frozenset({"bundle.another_patient", "bundle.person_differs", "bundle.person_unclear"})
 UNCLEAR_MAX: Final = 20
+FAILURE_CHARS_MAX: Final = 1_800
+WORKER_RESOURCES_MIN: Final = 6_000
+"""The amount of work, in resources, from which worker processes repay their start."""
+PATIENT_RESOURCES: Final = 50
+"""A patient costs about as much as this number of resources."""
 _BEFORE: Final = "records.imported_before"
 
 
@@ -79,6 +84,17 @@ def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) ->
     return FolderAccounts.open(folder, passphrase)
 
 
+def accounts_opener(
+    folder: Path, journal: IntakeJournal, passphrase: str | None
+) -> Callable[[IntakeJournal], Accounts] | None:
+    """Return a picklable function that repeats `accounts_in`, or None if that may ask for a passphrase."""
+    config = journal.database.config
+    is_own = config is not None and wallet_folder.is_folder_of(config, folder)
+    if not is_own and wallet_folder.institution_of(folder) is not None:
+        return None
+    return partial(accounts_in, folder, passphrase=passphrase)
+
+
 def account_at(path: Path, passphrase_file: Path | None) -> tuple[Accounts, bytes]:
     """Return the wallet that `--patient-wallet` names, which may be a managed one, and its account."""
     if (config := managing_institution(path)) is None:
@@ -91,142 +107,216 @@ def account_at(path: Path, passphrase_file: Path | None) -> tuple[Accounts, byte
     ), identity
 
 
-async def import_files(
-    report: Report,
-    node: Target,
-    institution: Wallet,
-    journal: IntakeJournal,
-    accounts: Accounts | ExternalAccount,
-    checked: Sequence[Part],
-    targets: Sequence[Target],
-    again: bool,
-    word: OperatorChoice | None = None,
-    recorder: Signer | None = None,
-    agreed: AgreeingParty | None = None,
-    left_out: Callable[[Part, Refused], None] | None = None,
-    review: ImportReview | None = None,
-) -> list[FileImportResult]:
-    """Check that all files can be imported and matched to patients, then import them in order.
+class ImportRun:
+    """One run of `records import`.
 
-    `recorder` is a practitioner who signs for the institution. `agreed` names who agreed to registering the files'
-    national identifiers. If `left_out` is given, it receives each part that must be skipped, and the rest is
-    imported. `review` holds what is not recorded, before anything is.
-
-    Raises:
-        Refused: With the name of the failed file and the number of files imported before it.
+    Args:
+        taken: Receives the result of each imported file.
+        agreed: Who agreed to registering the files' national identifiers.
+        left_out: Receives each part that must be skipped, in which case the rest is imported.
+        review: Holds what is not recorded, before anything is.
+        workers: The processes for a large import, and their setup.
     """
-    taken: list[FileImportResult] = []
-    async with node.connect() as (rpc, genesis), custodians(rpc, targets) as known:
-        others = [one for one in known if one.institution != institution.identity]
-        intake = Intake(
-            rpc,
-            genesis,
-            institution,
-            accounts,
-            journal,
-            others={one.institution: one.rpc for one in others},
-            vaults=[one.rpc for one in others if one.takes_envelopes],
-            systems=() if node.config is None else node.config.intake.record_number_systems,
-            word=word,
-            lease=partial(import_lease, journal.database),
-            table=table_of(node.config),
-            recorder=None if recorder is None else await _recording(rpc, genesis, recorder, institution),
-        )
-        importable = await _importable(report, intake, checked, again, left_out)
-        if review is not None:
-            await asyncio.to_thread(review.hold)
-        for file in importable:
-            with report.progress(file.path.name) as progress:
-                try:
-                    taken.append(await intake.take(file, progress, again=again))
-                except Refused as refusal:
-                    about = (
-                        "" if refusal.code.startswith("wallet.") else f"{file.patient_file or file.path}: "
-                    )
-                    told = f"{about}{said(refusal)} Files imported before: {len(taken)}."
-                    raise Refused(refusal.code, told) from None
-            taken[-1] = replace(taken[-1], patient_file=file.patient_file)
-            if review is not None:
-                await asyncio.to_thread(review.held.imported, file.path, taken[-1].imported.patient)
-            if agreed is not None:
-                taken[-1] = await _findable(node, rpc, genesis, file, taken[-1], agreed)
-            file.release()
-            report.stands(
-                {"imported": [imported_file_value(one) for one in taken]}, partial(show_imported_files, taken)
+
+    def __init__(
+        self,
+        report: Report,
+        importer: Importer,
+        taken: ImportResults,
+        *,
+        again: bool = False,
+        word: OperatorChoice | None = None,
+        agreed: AgreeingParty | None = None,
+        left_out: Callable[[Part, Refused], None] | None = None,
+        review: ImportReview | None = None,
+        workers: tuple[Workers, WorkerSetup] | None = None,
+    ) -> None:
+        self._report, self._importer, self._taken = report, importer, taken
+        self._again, self._word, self._agreed = again, word, agreed
+        self._left_out, self._review, self._workers = left_out, review, workers
+        self._parts: Sequence[Part] = ()
+        self._failed: dict[int, Refused] = {}
+        self._deferred: list[bulk.PatientFiles] = []
+        self._is_stopped = False
+
+    async def import_files(self, parts: Sequence[Part]) -> None:
+        """Check that all files can be matched to patients and fit the quota, then import them in groups.
+
+        Raises:
+            Refused: With the names of the files that failed, and the number of files that were imported.
+        """
+        self._parts = parts
+        async with self._importer.connect(self._word) as connection:
+            session = connection.session
+            await self._require_employer(session)
+            planned = await self._plan(connection.intake(False))
+            patients = bulk.by_patient(planned)
+            await self._require_quota(session, patients)
+            if self._review is not None:
+                await asyncio.to_thread(self._review.hold)
+            try:
+                with progress(self._report, "importing", "resources", _resources(patients)) as advance:
+                    await self._import_all(connection, patients, advance)
+                if self._failed:
+                    raise self._failure(len(planned))
+            except BaseException:
+                if self._taken:
+                    value = [imported_file_value(one) for one in self._taken]
+                    self._report.stands({"imported": value}, partial(show_imported_files, list(self._taken)))
+                raise
+
+    async def _require_employer(self, session: Session) -> None:
+        """Check that the recording practitioner, if there is one, works for the node's institution."""
+        if self._importer.recorder is None:
+            return
+        wallet, practitioner = self._importer.recorder
+        author = await author_of(Session(session.rpc, session.genesis, wallet, sender=practitioner))
+        if author.institution != session.identity:
+            raise Refused(
+                "cli.bad_value",
+                f"--wallet belongs to {practitioner.hex()}, who is not a practitioner of this node's "
+                f"institution, {session.identity.hex()}: use the node of their employer",
             )
-            for note in taken[-1].notes:
-                report.note(f"{file.patient_file or file.path}: {note}.")
-            if taken[-1].unserved:
-                report.note(unserved_note(taken[-1]))
-    return taken
+
+    async def _plan(self, intake: Intake) -> list[bulk.PlannedFile]:
+        """Match all parts to patients first, so that the user sees every unclear match together.
+
+        Parts that were already imported are skipped, so an interrupted run can simply be repeated.
+
+        Raises:
+            Refused: `records.imported_before` if all of them were already imported.
+        """
+        unclear: list[Refused] = []
+        before: list[Refused] = []
+        planned = []
+        with progress(self._report, "matching", "files", len(self._parts)) as advance:
+            for position, file in enumerate(self._parts):
+                try:
+                    await intake.require_importable(file, again=self._again)
+                    owner, bundle = intake.matcher.owner(file), file.bundle
+                    planned.append(
+                        bulk.PlannedFile(position, file, owner, len(bundle.entries), bundle.raw_bytes)
+                    )
+                except Refused as refusal:
+                    if refusal.code not in (*PERSON_CODES, _BEFORE):
+                        raise _named(file, refusal) from None
+                    if self._left_out is not None:
+                        self._left_out(file, refusal)
+                    else:
+                        (before if refusal.code == _BEFORE else unclear).append(_named(file, refusal))
+                finally:
+                    file.release()
+                advance(1)
+        if unclear:
+            raise Refused(unclear[0].code, f"{_together(unclear)} Nothing was imported.")
+        if before and not planned:
+            raise Refused(_BEFORE, _together(before))
+        if before:
+            self._report.note(f"Imported before, and skipped: {_together(before)}")
+        return planned
+
+    async def _require_quota(self, session: Session, patients: Sequence[bulk.PatientFiles]) -> None:
+        """Refuse an import whose new patients exceed the quota, and warn about one that may exceed it."""
+        need = await load_quota.estimate(session, patients)
+        if need.certain > need.available and self._left_out is None:
+            raise Refused("quota.member_full", f"{need.advice()}. Nothing was imported.")
+        if need.needed > need.available:
+            self._report.note(f"WARNING: {need.advice()}.")
+
+    async def _import_all(
+        self,
+        connection: Connection,
+        patients: Sequence[bulk.PatientFiles],
+        advance: Callable[[int], None],
+    ) -> None:
+        session, lockstep, intake = connection
+        groups = list(bulk.groups_of(patients))
+        portable = [group for group in groups if bulk.fits(group)]
+        work = sum(_resources(group) + PATIENT_RESOURCES * len(group) for group in portable)
+        if self._workers is not None and len(portable) > 1 and work >= WORKER_RESOURCES_MIN:
+            await self._import_in_workers(session, portable, advance, *self._workers)
+            groups = [group for group in groups if not bulk.fits(group)]
+        while (groups or self._deferred) and not self._is_stopped:
+            group = groups.pop(0) if groups else [self._deferred.pop(0)]
+            result = await bulk.import_group(
+                intake(len(group) > 1), lockstep, group, again=self._again, advance=advance
+            )
+            await self._finish(session, group, result)
+
+    async def _import_in_workers(
+        self,
+        session: Session,
+        groups: Sequence[bulk.Group],
+        advance: Callable[[int], None],
+        workers: Workers,
+        setup: WorkerSetup,
+    ) -> None:
+        waiting, loop = deque(groups), asyncio.get_running_loop()
+
+        async def feed() -> None:
+            while waiting and not self._is_stopped:
+                group = waiting.popleft()
+                try:
+                    result = await loop.run_in_executor(
+                        workers.executor, import_in_worker, setup, detached(group), self._again
+                    )
+                except BrokenExecutor:
+                    told = "a worker process has died, perhaps for lack of memory"
+                    result = bulk.GroupResult(failed={group[0][0].position: ("cli.internal", told)})
+                advance(
+                    sum(one.resources for files in group for one in files if one.position in result.imported)
+                )
+                await self._finish(session, group, result)
+
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(workers.size):
+                tasks.create_task(feed())
+
+    async def _finish(self, session: Session, group: bulk.Group, result: bulk.GroupResult) -> None:
+        """Store and report a group's results."""
+        self._is_stopped |= result.stops_run
+        planned = {one.position: one for files in group for one in files}
+        self._deferred += [[planned[one] for one in files] for files in sorted(result.deferred)]
+        for position, (code, words) in result.failed.items():
+            self._failed[position] = _named(self._parts[position], refused_by_others(code, words))
+        for position, taken in result.imported.items():
+            self._taken.add(position, replace(taken, patient_file=self._parts[position].patient_file))
+        for position, taken in sorted(result.imported.items()):
+            file = self._parts[position]
+            if self._review is not None and self._review.held.numbers:
+                await asyncio.to_thread(self._review.held.imported, file.path, taken.imported.patient)
+            if self._agreed is not None:
+                taken = await self._findable(session, file, taken, self._agreed)
+                self._taken.add(position, replace(taken, patient_file=file.patient_file))
+            for note in taken.notes:
+                self._report.note(f"{file.patient_file or file.path}: {note}.")
+            if taken.unserved:
+                self._report.note(unserved_note(taken))
+
+    async def _findable(
+        self, own: Session, file: Part, taken: FileImportResult, agreed: AgreeingParty
+    ) -> FileImportResult:
+        session = Session(own.rpc, own.genesis, own.wallet, clock_ms=wall_ms)
+        async with connect_institutions(session, institution_targets(None, self._importer.node)) as asked:
+            found_by, notes = await registration.register(
+                session, file.bundle, taken.imported.patient, asked.members, agreed.value
+            )
+        file.release()
+        return replace(taken, found_by=found_by, notes=(*taken.notes, *notes))
+
+    def _failure(self, planned: int) -> Refused:
+        failed = [refusal for _, refusal in sorted(self._failed.items())]
+        count = f"Files imported: {len(self._taken)} of {planned}. Run the command again to import the rest."
+        return Refused(failed[0].code, f"{_together(failed)[:FAILURE_CHARS_MAX]} {count}", failed[0].entry)
 
 
-async def _findable(
-    node: Target, rpc: RpcClient, genesis: Genesis, file: Part, taken: FileImportResult, agreed: AgreeingParty
-) -> FileImportResult:
-    session = Session(rpc, genesis, node.institution(), clock_ms=wall_ms)
-    async with connect_institutions(session, institution_targets(None, node)) as asked:
-        found_by, notes = await registration.register(
-            session, file.bundle, taken.imported.patient, asked.members, agreed.value
-        )
-    return replace(taken, found_by=found_by, notes=(*taken.notes, *notes))
+def _resources(patients: Sequence[bulk.PatientFiles]) -> int:
+    return sum(one.resources for files in patients for one in files)
 
 
-async def _recording(rpc: RpcClient, genesis: Genesis, recorder: Signer, institution: Wallet) -> Session:
-    """Return a session for the recording practitioner, who must work for the node's institution."""
-    session = Session(rpc, genesis, recorder.wallet, sender=recorder.speaks_for)
-    author = (await author_of(session)).institution
-    if author != institution.identity:
-        raise Refused(
-            "cli.bad_value",
-            f"--wallet belongs to {session.identity.hex()}, who is not a practitioner of this node's "
-            f"institution, {institution.identity.hex()}: use the node of their employer",
-        )
-    return session
-
-
-async def _importable(
-    report: Report,
-    intake: Intake,
-    checked: Sequence[Part],
-    again: bool,
-    left_out: Callable[[Part, Refused], None] | None,
-) -> list[Part]:
-    """Return the parts that can be imported. All are checked first, so that the user sees every unclear patient match
-    together.
-
-    Parts that were already imported are skipped, so an interrupted run can simply be repeated.
-
-    Raises:
-        Refused: `records.imported_before` if all of them were already imported.
-    """
-    unclear: list[Refused] = []
-    before: list[Refused] = []
-    importable = []
-    for file in checked:
-        try:
-            await intake.require_importable(file, again=again)
-            importable.append(file)
-        except Refused as refusal:
-            if left_out is not None and refusal.code in (*PERSON_CODES, _BEFORE):
-                left_out(file, refusal)
-                continue
-            named = Refused(refusal.code, f"{file.patient_file or file.path}: {said(refusal)}")
-            if refusal.code == _BEFORE:
-                before.append(named)
-                continue
-            if refusal.code not in PERSON_CODES:
-                raise named from None
-            unclear.append(named)
-        finally:
-            file.release()
-    if unclear:
-        raise Refused(unclear[0].code, f"{_together(unclear)} Nothing was imported.")
-    if before and not importable:
-        raise Refused(_BEFORE, _together(before))
-    if before:
-        report.note(f"Imported before, and skipped: {_together(before)}")
-    return importable
+def _named(file: Part, refusal: Refused) -> Refused:
+    about = "" if refusal.code.startswith("wallet.") else f"{file.patient_file or file.path}: "
+    return Refused(refusal.code, f"{about}{said(refusal)}", refusal.entry)
 
 
 def _together(refusals: Sequence[Refused]) -> str:
@@ -250,7 +340,7 @@ def unserved_note(taken: FileImportResult) -> str:
     )
 
 
-def show_imported_files(taken: Sequence[FileImportResult], console: Console) -> None:
+def show_imported_files(taken: Iterable[FileImportResult], console: Console) -> None:
     """Print a table of the imported files."""
     rows = [
         (

@@ -223,6 +223,11 @@ def decrypt_key_share(sealed: bytes, recipient: boxes.BoxKey, key: CompartmentKe
     if len(sealed) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
         raise Refused("codec.oversized", f"an encrypted key share may have at most {PARCEL_BYTES_MAX} bytes")
     parcel = codec.decode(boxes.open_sealed(recipient, sealed), ShareParcel, PARCEL_BYTES_MAX)
+    return verify_key_share(parcel, key, index)
+
+
+def verify_key_share(parcel: ShareParcel, key: CompartmentKey, index: int) -> ShareParcel:
+    """Verify and return a decrypted key share, as `decrypt_key_share` does. Raises Refused `sealing.bad_share`."""
     if parcel.version != PARCEL_VERSION or parcel.key != key:
         raise Refused(
             "sealing.bad_share", "the key share belongs to another compartment, epoch, network or version"

@@ -243,7 +243,7 @@ def _labels(value: Any) -> Iterator[Mapping[str, Any]]:
         if value.get("url") == INLINE_LABEL and isinstance(value.get("valueCoding"), dict):
             yield value["valueCoding"]
         for name, item in value.items():
-            if name != "meta":
+            if name != "meta" and isinstance(item, (dict, list)):
                 yield from _labels(item)
 
 
@@ -257,7 +257,7 @@ def codings_of(value: Any) -> Iterator[tuple[str, str]]:
         if isinstance(system, str) and isinstance(code, str):
             yield system, code
         for name, item in value.items():
-            if name != "meta" and isinstance(item, dict | list):
+            if name != "meta" and isinstance(item, (dict, list)):
                 yield from codings_of(item)
 
 

@@ -88,7 +88,7 @@ def _references(value: Any, is_link: Callable[[str], bool], inside: bool = False
                 yield plain_reference(reference)
             yield from _identifiers(value.get("identifier"))
         for name, item in value.items():
-            if isinstance(item, dict | list) and name != "meta":
+            if isinstance(item, (dict, list)) and name != "meta":
                 yield from _references(item, is_link, inside or is_link(name))
 
 

@@ -350,8 +350,9 @@ class RecordDeduplicator:
         is_lasting = bool(new.key or is_paired) or one.condition.is_update or _is_lasting(one.payload)
         if not versions or not is_lasting:
             # A search identifies a resource by URL, and a bulk export by id.
-            known = self._index.contents.get(new.content) if versions or "id" in one.resource else None
-            if known is not None and known.record not in self._added and not new.key:
+            known = self._index.contents.get(new.content)
+            is_known = known is not None and known.record not in self._added and not new.key
+            if is_known and (versions or "id" in one.resource):
                 return self._skip(one, known)
             found.alike += any(old.record not in self._added for old in versions)
             return self._add(one, [])

@@ -36,7 +36,7 @@ class EarlierClasses:
         secret = self._secret(patient)
         found = {
             reference: tuple(code for code in SENSITIVE if _mark(secret, code, reference) in marks)
-            for reference in references
+            for reference in set(references)
         }
         return {reference: classes for reference, classes in found.items() if classes}
 

@@ -149,11 +149,15 @@ class PatientMatcher:
         found = self._owners.get(file.sha256)
         if found is None:
             found = self._decide(file)
-            self._owners[file.sha256] = found
-            self._people[found.known.person] = found.known
-            for key in (found.known.person, *(number.key for number in found.known.numbers)):
-                self._names.setdefault(key, {})[found.known.person] = None
+            self.adopt(file, found)
         return found
+
+    def adopt(self, file: Document, owner: MatchedPatient) -> None:
+        """Use a match that may come from another matcher of the same run, unless the file already has one."""
+        if self._owners.setdefault(file.sha256, owner) is owner:
+            self._people[owner.known.person] = owner.known
+            for key in owner.known.keys:
+                self._names.setdefault(key, {})[owner.known.person] = None
 
     def opened(self, file: Document, identity: bytes) -> None:
         """Durably record the file's patient under their account, once that exists."""

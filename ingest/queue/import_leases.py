@@ -35,17 +35,17 @@ async def import_lease(database: Database, identity: bytes) -> AsyncIterator[Non
     """
     lease = await asyncio.to_thread(_ImportLease, database, identity)
     try:
-        if not await POLLING.poll(lambda: asyncio.to_thread(lease.acquire), bool):
+        if not await POLLING.poll(lambda: database.write_grouped(lease.acquire), bool):
             told = f"another import or the ingestion queue has been writing this chart for {WAIT_MAX_S:g} s"
             raise Refused("database.locked", told)
-        renewing = asyncio.create_task(_keep_renewed(lease), name="import.lease")
+        renewing = asyncio.create_task(_keep_renewed(database, lease), name="import.lease")
         try:
             yield
         finally:
             renewing.cancel()
     finally:
         with contextlib.suppress(Refused):  # The lease then expires.
-            await asyncio.to_thread(lease.release)
+            await database.write_grouped(lease.release)
 
 
 class _ImportLease:
@@ -90,8 +90,8 @@ class _ImportLease:
             transaction.execute(IMPORT_LEASES.delete().where(self._is_own))
 
 
-async def _keep_renewed(lease: _ImportLease) -> None:
+async def _keep_renewed(database: Database, lease: _ImportLease) -> None:
     while True:
         await asyncio.sleep(RENEW_EVERY_S)
         with contextlib.suppress(Refused):  # The import's own writes report a failing database.
-            await asyncio.to_thread(lease.renew)
+            await database.write_grouped(lease.renew)

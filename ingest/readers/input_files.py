@@ -8,16 +8,21 @@ from __future__ import annotations
 
 import hashlib
 import os
+from array import array
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from consilium.ingest.readers.charts import Assembly, Chart, GroupingResult
 from consilium.ingest.readers.content import CHUNK_BYTES, Content, contents_of, in_memory
+from consilium.ingest.readers.fhir_json import FhirJson
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
+from consilium.ingest.readers.ndjson import Ndjson
 from consilium.ingest.readers.orphan_results import name_patients
+from consilium.ingest.readers.parallel import validated
 from consilium.ingest.readers.parts import bundle_of, digest_of, parts_of
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.readers.registry import format_readers
@@ -27,9 +32,14 @@ from consilium.ingest.readers.unsupported import unsupported_format_error
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems, refuse
 from consilium.ledger.errors import Refused
+from consilium.runtime.workers import Workers
 
 FILES_MAX: Final = 100_000
 """The maximum number of files per run, including those in folders."""
+PARALLEL_BYTES_MIN: Final = 8 * 1024**2
+"""The input size from which worker processes repay their start."""
+DELEGATED_BYTES_MAX: Final = 4 * 1024**2
+"""The largest file that a worker reads whole, which bounds the memory of the results that wait for their turn."""
 
 
 @dataclass(slots=True)
@@ -89,6 +99,21 @@ class InputFiles:
 
     parts: list[Part] = field(default_factory=list)
     outcomes: list[Outcome] = field(default_factory=list)
+    _by_path: dict[Path, Outcome] = field(default_factory=dict, repr=False, compare=False)
+
+    def outcome_of(self, path: Path) -> Outcome:
+        """Return the first outcome for a part's path."""
+        if path not in self._by_path:
+            self._by_path = {one.path: one for one in reversed(self.outcomes)}
+        return self._by_path[path]
+
+
+class _ReadBundle(NamedTuple):
+    """A FHIR bundle that a worker has read: its outcome, its spool, and each part's digest, chart and positions."""
+
+    outcome: Outcome
+    spooled: bytes
+    parts: list[tuple[bytes, Chart, Sequence[int]]]
 
 
 class Reader:
@@ -96,6 +121,7 @@ class Reader:
 
     `same` maps old patient references to new ones: `Patient/2` to `Patient/12`. `senders` are the profiles of HL7 v2
     senders. Outcomes list the clinical content that was not converted, and for a preview the administrative too.
+    `workers` validate large inputs, with the same results.
     """
 
     def __init__(
@@ -104,7 +130,9 @@ class Reader:
         senders: SenderProfiles = NO_PROFILES,
         *,
         is_preview: bool = False,
+        workers: Workers | None = None,
     ) -> None:
+        self._workers = workers
         self._is_preview = is_preview
         self._formats = format_readers(senders, is_preview=is_preview)
         self._same = dict(same or {})
@@ -116,8 +144,17 @@ class Reader:
 
     def read(self, paths: Iterable[Path], progress: Callable[[Path], None] = lambda path: None) -> InputFiles:
         """Read files and folders. Errors in a file are reported in its outcome instead of being raised."""
-        for path in files_in(paths):
-            self._file(path)
+        files = list(files_in(paths))
+        if self._workers is not None and sum(map(_size, files)) < PARALLEL_BYTES_MIN:
+            self._workers = None
+        ahead: Iterable[tuple[Path, _ReadBundle | None]] = ((path, None) for path in files)
+        if self._workers is not None:
+            ahead = self._workers.map(partial(Reader._read_bundle, self._same), files)
+        for path, bundle in ahead:
+            if bundle is None:
+                self._file(path)
+            else:
+                self._adopt(bundle)
             progress(path)
         return self._settled()
 
@@ -126,9 +163,39 @@ class Reader:
         self._one(content)
         return self._settled()
 
+    @staticmethod
+    def _read_bundle(same: Mapping[str, str], path: Path) -> _ReadBundle | None:
+        """Read a file in a worker. Return None unless it is an accepted FHIR JSON bundle, which needs no other file."""
+        if path.suffix != ".json" or not 0 < _size(path) <= DELEGATED_BYTES_MAX:
+            return None
+        reader = Reader(same)
+        reader._formats = tuple(one for one in reader._formats if isinstance(one, Ndjson | FhirJson))
+        try:
+            reader._file(path)
+            read = reader._delivery
+            if reader._exports or len(read.outcomes) != 1 or read.outcomes[0].refusal is not None:
+                return None
+            parts = [(one.sha256, one.chart, one.places) for one in read.parts]
+            return _ReadBundle(read.outcomes[0], reader._spool.contents(), parts)
+        finally:
+            reader.close()
+
+    def _adopt(self, bundle: _ReadBundle) -> None:
+        """Add what a worker has read, with its positions moved to the end of this spool."""
+        shift = self._spool.extend(bundle.spooled)
+        self._delivery.outcomes.append(bundle.outcome)
+        for chart in {id(chart): chart for _, chart, _ in bundle.parts}.values():
+            chart.places = array("q", (place + shift for place in chart.places))
+            if chart.person is not None:
+                chart.person.places = [place + shift for place in chart.person.places]
+        for digest, chart, places in bundle.parts:
+            moved = array("q", (place + shift for place in places))
+            self._delivery.parts.append(Part(bundle.outcome.path, digest, chart, self._spool, moved))
+
     def _settled(self) -> InputFiles:
         for folder, assembly in self._exports.items():
             self._settle_export(folder, assembly)
+        self._exports.clear()
         name_patients(self._delivery.parts, self._spool)
         return self._delivery
 
@@ -170,7 +237,10 @@ class Reader:
         outcome.form = form.name
         for document in form.read(content):
             assembly = Assembly(self._spool, self._same, source=f"{path.name} " if document.is_part else "")
-            assembly.read(document)
+            if self._workers is not None and document.is_part and isinstance(form, Ndjson):
+                assembly.read(replace(document, items=validated(document.items, self._workers)))
+            else:
+                assembly.read(document)
             outcome.claims += document.claims
             outcome.unconverted += (
                 one for one in document.unconverted if one.is_clinical or self._is_preview
@@ -208,7 +278,7 @@ class Reader:
             file = next((self._patient_files[place] for place in own if place in self._patient_files), None)
             for places in parts_of(chart, self._spool):
                 self._delivery.parts.append(
-                    Part(path, digest_of(places, self._spool), chart, self._spool, places, file)
+                    Part(path, digest_of(places, self._spool), chart, self._spool, array("q", places), file)
                 )
 
 
@@ -258,6 +328,13 @@ def _below(folder: Path) -> Iterator[Path]:
     for base, folders, names in os.walk(folder):
         folders[:] = sorted(name for name in folders if not name.startswith("."))
         yield from (Path(base) / name for name in sorted(names) if not name.startswith("."))
+
+
+def _size(path: Path) -> int:
+    try:
+        return path.stat().st_size
+    except OSError:
+        return 0  # Reading the file reports the error.
 
 
 def _digest(path: Path) -> bytes:

@@ -46,18 +46,27 @@ class Spool:
     def add(self, kept: SpooledResource) -> int:
         """Append a resource and return its byte offset. Raises Refused `bundle.oversized` if the disk is full."""
         encoded = _out.encode(kept)
+        return self.extend(len(encoded).to_bytes(_LENGTH_BYTES, "big") + encoded)
+
+    def extend(self, contents: bytes) -> int:
+        """Append another spool's `contents`, and return the amount by which its offsets shift. Raises as `add`."""
         place = self._end
         try:
             self._file.seek(place)
-            self._file.write(len(encoded).to_bytes(_LENGTH_BYTES, "big") + encoded)
+            self._file.write(contents)
         except OSError as error:
             told = (
                 f"cannot write temporary data in {tempfile.gettempdir()}: {error.strerror}. Set TMPDIR to "
                 "another folder"
             )
             raise Refused("bundle.oversized", told) from None
-        self._end += _LENGTH_BYTES + len(encoded)
+        self._end += len(contents)
         return place
+
+    def contents(self) -> bytes:
+        """Return all stored resources in their encoded form."""
+        self._file.seek(0)
+        return self._file.read()
 
     def get(self, place: int) -> SpooledResource:
         """Return the resource at a byte offset in the spool."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import UTC, date, tzinfo
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from consilium.client.crypto.envelope import TIME_MS_MAX, TIME_MS_MIN
@@ -26,6 +27,8 @@ _WHEN: Final = (
     *("created", "recorded", "startDate"),
 )
 """The elements that give a resource's clinical time, in order of preference."""
+MOMENTS_CACHED_MAX: Final = 256
+"""Classification and the header read the same dates, and a visit's resources share theirs."""
 
 
 class Interval(NamedTuple):
@@ -39,6 +42,11 @@ def moment(text: str, zone: tzinfo = UTC) -> Interval:
     """Return the interval that a date or dateTime covers. `zone` applies if it has no offset. Raises ValueError."""
     if REASON["dateTime"](text) is not None:
         raise ValueError(f"{text[:40]!r} is not a valid FHIR date")
+    return _covered(text, zone)
+
+
+@lru_cache(maxsize=MOMENTS_CACHED_MAX)
+def _covered(text: str, zone: tzinfo) -> Interval:
     found = dates.parse(text)
     start_ms, end_ms = found.span_ms(zone)
     if not found.has_time and found.last_day == date.max:

@@ -204,7 +204,7 @@ class Custodian:
 
         They are durable on return. A share of a sharing that has since been replaced is accepted and discarded. A
         `WalletShare` is staged for the next re-sharing. Raises Refused `custodian.not_ours`, and the errors of
-        `sharing.decrypt_key_share`.
+        `sharing.verify_key_share`.
         """
         new = [(parcel, opened) for parcel in parcels if (opened := self._new_share(parcel)) is not None]
         if new:
@@ -221,12 +221,11 @@ class Custodian:
             self._stage(deposited)
             return None
         claimed = deposited.key
-        if self._is_replaced(claimed):
-            return None
-        opened = sharing.decrypt_key_share(
-            parcel, self._wallet.encryption, *self._assigned(claimed.compartment, claimed.epoch)
-        )
         place = (claimed.compartment, claimed.epoch)
+        epoch = self._epoch(*place)
+        if self._is_replaced(claimed, epoch):
+            return None
+        opened = sharing.verify_key_share(deposited, *self._assigned_in(epoch, *place))
         if self._opened.get(*place) == opened and self._contains(self._shares.share(*place), opened):
             return None  # Deposits are unauthenticated, so a duplicate must not cost a write.
         return opened
@@ -583,14 +582,17 @@ class Custodian:
 
     def _assigned(self, compartment: bytes, number: int) -> tuple[CompartmentKey, int]:
         """Return an epoch's key and this custodian's index, from committed state and never from a depositor."""
-        epoch = self._epoch(compartment, number)
+        return self._assigned_in(self._epoch(compartment, number), compartment, number)
+
+    def _assigned_in(
+        self, epoch: records.Epoch | None, compartment: bytes, number: int
+    ) -> tuple[CompartmentKey, int]:
         if epoch is None or self._wallet.identity not in epoch.custodians:
             raise Refused("custodian.not_ours", f"compartment {compartment.hex()} epoch {number}")
         key = CompartmentKey(self._chain_id, compartment, number, tuple(epoch.commitments))
         return key, epoch.custodians.index(self._wallet.identity) + 1
 
-    def _is_replaced(self, claimed: CompartmentKey) -> bool:
-        epoch = self._epoch(claimed.compartment, claimed.epoch)
+    def _is_replaced(self, claimed: CompartmentKey, epoch: records.Epoch | None) -> bool:
         if epoch is None or epoch.point != claimed.point or tuple(epoch.commitments) == claimed.commitments:
             return False
         return sharings.generation(self._ledger.certified_state(), claimed.compartment, claimed.epoch) > 0

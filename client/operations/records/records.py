@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final, NamedTuple
+from weakref import WeakValueDictionary
 
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.crypto.records import AuthorKeys, SealedRecord, seal
@@ -54,6 +55,9 @@ SIGNED: Final = ("key", "encryption_key", "proof")
 """The fields of an enrolment request that was signed elsewhere."""
 UNSORTED_PER_TRANSACTION: Final = 100
 """The number of unsorted records per transaction. They list all sensitive compartments, so they weigh more."""
+DELIVERIES_AT_ONCE: Final = 4
+"""The number of patients whose key shares one client delivers concurrently. Readers need the same relayed calls."""
+_deliveries: Final[WeakValueDictionary[int, asyncio.Semaphore]] = WeakValueDictionary()
 _NOBODY: Final[Mapping[bytes, RpcClient]] = {}
 
 
@@ -292,7 +296,9 @@ async def _deliver_shares(
     def is_enough(served: Collection[bytes]) -> bool:
         return all(sum(one in served for one in epoch.custodians) >= epoch.threshold for epoch in epochs)
 
-    return await send_to_all({one: to[one] for one in parcels}, hand, is_enough, can_spare=is_transient_error)
+    async with _deliveries.setdefault(id(session.rpc), asyncio.Semaphore(DELIVERIES_AT_ONCE)):
+        custodians = {one: to[one] for one in parcels}
+        return await send_to_all(custodians, hand, is_enough, can_spare=is_transient_error)
 
 
 async def deliver_begun(

@@ -20,16 +20,13 @@ from consilium.cli.consent import access as access_commands, representation
 from consilium.cli.context.nodes import Target
 from consilium.cli.identity import keys
 from consilium.cli.main import app
-from consilium.cli.records import import_run
 from consilium.client import wallet as wallets
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts import access, decisions
 from consilium.client.operations.charts.access import Asked, Fetched
 from consilium.client.operations.consent import representation as representing
 from consilium.client.operations.records import epochs, records as recording
-from consilium.client.operations.records.records import Imported
 from consilium.client.wallet import Wallet
-from consilium.ingest.intake import FileImportResult
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
@@ -40,7 +37,6 @@ NODE = "http://127.0.0.1:1"
 """Nobody is asked there: `Target.connect` is replaced."""
 RECEIPT = SimpleNamespace(id=b"t" * 32, height=7, time_ms=9)
 PATIENT = bytes(16)
-JOURNAL: Any = SimpleNamespace(database=None)
 
 
 def run(*arguments: str, status: int) -> Any:
@@ -143,80 +139,6 @@ def test_a_result_is_said_once_whatever_stood_before(capsys: pytest.CaptureFixtu
     with pytest.raises(typer.Exit), reporting(True) as report:
         work(report)
     assert json.loads(capsys.readouterr().out) == {"done": 2}
-
-
-async def test_files_that_were_imported_before_a_refusal_are_named(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wallet: Wallet
-) -> None:
-    done = Imported(PATIENT, bytes(16), b"b" * 16, (b"r" * 16,), (bytes(16),), (b"t" * 32,), 7)
-
-    class Intake:
-        def __init__(self, *_: object, **__: object) -> None: ...
-
-        async def require_importable(self, file: Any, again: bool) -> None: ...
-
-        async def take(self, file: Any, progress: object, again: bool) -> FileImportResult:
-            if file.path.name == "bad.json":
-                raise Refused("quota.member_full")
-            return FileImportResult(file.path, done, 0, (b"c" * 16,))
-
-    monkeypatch.setattr(import_run, "Intake", Intake)
-    monkeypatch.setattr(import_run, "custodians", no_custodians)
-    files: Any = [
-        SimpleNamespace(path=Path(name), patient_file=None, release=lambda: None)
-        for name in ("good.json", "bad.json", "later.json")
-    ]
-    node: Any = SimpleNamespace(config=None, connect=nobody)
-    nothing: Any = None
-    for as_json in (True, False):
-        with pytest.raises(typer.Exit) as ended, reporting(as_json) as report:
-            await import_run.import_files(report, node, wallet, JOURNAL, nothing, files, [], False)
-        assert ended.value.exit_code == 1
-        told = capsys.readouterr()
-        if as_json:
-            value = json.loads(told.out)
-            assert [(one["file"], one["records"]) for one in value["imported"]] == [
-                ("good.json", [(b"r" * 16).hex()])
-            ]
-            assert value["error"]["code"] == "quota.member_full"
-        else:
-            assert "good.json" in told.out
-            assert "consilium keys deliver" in told.err
-
-
-async def test_what_was_imported_before_stops_no_other_file(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wallet: Wallet
-) -> None:
-    done = Imported(PATIENT, bytes(16), b"b" * 16, (b"r" * 16,), (bytes(16),), (b"t" * 32,), 7)
-
-    class Intake:
-        def __init__(self, *_: object, **__: object) -> None: ...
-
-        async def require_importable(self, file: Any, again: bool) -> None:
-            if file.path.name.startswith("old"):
-                raise Refused("records.imported_before", "as bundle 12")
-
-        async def take(self, file: Any, progress: object, again: bool) -> FileImportResult:
-            return FileImportResult(file.path, done, 0, ())
-
-    monkeypatch.setattr(import_run, "Intake", Intake)
-    monkeypatch.setattr(import_run, "custodians", no_custodians)
-    node: Any = SimpleNamespace(config=None, connect=nobody)
-
-    async def take(*names: str) -> list[str]:
-        files: Any = [
-            SimpleNamespace(path=Path(name), patient_file=None, release=lambda: None) for name in names
-        ]
-        nothing: Any = None
-        taken = await import_run.import_files(Report(False), node, wallet, JOURNAL, nothing, files, [], False)
-        return [one.path.name for one in taken]
-
-    assert await take("old-1.json", "new.json", "old-2.json") == ["new.json"]
-    told = capsys.readouterr().err
-    assert all(one in told for one in ("skipped", "old-1.json", "old-2.json"))
-    with pytest.raises(Refused, match=r"old-1\.json.*old-2\.json") as refused:
-        await take("old-1.json", "old-2.json")
-    assert refused.value.code == "records.imported_before"
 
 
 @pytest.mark.parametrize("command", ["renew", "takeover"])

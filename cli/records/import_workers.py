@@ -1,0 +1,174 @@
+"""Set up the import of a group of patients, in the command's own process or in a worker process."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import gc
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+from functools import cache, partial
+from typing import Final, NamedTuple, cast
+
+from consilium.cli.context.custodians import custodians
+from consilium.cli.context.nodes import Target, config_of
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.batching import batching_client
+from consilium.client.rpc.lockstep import LockstepClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.database import open_database
+from consilium.ingest import bulk
+from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.classification.part2 import IssuedCredentials
+from consilium.ingest.classification.table import Table
+from consilium.ingest.intake import Accounts, BundleFile, ExternalAccount, Intake
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.patient_matching import OperatorChoice
+from consilium.ingest.queue.import_leases import import_lease
+from consilium.ledger.errors import Refused
+
+THREADS_PER_WORKER: Final = 1
+"""More threads would only compete for the interpreter lock."""
+GC_THRESHOLDS: Final = (50_000, 20, 100)
+"""Parsed resources are many objects without cycles, which frequent collections would scan in vain."""
+
+
+class Connection(NamedTuple):
+    """An import's connection to its node.
+
+    `intake` builds an `Intake`. Its argument says whether other patients of the run may be in progress meanwhile.
+    """
+
+    session: Session
+    lockstep: LockstepClient
+    intake: Callable[[bool], Intake]
+
+
+@dataclass(frozen=True, slots=True)
+class Importer:
+    """What an import needs to build an `Intake`. `recorder` is a practitioner's wallet and identity."""
+
+    node: Target
+    institution: Wallet
+    journal: IntakeJournal
+    accounts: Accounts | ExternalAccount
+    targets: Sequence[Target]
+    table: Table
+    recorder: tuple[Wallet, bytes] | None = None
+
+    @asynccontextmanager
+    async def connect(self, word: OperatorChoice | None = None) -> AsyncIterator[Connection]:
+        """Connect to the node and the custodians. Raises Refused `rpc.*`."""
+        config, database = self.node.config, self.journal.database
+        async with self.node.connect() as (direct, genesis), custodians(direct, self.targets) as known:
+            lockstep = LockstepClient(batching_client(direct))
+            rpc = cast("RpcClient", lockstep)
+            others = [one for one in known if one.institution != self.institution.identity]
+            # A patient who waits for this shared lookup makes no call, so the lookup must not be held back.
+            issued = IssuedCredentials(direct)
+            recorder = None
+            if self.recorder is not None:
+                recorder = Session(rpc, genesis, self.recorder[0], sender=self.recorder[1])
+
+            def intake(is_concurrent: bool) -> Intake:
+                return Intake(
+                    rpc,
+                    genesis,
+                    self.institution,
+                    self.accounts,
+                    self.journal,
+                    others={one.institution: one.rpc for one in others},
+                    vaults=[one.rpc for one in others if one.takes_envelopes],
+                    systems=() if config is None else config.intake.record_number_systems,
+                    word=word,
+                    lease=partial(bulk.single_lease if is_concurrent else import_lease, database),
+                    table=self.table,
+                    recorder=recorder,
+                    issued=issued,
+                )
+
+            yield Connection(Session(direct, genesis, self.institution), lockstep, intake)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class WorkerSetup:
+    """The picklable form of an `Importer`. It has encoded wallets, and a function that opens the accounts."""
+
+    node: Target
+    targets: Sequence[Target]
+    institution: bytes = field(repr=False)
+    open_accounts: Callable[[IntakeJournal], Accounts] = field(repr=False)
+    recorder: tuple[bytes, bytes] | None = field(repr=False)
+
+    @classmethod
+    def of(cls, importer: Importer, open_accounts: Callable[[IntakeJournal], Accounts]) -> WorkerSetup:
+        """Return the setup from which a worker builds the same importer."""
+        recorder = (
+            None if importer.recorder is None else (importer.recorder[0].encoded(), importer.recorder[1])
+        )
+        return cls(importer.node, importer.targets, importer.institution.encoded(), open_accounts, recorder)
+
+    def open(self) -> Importer:
+        """Open the database and the accounts, which stay open until the process ends."""
+        config, institution = config_of(self.node), Wallet.decoded(self.institution)
+        journal = IntakeJournal(open_database(config, institution))
+        recorder = None if self.recorder is None else (Wallet.decoded(self.recorder[0]), self.recorder[1])
+        accounts = self.open_accounts(journal)
+        return Importer(self.node, institution, journal, accounts, self.targets, table_of(config), recorder)
+
+
+class _Worker(NamedTuple):
+    """The state of a worker process, which serves one run."""
+
+    runner: asyncio.Runner
+    stack: AsyncExitStack
+    connections: list[Connection]
+
+
+class _LoadedFile(BundleFile):
+    """A file whose resources are in memory for as long as it exists."""
+
+    def release(self) -> None:
+        """Do nothing."""
+
+
+def detached(group: bulk.Group) -> bulk.Group:
+    """Return a group with its files' resources loaded, so that it can be sent to a worker."""
+    copy = [
+        [one._replace(file=_LoadedFile(one.file.path, one.file.bundle, one.file.sha256)) for one in files]
+        for files in group
+    ]
+    for files in group:
+        for one in files:
+            one.file.release()
+    return copy
+
+
+def import_in_worker(setup: WorkerSetup, group: bulk.Group, again: bool) -> bulk.GroupResult:
+    """Import a group in a worker process. If the database or the node is unavailable, the first file fails."""
+    runner, stack, connections = _worker()
+
+    async def run() -> bulk.GroupResult:
+        if not connections:
+            connections.append(await stack.enter_async_context(setup.open().connect()))
+        _, lockstep, intake = connections[0]
+        return await bulk.import_group(intake(True), lockstep, group, again=again)
+
+    try:
+        return runner.run(run())
+    except Refused as refusal:
+        return bulk.GroupResult(failed={group[0][0].position: (refusal.code, refusal.words)})
+
+
+@cache
+def _worker() -> _Worker:
+    gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)
+    runner = asyncio.Runner()
+    runner.get_loop().set_default_executor(ThreadPoolExecutor(THREADS_PER_WORKER))
+    stack = AsyncExitStack()
+    atexit.register(lambda: runner.run(stack.aclose()))
+    return _Worker(runner, stack, [])

@@ -1,0 +1,75 @@
+"""Hold back the calls of concurrent tasks until all of them are waiting, so that they share requests and blocks.
+
+A request costs far more than one more key in it, and a block far more than one more transaction. Tasks that compute
+between their calls drift apart, and would each get requests and blocks of their own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, Final
+
+from consilium.client.rpc.client import RpcClient
+
+HELD_S_MAX: Final = 5.0
+READS: Final = frozenset({"events", "state", "states", "status"})
+
+
+class _Gate:
+    """The calls of one kind that are held."""
+
+    def __init__(self) -> None:
+        self.held = 0
+        self.opened = asyncio.Event()
+
+    def open(self) -> None:
+        self.opened.set()
+        self.held, self.opened = 0, asyncio.Event()
+
+
+class LockstepClient:
+    """A view of a batching client that holds reads and submissions, each for at most HELD_S_MAX.
+
+    Once every member is waiting, the reads proceed. The submissions proceed only if no read is waiting. Members
+    must not wait for each other's calls in any other way, because each such call would be held for the whole time.
+    """
+
+    def __init__(self, rpc: RpcClient) -> None:
+        self._rpc = rpc
+        self._members = 0
+        self._reads, self._submissions = _Gate(), _Gate()
+
+    def __getattr__(self, name: str) -> Any:
+        if name in READS or name == "submit":
+            return partial(self._call, self._reads if name in READS else self._submissions, name)
+        return getattr(self._rpc, name)
+
+    @contextlib.contextmanager
+    def member(self) -> Iterator[None]:
+        """Count the calling task among those whose calls are awaited."""
+        self._members += 1
+        try:
+            yield
+        finally:
+            self._members -= 1
+            self._open_if_complete()
+
+    async def _call(self, gate: _Gate, name: str, *arguments: Any, **options: Any) -> Any:
+        if self._members > 1:
+            opened = gate.opened
+            gate.held += 1
+            # The gate opens after this task has begun to wait, so that all held calls are made together.
+            asyncio.get_running_loop().call_soon(self._open_if_complete)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(HELD_S_MAX):
+                    await opened.wait()
+            if not opened.is_set():
+                gate.open()
+        return await getattr(self._rpc, name)(*arguments, **options)
+
+    def _open_if_complete(self) -> None:
+        if self._reads.held + self._submissions.held >= self._members:
+            (self._reads if self._reads.held else self._submissions).open()

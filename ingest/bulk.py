@@ -1,0 +1,177 @@
+"""Import many patients' files in groups. The patients of a group share requests, database commits and blocks.
+
+Every file still goes through `Intake.take`, and one patient's files go through it in order. A crash therefore leaves
+each patient in a state from which a repeated import continues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple, Protocol
+
+from consilium.client.rpc.lockstep import LockstepClient
+from consilium.database import Database
+from consilium.ingest.intake import FileImportResult, Intake, ValidatedFile
+from consilium.ingest.matching.patient_matching import MatchedPatient
+from consilium.ingest.queue.import_leases import import_lease
+from consilium.ledger.errors import Refused
+
+GROUP_PATIENTS_MAX: Final = 32
+GROUP_RESOURCES_MAX: Final = 4_000
+GROUP_BYTES_MAX: Final = 32 * 1024**2
+PATIENT_ERRORS: Final = (
+    *("bundle.", "corrections.", "database.erased", "erasure.", "identity.", "quota.patient_full"),
+    *("records.", "representation.", "sealing.", "wallet.damaged", "wallet.wrong_passphrase", "writing."),
+)
+"""The beginnings of the error codes that concern one patient. Any other error would hit the next group too."""
+
+_holds_lease: Final[ContextVar[bool]] = ContextVar("holds_lease", default=False)
+
+
+class CachedFile(ValidatedFile, Protocol):
+    """A validated file that loads its resources on first use."""
+
+    def release(self) -> None:
+        """Free the loaded resources."""
+        ...
+
+
+class PlannedFile(NamedTuple):
+    """A file with its position in the run, its matched patient, and the number and total bytes of its resources."""
+
+    position: int
+    file: CachedFile
+    owner: MatchedPatient
+    resources: int
+    size: int
+
+
+PatientFiles = Sequence[PlannedFile]
+Group = Sequence[PatientFiles]
+
+
+@dataclass(slots=True)
+class GroupResult:
+    """What became of a group's files, by position.
+
+    A file that is not listed follows one of the same patient that failed. `deferred` files must be imported again while
+    no other patient is in progress.
+    """
+
+    imported: dict[int, FileImportResult] = field(default_factory=dict)
+    failed: dict[int, tuple[str, str]] = field(default_factory=dict)
+    """The code and message of each error."""
+    deferred: list[list[int]] = field(default_factory=list)
+
+    @property
+    def stops_run(self) -> bool:
+        """Whether an error concerns more than its patient."""
+        return any(not code.startswith(PATIENT_ERRORS) for code, _ in self.failed.values())
+
+
+class _NeedsAnotherChart(Exception):
+    """Signals that an import must change a second patient's chart."""
+
+
+def by_patient(files: Iterable[PlannedFile]) -> list[PatientFiles]:
+    """Return each patient's files in order."""
+    patients: dict[bytes | str, list[PlannedFile]] = {}
+    for one in files:
+        patients.setdefault(one.owner.known.identity or one.owner.known.person, []).append(one)
+    return list(patients.values())
+
+
+def groups_of(patients: Iterable[PatientFiles]) -> Iterator[Group]:
+    """Split patients into groups within the limits. A patient who exceeds them forms a group alone."""
+    group: list[PatientFiles] = []
+    for patient in patients:
+        if group and not fits([*group, patient]):
+            yield group
+            group = []
+        group.append(patient)
+    if group:
+        yield group
+
+
+def fits(group: Group) -> bool:
+    """Return whether a group is within the limits, so that all its files may be in memory together."""
+    files = [one for patient in group for one in patient]
+    return (
+        len(group) <= GROUP_PATIENTS_MAX
+        and sum(one.resources for one in files) <= GROUP_RESOURCES_MAX
+        and sum(one.size for one in files) <= GROUP_BYTES_MAX
+    )
+
+
+@asynccontextmanager
+async def single_lease(database: Database, patient: bytes) -> AsyncIterator[None]:
+    """Hold a chart as `import_lease` does, but defer an import that asks for a second one.
+
+    Two patients whose resources have moved to each other would otherwise wait for each other's leases.
+    """
+    if _holds_lease.get():
+        raise _NeedsAnotherChart
+    async with import_lease(database, patient):
+        token = _holds_lease.set(True)
+        try:
+            yield
+        finally:
+            _holds_lease.reset(token)
+
+
+async def import_group(
+    intake: Intake,
+    lockstep: LockstepClient,
+    group: Group,
+    *,
+    again: bool,
+    advance: Callable[[int], None] = lambda resources: None,
+) -> GroupResult:
+    """Import a group's patients concurrently. An error ends only its own patient's import.
+
+    `intake` must send its transactions through `lockstep`. `advance` is told how many more resources are done.
+    """
+    result = GroupResult()
+
+    async def import_patient(files: PatientFiles) -> None:
+        for index, one in enumerate(files):
+            try:
+                result.imported[one.position] = await _take(intake, one, again, advance)
+            except _NeedsAnotherChart:
+                result.deferred.append([later.position for later in files[index:]])
+                return
+            except Refused as refusal:
+                result.failed[one.position] = refusal.code, refusal.words
+                return
+
+    async def in_lockstep(files: PatientFiles) -> None:
+        with lockstep.member():
+            await import_patient(files)
+
+    async with asyncio.TaskGroup() as tasks:
+        for files in group:
+            tasks.create_task(in_lockstep(files))
+    return result
+
+
+async def _take(
+    intake: Intake, one: PlannedFile, again: bool, advance: Callable[[int], None]
+) -> FileImportResult:
+    counted = 0
+
+    def progress(done: int, total: int) -> None:
+        nonlocal counted
+        before, counted = counted, one.resources * done // total
+        advance(counted - before)
+
+    try:
+        intake.matcher.adopt(one.file, one.owner)
+        taken = await intake.take(one.file, progress, again=again)
+    finally:
+        one.file.release()
+    progress(1, 1)
+    return taken

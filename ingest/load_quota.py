@@ -1,0 +1,75 @@
+"""Estimate the ledger state that an import adds, and compare it with what the institution may add."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.session import Session
+from consilium.contracts.network import quotas, rules
+from consilium.ingest.bulk import PatientFiles
+from consilium.ledger.state import StateReader
+
+RECORD_BYTES: Final = 160
+"""The state that a record in one compartment adds."""
+BUNDLE_BYTES: Final = 100
+ENROLMENT_BYTES: Final = 250
+"""The state that an enrolment adds. The institution also pays the new patient's whole quota."""
+MARGIN_PERCENT: Final = 10
+"""The margin of a suggested allowance, for records in several compartments and for other writes during the import."""
+MIB: Final = 1024**2
+
+
+class QuotaEstimate(NamedTuple):
+    """An import's need for state, in bytes.
+
+    `certain` is the part for new patients. The rest is less if some resources are already in their charts.
+    """
+
+    needed: int
+    certain: int
+    available: int
+    daily: int
+    has_allowances: bool
+
+    def advice(self) -> str:
+        """Say how much is missing, and how to get it."""
+        missing = self.needed - self.available
+        allowance = _mib(self.needed * (100 + MARGIN_PERCENT) // 100)
+        vote = (
+            f"`consilium governance allowance {allowance}`"
+            if self.has_allowances
+            else f"`consilium governance propose --member-quota {self.daily + allowance * MIB}`"
+        )
+        return (
+            f"the import needs about {_mib(self.needed):,} MiB of ledger state, and this institution may add "
+            f"{self.available // MIB:,} MiB now, so {_mib(missing):,} MiB are missing. Ask the members to vote on "
+            f"{vote}, or import with --partial as far as the quota reaches and repeat that as it refills "
+            f"({self.daily / MIB:,.4g} MiB a day)"
+        )
+
+
+async def estimate(session: Session, patients: Sequence[PatientFiles]) -> QuotaEstimate:
+    """Estimate what importing these patients' files costs the session's institution. Raises Refused `rpc.*`."""
+    time_ms = await session.tip_ms()
+
+    def read(state: StateReader) -> tuple[quotas.Quotas, int, int]:
+        available = quotas.available(state, session.identity, time_ms)
+        return quotas.current(state), available, rules.shared_version(state, time_ms)
+
+    limits, available, version = await CertifiedState(session.rpc).judge(read)
+    needed = certain = 0
+    for files in patients:
+        size = sum(BUNDLE_BYTES + one.resources * RECORD_BYTES for one in files)
+        if not files[0].owner.known.identity:
+            size += ENROLMENT_BYTES + limits.patient_bytes
+            certain += size
+        needed += size
+    return QuotaEstimate(
+        needed, certain, available, limits.member_bytes, version >= rules.CUSTODY_VERSION_MIN
+    )
+
+
+def _mib(size: int) -> int:
+    return -(-size // MIB)

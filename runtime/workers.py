@@ -1,0 +1,65 @@
+"""A pool of worker processes for a command's CPU-heavy work. A process starts only when it is first needed."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import signal
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Executor, Future, ProcessPoolExecutor
+from contextlib import contextmanager
+from itertools import islice
+from typing import Final, NamedTuple, TypeVar
+
+from consilium.runtime.hardening import keep_secrets_in
+
+WORKERS_MAX: Final = 8
+AHEAD_PER_WORKER: Final = 4
+
+_T = TypeVar("_T")
+_R = TypeVar("_R")
+
+
+class Workers(NamedTuple):
+    """An executor and its number of workers. Functions, arguments and results must be picklable."""
+
+    executor: Executor
+    size: int
+
+    def map(self, work: Callable[[_T], _R], items: Iterable[_T]) -> Iterator[tuple[_T, _R]]:
+        """Yield each item with its result, in order. Unlike `Executor.map`, this reads only a few items ahead."""
+        started = ((item, self.executor.submit(work, item)) for item in items)
+        running: deque[tuple[_T, Future[_R]]] = deque(islice(started, AHEAD_PER_WORKER * self.size))
+        while running:
+            item, future = running.popleft()
+            running.extend(islice(started, 1))
+            yield item, future.result()
+
+
+@contextmanager
+def worker_processes() -> Iterator[Workers]:
+    """Yield a pool with one process more than there are cores, because a worker may wait for the network.
+
+    The workers end with the block, or as soon as this process dies.
+    """
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    size = min(cores + 1, WORKERS_MAX)
+    pool = ProcessPoolExecutor(size, multiprocessing.get_context("spawn"), _start)
+    try:
+        yield Workers(pool, size)
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+def _start() -> None:
+    keep_secrets_in()
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent handles Ctrl-C.
+    threading.Thread(target=_end_with_parent, name="parent watch", daemon=True).start()
+
+
+def _end_with_parent() -> None:
+    if (parent := multiprocessing.parent_process()) is not None:
+        parent.join()
+        os._exit(1)
