@@ -1,6 +1,6 @@
 //! The native version of `KeyFilter` in `storage/key_filter.py`, which documents each method.
 //!
-//! No method releases the GIL or calls Python, so threads can share a filter.
+//! One thread writes, and any thread may read. The writer must not run Python code while it holds its mutable borrow.
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -43,12 +43,15 @@ impl KeyFilter {
         Ok((0..paths.len()).filter(|at| self.may_contain(py, &paths[*at])).collect())
     }
 
-    fn note(&mut self, paths: Vec<Bytes<'_>>) -> PyResult<()> {
-        self.count += paths.len();
-        self.make_room(self.count);
+    fn note(this: &Bound<'_, Self>, paths: Vec<Bytes<'_>>) -> PyResult<()> {
+        // With `&mut self`, the borrow would begin before the conversion of `paths`, which can run a garbage collection.
+        let mut filter = this.try_borrow_mut()?;
+        let count = filter.count + paths.len();
+        filter.count = count;
+        filter.make_room(count);
         for path in &paths {
-            let (word, bits) = self.bits(&hash_in(path)?);
-            self.table[word] |= bits;
+            let (word, bits) = filter.bits(&hash_in(path)?);
+            filter.table[word] |= bits;
         }
         Ok(())
     }

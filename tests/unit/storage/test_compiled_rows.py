@@ -139,3 +139,18 @@ def test_the_key_filter_gives_the_same_answers(rounds, upto):
             (known.may_have(paths), [*map(known.lacks, paths)], [*map(known.locate, keys)], known.upto)
         )
     assert answers[0] == answers[1]
+
+
+def test_the_key_filter_can_be_read_while_it_receives_new_keys():
+    """Iterating over an argument can start a garbage collection, during which a reader's thread may run."""
+    known, path, answers = new_key_filter(), KEY_TAG.digest_of(b"a"), []
+    known.upto = EVERYTHING
+
+    class Interrupted(list):
+        def __iter__(self):
+            answers.append(known.locate(b"b"))
+            return super().__iter__()
+
+    known.note(Interrupted([path]))
+    assert set(answers) == {None}
+    assert known.locate(b"a") == path
