@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
-INTERFACE: Final = 6
+INTERFACE: Final = 7
 """The required interface version. An extension built for another version is ignored."""
 
 TABLES_MAX: Final = 64

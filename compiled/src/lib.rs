@@ -24,9 +24,9 @@ fn regular(holds: bool) -> PyResult<()> {
 
 #[pymodule]
 mod _native {
-    /// Increase this and `ledger.compiled.INTERFACE` if a function's arguments or result change.
+    /// Increase this and `ledger.compiled.INTERFACE` if a function's arguments, result or behaviour change.
     #[pymodule_export]
-    const INTERFACE: u32 = 6;
+    const INTERFACE: u32 = 7;
 
     #[pymodule_export]
     use crate::{

@@ -1,6 +1,7 @@
 //! The native version of `Overlay` in `ledger/state.py`, which documents each method.
 //!
 //! No method holds a borrow while it calls Python, because a memoised function reads from the overlay.
+//! Contracts may pass arguments by name, so each method has the same parameters as in Python.
 
 use std::collections::HashMap;
 
@@ -50,30 +51,30 @@ impl Overlay {
         })
     }
 
-    #[pyo3(signature = (key, /))]
     fn get(this: &Bound<'_, Self>, key: &Bytes<'_>) -> PyResult<Value> {
         let at = Self::position(this, key)?;
         Ok(copy(this.py(), &this.try_borrow()?.entries[at].value))
     }
 
-    /// The arguments are the function, followed by its own arguments.
-    #[pyo3(signature = (*call))]
-    fn recall<'py>(this: &Bound<'py, Self>, call: &Bound<'py, PyTuple>) -> PyResult<Bound<'py, PyAny>> {
+    #[pyo3(signature = (question, *arguments))]
+    fn recall<'py>(
+        this: &Bound<'py, Self>,
+        question: &Bound<'py, PyAny>,
+        arguments: &Bound<'py, PyTuple>,
+    ) -> PyResult<Bound<'py, PyAny>> {
         let py = this.py();
+        let call = &(question, arguments).into_pyobject(py)?;
         let answers = this.try_borrow()?.answers.bind(py).clone();
         if let Some(answer) = answers.get_item(call)? {
             return Ok(answer);
         }
         let reader = TrackingReader { overlay: this.clone().unbind(), call: call.clone().unbind() };
-        let function = call.get_item(0)?;
-        let mut arguments: Vec<_> = call.iter().collect();
-        arguments[0] = Bound::new(py, reader)?.into_any();
-        let answer = function.call1(PyTuple::new(py, arguments)?)?;
+        let arguments: Vec<_> = [Bound::new(py, reader)?.into_any()].into_iter().chain(arguments).collect();
+        let answer = question.call1(PyTuple::new(py, arguments)?)?;
         answers.set_item(call, &answer)?;
         Ok(answer)
     }
 
-    #[pyo3(signature = (key, value, /))]
     fn put(this: &Bound<'_, Self>, key: &Bytes<'_>, value: Bytes<'_>) -> PyResult<()> {
         if !(1..=KEY_BYTES_MAX).contains(&key.as_bytes().len()) || value.as_bytes().len() > VALUE_BYTES_MAX {
             let require_fits = this.try_borrow()?.require_fits.bind(this.py()).clone();
@@ -82,7 +83,6 @@ impl Overlay {
         Self::write(this, key, Some(value.unbind()))
     }
 
-    #[pyo3(signature = (key, /))]
     fn delete(this: &Bound<'_, Self>, key: &Bytes<'_>) -> PyResult<()> {
         Self::write(this, key, None)
     }
@@ -169,7 +169,6 @@ struct TrackingReader {
 
 #[pymethods]
 impl TrackingReader {
-    #[pyo3(signature = (key, /))]
     fn get(&self, py: Python<'_>, key: &Bytes<'_>) -> PyResult<Value> {
         let overlay = self.overlay.bind(py);
         let at = Overlay::position(overlay, key)?;

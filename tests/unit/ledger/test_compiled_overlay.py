@@ -6,7 +6,13 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.ledger.state import STATE_KEY_BYTES_MAX, STATE_VALUE_BYTES_MAX, Overlay, block_overlay
+from consilium.ledger.state import (
+    STATE_KEY_BYTES_MAX,
+    STATE_VALUE_BYTES_MAX,
+    MemoryState,
+    Overlay,
+    block_overlay,
+)
 from tests.compiled_path import needs_compiled
 
 pytestmark = needs_compiled
@@ -74,6 +80,17 @@ def test_limits_and_wrong_types_have_the_same_result(step, result):
     found = trace(block_overlay, {}, [step])
     assert found == trace(Overlay, {}, [step])
     assert found[-2] is result
+
+
+@pytest.mark.parametrize("create", [Overlay, block_overlay])
+def test_a_contract_can_pass_arguments_by_name(create):
+    """If only one version raised TypeError, validators would write different receipts."""
+    overlay = create(MemoryState())
+    overlay.put(key=b"a", value=b"1")
+    assert overlay.get(key=b"a") == b"1"
+    assert overlay.recall(question=lambda state: state.get(key=b"a")) == b"1"
+    overlay.delete(key=b"a")
+    assert overlay.changes() == []
 
 
 def test_a_block_uses_the_native_overlay():
