@@ -44,7 +44,7 @@ impl KeyFilter {
     }
 
     fn note(this: &Bound<'_, Self>, paths: Vec<Bytes<'_>>) -> PyResult<()> {
-        // With `&mut self`, the borrow would begin before the conversion of `paths`, which can run a garbage collection.
+        // With `&mut self`, the borrow would begin before `paths` is converted, which can run a garbage collection.
         let mut filter = this.try_borrow_mut()?;
         let count = filter.count + paths.len();
         filter.count = count;
