@@ -66,7 +66,7 @@ async def probe(clients: Sequence[RpcClient], within_s: float | None = None) -> 
         status = answers.get(client) or Refused("rpc.unreachable", f"{client.urls[0]} does not answer")
         if isinstance(status, Refused):
             found.errors[client] = status
-        elif isinstance(status["institution"], str):
+        elif isinstance(status.get("institution"), str):
             found.clients.setdefault(_institution_id(status["institution"], client), client)
     return found
 
