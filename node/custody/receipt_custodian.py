@@ -157,6 +157,10 @@ class ReceiptCustodian:
         """Set once a quorum has answered a freshness request, which shows that the network supports them."""
         self._one_at_a_time = asyncio.Lock()
 
+    async def status(self) -> dict[str, str]:
+        """Return this custodian's institution, which a reader uses to choose among its custodians."""
+        return {"institution": self._institution.hex()}
+
     async def release(
         self,
         transaction: bytes,
@@ -164,6 +168,7 @@ class ReceiptCustodian:
         signature: bytes,
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
+        proofs: bool = True,
     ) -> Released:
         """Release records like `Custodian.release`.
 
@@ -184,7 +189,7 @@ class ReceiptCustodian:
 
             custodian = self._build(_View(header, fetch, agreed_ms))
             return await in_vault_thread(
-                custodian.release, transaction, operation, signature, start, envelope_bytes_max
+                custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs
             )
 
     async def _confirmed(self) -> tuple[Header, int | None]:

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from consilium.client.custody import routing
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.consent import consent as consenting
@@ -169,6 +170,14 @@ async def test_a_reader_gets_what_the_decision_names(care: MemoryNetwork, remote
     assert sorted(one.payload for one in found) == sorted(one.payload for one in by_node)
     assert len(list(found)) == 2
     assert care.journal.waiting == 1, "it is attested like any release"
+
+
+async def test_a_large_read_can_name_a_custodian_without_a_node(care, remote, monkeypatch):
+    monkeypatch.setattr(reading, "MANY_RECORDS", 2)
+    monkeypatch.setattr(routing, "PROBE_S", 600)
+    asked, _ = await permitted(care)
+    assert len(await reading.fetch(care.south, asked, remote.custodian)) == 2
+    assert await routing.identified([remote.custodian, care.rpc]) == {care.north.identity: 0}
 
 
 async def test_what_was_revoked_in_an_earlier_block_is_not_released(
