@@ -275,8 +275,8 @@ async def test_other_vaults_get_theirs_in_full_calls_and_all_before_any_anchor(
     place = await recording.place_for(admitted.north, admitted.petra.identity)
     shared = place._replace(custodians=(*place.custodians, admitted.south.wallet.encryption_public))
 
-    async def places(*given: Any, **options: bool) -> dict[tuple[int, ...], recording.Place]:
-        return {(GENERAL,): place, (HIV,): shared}
+    async def places(*given: Any, **options: bool):
+        return place, {(GENERAL,): place, (HIV,): shared}
 
     monkeypatch.setattr(recording, "_places", places)
     mixed = [*payloads(2), Payload(b"x", HEADER, (HIV,))] * 5
