@@ -157,6 +157,11 @@ class Database:
         result: _T = await self._batcher("reads").call(partial(work, *args, **kwargs))
         return result
 
+    async def compute_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Do as `read_grouped` does for background work, which has no time limit and delays no request."""
+        result: _T = await self._batcher("computations").call(partial(work, *args, **kwargs))
+        return result
+
     async def write_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Run a short function in a write transaction that concurrent calls share, and return once that is durable.
 
@@ -165,7 +170,9 @@ class Database:
         result: _T = await self._batcher("writes").call(partial(work, *args, **kwargs))
         return result
 
-    def _batcher(self, name: Literal["lookups", "reads", "writes"]) -> Batcher[Callable[[], Any], Any]:
+    def _batcher(
+        self, name: Literal["lookups", "reads", "computations", "writes"]
+    ) -> Batcher[Callable[[], Any], Any]:
         """Return a batcher for this thread's event loop."""
         batcher: Batcher[Callable[[], Any], Any] | None = getattr(self._thread, name, None)
         if batcher is None:
@@ -173,6 +180,8 @@ class Database:
             async def work(calls: list[Callable[[], Any]]) -> list[Any]:
                 if name == "writes":
                     return await self.run(self._write_all, calls)
+                if name == "computations":
+                    return await asyncio.to_thread(self._read_all, calls)
                 return await self.query(self._read_all, calls)
 
             batcher = Batcher(work, GROUPED_CALLS_MAX, "database.locked")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any, Final, NamedTuple, cast
 from weakref import WeakKeyDictionary
 
@@ -32,9 +33,45 @@ class _Parameter(NamedTuple):
 
 
 class _Result(IteratorResult[Any]):
-    """The rows of a query, or the number of rows that a statement has changed."""
+    """The rows of a query, or the number of rows that a statement has changed.
+
+    The most common ways to read it avoid SQLAlchemy's general machinery, which costs more than a small query.
+    """
 
     rowcount = -1
+    is_empty = False
+    convert_first: _Convert = None
+
+    def first(self) -> sa.Row[Any] | None:
+        return None if self.is_empty else super().first()
+
+    def all(self) -> Sequence[sa.Row[Any]]:
+        return [] if self.is_empty else super().all()
+
+    def scalar(self) -> Any:
+        return next(iter(self.scalars()), None)
+
+    def scalars(self, index: Any = 0) -> Any:
+        if index != 0:
+            return super().scalars(index)
+        values = (row[0] for row in self.iterator)
+        return _Scalars(values if self.convert_first is None else map(self.convert_first, values))
+
+
+class _Scalars:
+    """The values of a result's first column."""
+
+    def __init__(self, values: Iterator[Any]) -> None:
+        self._values = values
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._values
+
+    def all(self) -> list[Any]:
+        return list(self._values)
+
+    def first(self) -> Any:
+        return next(self._values, None)
 
 
 class _Compiled:
@@ -61,13 +98,16 @@ class _Compiled:
                 cursor = driver.execute(*self._bind(rows[0]))
             else:
                 cursor = driver.executemany(self._sql, [self._bind(row)[1] for row in rows])
+            page = cursor.fetchmany(ROWS_PER_FETCH)
         except sqlite3.Error as error:
             raise _wrapped(error, self._sql) from error
         if self._metadata is None:
             names = [column[0] for column in cursor.description or ()]
             self._metadata = SimpleResultMetaData(names, self._columns, _processors=self._converters)
-        result = _Result(self._metadata, self._rows(cursor))
-        result.rowcount = cursor.rowcount
+        is_whole = len(page) < ROWS_PER_FETCH
+        result = _Result(self._metadata, iter(page) if is_whole else chain(page, self._rows(cursor)))
+        result.rowcount, result.is_empty = cursor.rowcount, not page
+        result.convert_first = self._converters[0] if self._converters else None
         return result
 
     def _bind(self, given: Mapping[str, Any]) -> tuple[str, list[Any]]:

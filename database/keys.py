@@ -155,12 +155,14 @@ class KeyStore:
         self.database_id: str = row.database_id
         self.institution_key = Key(INSTITUTION_KEY_ID, _derive(master, "values"), self._generations)
         """The key for values that belong to no patient."""
-        self._lookup_key = _derive(master, "lookup")
+        self._lookup_mac = hmac.new(_derive(master, "lookup"), digestmod="sha256")
         self._wrapping_key = _derive(master, "patient keys")
 
     def lookup(self, purpose: str, *parts: bytes | str | int) -> bytes:
         """Return a 16-byte keyed hash (HMAC-SHA-256) of the parts, which differs for each purpose."""
-        return hmac.digest(self._lookup_key, codec.encode((purpose, *parts)), "sha256")[:HASH_BYTES]
+        mac = self._lookup_mac.copy()  # Unlike `hmac.digest`, this keeps the GIL, which is slow to get back.
+        mac.update(codec.encode((purpose, *parts)))
+        return mac.digest()[:HASH_BYTES]
 
     def of_patient(self, patient: PatientRef) -> Key | None:
         """Return a patient's key, or None if they have none."""

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from itertools import chain
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar
 
 from consilium.client import wallet as wallets
 from consilium.client.custody import placement
@@ -69,6 +69,8 @@ OPENED_MAX: Final = 1_000
 
 JOURNAL_TIMEOUT_S: Final = 2.0
 """How long an enrolment waits until the backup target has the new wallet."""
+
+_T = TypeVar("_T")
 
 
 class ValidatedFile(Document, Protocol):
@@ -272,6 +274,7 @@ class QueuedRun:
         recorded: The ids of entries that the ledger already has. They are classified with the others, but not sent.
         resumed: The bundle that an earlier attempt left incomplete.
         seed: Makes the ids of further records the same in every attempt.
+        is_small: Whether the run is so small that it should share thread switches with other patients' runs.
     """
 
     deletions: Sequence[Deletion]
@@ -281,6 +284,7 @@ class QueuedRun:
     recorded: Collection[bytes] = ()
     resumed: bytes | None = None
     seed: bytes = b""
+    is_small: bool = False
 
 
 class Intake:
@@ -407,13 +411,13 @@ class Intake:
         Raises:
             Refused: `records.other_custodian`, `database.locked`, a ledger error, or as `PatientMatcher.owner`.
         """
-        owner = await asyncio.to_thread(self._whose.owner, file)
-        patient, wallet = await self._account(owner)
+        owner, found = await self._in_thread(run, lambda: self._match(file))
+        patient, wallet = await self._account(owner, found)
         if run is not None:  # The queue has its own lease.
             return await self._take(file, owner, patient, wallet, progress, again=again, run=run)
         async with self._lease(patient):
             # The previous holder of the lease may have enrolled the patient, which changes their wallet.
-            patient, wallet = await self._account(owner)
+            patient, wallet = await self._account(owner, await asyncio.to_thread(self._wallet, owner))
             return await self._take(file, owner, patient, wallet, progress, again=again, run=None)
 
     async def _take(
@@ -436,8 +440,8 @@ class Intake:
         # A queued run must decide alike in every attempt, so only the import of a file restores records.
         lost = () if run else await self._lost(patient)
         author = await self._classing.author_of(file.bundle)
-        prepared, found = await asyncio.to_thread(
-            self._compare, file.bundle, patient, author, lost, again=again, run=run
+        prepared, found = await self._in_thread(
+            run, lambda: self._compare(file.bundle, patient, author, lost, again=again, run=run)
         )
         if wallet is not None:
             class_map = await self._prepare_account(
@@ -484,6 +488,11 @@ class Intake:
             else None,
         )
 
+    async def _in_thread(self, run: QueuedRun | None, work: Callable[[], _T]) -> _T:
+        if run is not None and run.is_small:
+            return await self._journal.database.compute_grouped(work)
+        return await asyncio.to_thread(work)
+
     async def _lost(self, patient: bytes) -> Collection[bytes]:
         """Return the ids of the institution's records in a chart that no node has any more."""
         index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
@@ -515,21 +524,28 @@ class Intake:
         """Apply the version replacements that an interrupted import left pending, and return their number."""
         return await self._writer.correct(patient)
 
-    async def _account(self, owner: MatchedPatient) -> tuple[bytes, Wallet | None]:
-        """Return a matched patient's account, and their wallet if it is available. A new patient gets one."""
+    def _match(self, file: ValidatedFile) -> tuple[MatchedPatient, Wallet | ExternalAccount]:
+        owner = self._whose.owner(file)
+        return owner, self._wallet(owner)
+
+    def _wallet(self, owner: MatchedPatient) -> Wallet | ExternalAccount:
+        """Return a matched patient's wallet, or their account if it is external. A new patient gets a wallet."""
         if not owner.known.identity:
-            await asyncio.to_thread(self._journal.require_enrolment_open)
-        if isinstance(self._accounts, ExternalAccount):
-            patient, wallet = self._accounts.identity, None
-            if (await self._session.identity_of(patient)).kind != identity.PATIENT:
-                raise Refused("records.not_a_patient", patient.hex())
-        else:
-            wallet = await asyncio.to_thread(self._accounts.patient, owner.known.person)
-            patient = wallet.identity
-            if owner.known.identity and await self._is_claimed(wallet):
-                wallet = None
-        await asyncio.to_thread(self._journal.require_same_person, patient, owner.known.person)
-        return patient, wallet
+            self._journal.require_enrolment_open()
+        accounts = self._accounts
+        found = accounts if isinstance(accounts, ExternalAccount) else accounts.patient(owner.known.person)
+        self._journal.require_same_person(found.identity, owner.known.person)
+        return found
+
+    async def _account(
+        self, owner: MatchedPatient, found: Wallet | ExternalAccount
+    ) -> tuple[bytes, Wallet | None]:
+        """Return a matched patient's account, and their wallet if the ledger still accepts it."""
+        if not isinstance(found, ExternalAccount):
+            return found.identity, None if owner.known.identity and await self._is_claimed(found) else found
+        if (await self._session.identity_of(found.identity)).kind != identity.PATIENT:
+            raise Refused("records.not_a_patient", found.identity.hex())
+        return found.identity, None
 
     async def _is_claimed(self, wallet: Wallet) -> bool:
         """Return whether the patient has claimed the account, and so revoked the wallet that the institution keeps."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from consilium.ledger.errors import Refused
 
@@ -76,3 +76,24 @@ class Batcher(Generic[_I, _O]):
                     result.set_exception(outcome)
                 else:
                     result.set_result(outcome)
+
+
+class SharedThread:
+    """Runs short blocking functions in a thread, so that concurrent calls share one switch. Use it from one loop."""
+
+    def __init__(self, size_max: int, busy_code: str) -> None:
+        self._calls: Batcher[Callable[[], Any], Any] = Batcher(
+            lambda calls: asyncio.to_thread(lambda: list(map(_outcome, calls))), size_max, busy_code
+        )
+
+    async def run(self, work: Callable[[], _O]) -> _O:
+        """Return the function's result, or raise its exception."""
+        result: _O = await self._calls.call(work)
+        return result
+
+
+def _outcome(call: Callable[[], object]) -> object:
+    try:
+        return call()
+    except Exception as error:  # noqa: BLE001 (its caller raises it)
+        return error

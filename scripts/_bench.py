@@ -222,9 +222,9 @@ def _fhir(parser: argparse.ArgumentParser) -> None:
         default=["fhir-many", "hl7-many", "fhir-few", "hl7-few", "fhir-one"],
         help="the protocols and numbers of patients to measure (default: all except hl7-one)",
     )
-    add("--patients", type=int, default=200, help="the number that counts as many patients (default 200)")
+    add("--patients", type=int, default=150, help="the number that counts as many patients (default 150)")
     add("--read-written", action="store_true", help="read the charts that are being written")
-    add("--write-seconds", type=float, default=6.0, help="duration of each kind of writes (default 6)")
+    add("--write-seconds", type=float, default=10.0, help="duration of each kind of writes (default 10)")
     add("--senders", type=int, default=32, help="concurrent writers (default 32)")
     add("--rate", type=float, default=340.0, help="resources offered a second; 0: no limit (default 340)")
 

@@ -77,6 +77,8 @@ class LedgerLimits:
         self._results: OrderedDict[tuple[object, bytes], _Result] = OrderedDict()
         self._events_s: dict[bytes, float] = {}
         """The time of the last recent event about each identity."""
+        self._asking: dict[object, asyncio.Event] = {}
+        """The requesters whose own limit is being looked up, each with an event that is set afterwards."""
 
     async def of_requester(self, requester: FhirRequester) -> Limit:
         """Return the limit on the practitioner, their institution and their application."""
@@ -85,7 +87,16 @@ class LedgerLimits:
             rule = partial(_requester_limit, requester, self._institution.clock_ms)
             return [await CertifiedState(self._rpc).judge(rule)]
 
-        return (await self._limits(requester, [_REQUESTER], look_up)).get(_REQUESTER, NO_LIMIT)
+        whose, done = requester.whose, asyncio.Event()
+        if (running := self._asking.setdefault(whose, done)) is not done:
+            # Its result is usually fresh enough, so concurrent requests need only one lookup.
+            await running.wait()
+        try:
+            return (await self._limits(requester, [_REQUESTER], look_up)).get(_REQUESTER, NO_LIMIT)
+        finally:
+            if running is done:
+                del self._asking[whose]
+                done.set()
 
     async def of_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> dict[bytes, Limit]:
         """Return each patient's limit. A patient is missing if the node is unreachable and was never asked."""

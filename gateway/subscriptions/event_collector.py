@@ -89,20 +89,22 @@ class EventCollector:
                 after = await self._database.run(self._store.start, await self._after_tip())
                 cursor = EventCursor(self._rpc, topics.KINDS, after=after)
                 self._begun.set()
-                passed = 0
+                passed, height, active = 0, -1, list[Subscription]()
                 async for item in cursor.follow():
                     silent = False
-                    passed = await self._queue_event(item, passed)
+                    if item.cursor.height != height:  # A new subscription starts with a later block.
+                        height, active = item.cursor.height, await self._active()
+                    passed = await self._queue_event(item, active, passed)
             except Refused as refusal:
                 if not silent:
                     _log.warning("gateway.news_not_heard", code=refusal.code, detail=refusal.detail)
                 silent = True
             await asyncio.sleep(LOST_S)
 
-    async def _queue_event(self, item: EventAt, passed: int) -> int:
+    async def _queue_event(self, item: EventAt, active: Iterable[Subscription], passed: int) -> int:
         """Queue an event. Return the number of irrelevant events since the cursor was last saved."""
         found = topics.concerns(item.event)
-        told = [] if found is None else self._for(await self._active(), found[0], found[1], item.cursor)
+        told = [] if found is None else self._for(active, found[0], found[1], item.cursor)
         if not told and passed < KEPT_EVERY:
             return passed + 1
         patient, about = (b"", b"") if found is None else found[1:]

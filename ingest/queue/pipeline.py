@@ -25,9 +25,9 @@ from consilium.database import PatientRef, errors as database_errors
 from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.contents import Share, decode_share
 from consilium.ingest.queue.held_parts import HeldParts
-from consilium.ingest.queue.inbox import Group, Inbox, Row, State
+from consilium.ingest.queue.inbox import GROUP_PARTS_MAX, Group, Inbox, Row, State
 from consilium.ingest.queue.leases import RENEW_EVERY_S
-from consilium.ingest.queue.recorder import QueueRecorder, RecordingProgress
+from consilium.ingest.queue.recorder import SMALL_BYTES, QueueRecorder, RecordingProgress
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ledger.errors import Refused
@@ -40,8 +40,9 @@ from consilium.runtime.transient_errors import is_transient_error
 
 AT_ONCE_MAX: Final = 64
 """The number of patients whose records are submitted concurrently, unless the caller of `run` chooses another."""
-SMALL_BYTES: Final = 32 * 1024
-"""Up to this size, a batch is split together with others, and a group needs no place among the large ones."""
+PAUSE_PER_PART_S: Final = 0.02
+PAUSE_MAX_S: Final = 1.0
+"""A paced recorder pauses longer after a round with many parts, because each round costs the network two blocks."""
 LARGE_AT_ONCE_MAX: Final = 8
 """The number of large or retried groups that are recorded concurrently, which bounds the memory."""
 STORED_AT_ONCE_MAX: Final = 256
@@ -156,6 +157,8 @@ class IngestionPipeline:
         self._throttle = LogThrottle()
         self._busy: set[PatientRef] = set()
         """The patients whose records are in flight."""
+        self._started_parts = 0
+        """The number of parts that were started in the current round."""
         self._hindered: tuple[float, str] | None = None
         """The monotonic time and error of the last delay."""
 
@@ -256,7 +259,8 @@ class IngestionPipeline:
     async def run(self, at_once_max: int | None = None, interval_s: float = 0.0) -> None:
         """Record pending batches until cancelled.
 
-        Patients are started together, at most every `interval_s`. A longer interval makes larger and cheaper batches.
+        With `interval_s`, patients are started together in rounds, which makes larger and cheaper batches. Rounds are
+        at least that far apart, and up to PAUSE_MAX_S under load.
         """
         self.leases.is_recording = True
         try:
@@ -287,11 +291,18 @@ class IngestionPipeline:
                     await self._recording.catch_up()
                     has_caught_up = True
                 await self._sweep()
+                self._started_parts = 0
                 if await self._begin(group, at_once_max):
-                    await asyncio.sleep(interval_s)
+                    await self._pause(interval_s, is_full=len(self._busy) >= at_once_max)
             except Refused as refusal:
                 self._log_delay("receiving.stands_still", refusal)
             await _wait_or_poll(self.news)
+
+    async def _pause(self, interval_s: float, *, is_full: bool) -> None:
+        """Let the next round accumulate. After a full round, it is waiting already."""
+        await asyncio.sleep(interval_s)
+        if interval_s and not is_full:
+            await asyncio.sleep(min(self._started_parts * PAUSE_PER_PART_S, PAUSE_MAX_S) - interval_s)
 
     async def _sweep(self) -> None:
         if monotonic_s() - self._swept_s > SWEEP_EVERY_S:
@@ -331,13 +342,15 @@ class IngestionPipeline:
         people = await asyncio.to_thread(self.leases.available, set(self._busy), room) if room > 0 else []
         for person in people:
             self._busy.add(person)
-            group.create_task(self._of(person), name="receiving.record")
+            group.create_task(self._of(person, at_once_max), name="receiving.record")
         return bool(people)
 
-    async def _of(self, person: PatientRef) -> None:
+    async def _of(self, person: PatientRef, at_once_max: int) -> None:
         """Record a patient's next group of batches, postponing it after a transient error."""
         try:
-            await self._next(person)
+            # A full group has left parts behind. They need not wait for the next round, unless others need the place.
+            while await self._next(person) == GROUP_PARTS_MAX and len(self._busy) < at_once_max:
+                continue
         except Refused as refusal:
             self._log_delay("receiving.put_off", refusal)
             until_ms = wall_ms() + TRY_AGAIN_MS
@@ -355,23 +368,25 @@ class IngestionPipeline:
         if (unsaid := self._throttle.due((event, refusal.code))) is not None:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=unsaid)
 
-    async def _next(self, patient: PatientRef) -> None:
-        """Record a patient's next group. A large or retried one first waits for its turn."""
+    async def _next(self, patient: PatientRef) -> int:
+        """Record a patient's next group, and return its number of parts. A large or retried one waits for its turn."""
         started = await self._database.write_grouped(self._start, patient, SMALL_BYTES)
         if started is None:
-            return
+            return 0
         group, batch = started
+        self._started_parts += len(group.numbers)
         if group.parts and group.id is None:
             await self._record_group(
                 group, batch, await self._database.read_grouped(self._as_they_stand, group.parts)
             )
-            return
+            return len(group.numbers)
         async with self._large:
             if (started := await asyncio.to_thread(self._start, patient, None)) is not None:
                 group, batch = started
                 await self._record_group(
                     group, batch, await asyncio.to_thread(self._as_they_stand, group.parts)
                 )
+        return len(group.numbers)
 
     def _start(self, patient: PatientRef, bytes_max: int | None) -> tuple[Group, bytes] | None:
         """Return a patient's next group with its id, which is stored unless the group exceeds `bytes_max`."""

@@ -44,6 +44,8 @@ RUN_ITEMS_MAX: Final = 1_000
 JOINED_ITEMS_MAX: Final = 100
 """Parts are joined into one run up to this size, at which one transaction still holds its records and their links."""
 RUN_BYTES_MAX: Final = 32 * 1024 * 1024
+SMALL_BYTES: Final = 32 * 1024
+"""Up to this size, a batch, group or run counts as small, and is processed together with others."""
 WELCOMED_S: Final = 300.0
 """How long an account's completed set-up is cached."""
 WELCOMED_MAX: Final = 20_000
@@ -184,6 +186,7 @@ class QueueRecorder:
             earlier.recorded,
             earlier.bundle,
             b"" if attempt == _AFRESH else digest,
+            attempt == _FIRST and sum(len(one.raw or b"") for one in items) <= SMALL_BYTES,
         )
         try:
             intake = await self._intake(share, identity)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 from consilium.client.crypto.obligations import digest_of_sealed
@@ -40,12 +41,17 @@ from consilium.node.services.signaling.api import SignalingApi
 from consilium.node.services.staff_directory.service import StaffDirectory
 from consilium.node.stores.exposed_patients import exposed_page
 from consilium.node.stores.receipts import ReceiptBuilder
+from consilium.runtime.batching import SharedThread
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 EVENTS_PAGE: Final = 1_000
+PAGES_TOGETHER_MAX: Final = 32
+"""The number of queries about single subjects that share a thread switch."""
+SEARCHES_MAX: Final = 1_024
+"""The number of long event searches whose progress is remembered."""
 STREAM_PAGE: Final = 128
 """The maximum number of events held in memory for a slow subscriber."""
 RELEASE_WAIT_S: Final = 5.0
@@ -78,6 +84,9 @@ class Service:
         self._genesis = genesis
         self._store = store
         self._state_reads = StateReads(store)
+        self._subject_reads = SharedThread(PAGES_TOGETHER_MAX, "rpc.busy")
+        self._searched: dict[tuple[Cursor, frozenset[str] | None, bytes | None], Cursor] = {}
+        """For an event query, the position up to which nothing matches."""
         self._submissions = submissions
         self._waiters = waiters
         self._custody = custody
@@ -248,15 +257,25 @@ class Service:
     async def events(
         self, after: Cursor, limit: int, kinds: frozenset[str] | None, subject: bytes | None
     ) -> list[EventAt]:
-        """See `NodeApi.events`."""
+        """See `NodeApi.events`. A search that is repeated, also after a timeout, skips what it has ruled out."""
         found: list[EventAt] = []
+        read = asyncio.to_thread if subject is None else self._subject_reads.run
+        position = after
         while len(found) < limit:
-            size = EVENTS_PAGE if kinds is not None else limit - len(found)
-            page = await asyncio.to_thread(self._page, after, subject, size)
-            if not page:
+            query = (found[-1].cursor if found else after, kinds, subject)
+            position = max(position, self._searched.get(query, position))
+            size = EVENTS_PAGE if kinds is not None else min(limit - len(found), EVENTS_PAGE)
+            page = await read(partial(self._page, position, subject, size))
+            matching = [item for item in page if kinds is None or item.event.kind in kinds]
+            found += matching
+            if len(page) < size:
                 break
-            found += [item for item in page if kinds is None or item.event.kind in kinds]
-            after = page[-1].cursor
+            position = page[-1].cursor
+            if not matching:
+                self._searched.pop(query, None)
+                self._searched[query] = position
+                if len(self._searched) > SEARCHES_MAX:
+                    del self._searched[next(iter(self._searched))]
         return found[:limit]
 
     async def subscribe(

@@ -23,7 +23,8 @@ from consilium.client.events import events_of
 from consilium.client.rpc import BEFORE_ALL
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
-from consilium.ingest.backlog import backlog_of
+from consilium.database.opening import backends_of
+from consilium.ingest.backlog import backlog_in
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.runtime.net.ports import Reservation
@@ -177,9 +178,14 @@ class _Hospital:
     async def _drained(self) -> None:
         """Wait until the queue is empty."""
         config = self._cluster.nodes[0].config()
-        backlog = await DRAINING.poll(
-            lambda: asyncio.to_thread(backlog_of, config), lambda one: not one.pending
-        )
+        data, key_store = backends_of(config, config.database.url)
+        try:
+            backlog = await DRAINING.poll(
+                lambda: asyncio.to_thread(backlog_in, data), lambda one: not one.pending
+            )
+        finally:
+            data.close()
+            key_store.close()
         if backlog.pending:
             raise RuntimeError(f"{backlog.pending} writes are still pending")
         if backlog.review.open:

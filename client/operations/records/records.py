@@ -8,7 +8,7 @@ unreferenced envelopes and never a partial bundle.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -44,6 +44,7 @@ from consilium.ledger.transaction import (
     Verified,
     identity_of,
 )
+from consilium.runtime.batching import SharedThread
 from consilium.runtime.prefetch import in_threads
 from consilium.runtime.transient_errors import is_transient_error
 
@@ -58,6 +59,11 @@ UNSORTED_PER_TRANSACTION: Final = 100
 DELIVERIES_AT_ONCE: Final = 4
 """The number of patients whose key shares one client delivers concurrently. Readers need the same relayed calls."""
 _deliveries: Final[WeakValueDictionary[int, asyncio.Semaphore]] = WeakValueDictionary()
+SHARED_PAYLOADS_MAX: Final = 32
+SHARED_BYTES_MAX: Final = 32 * 1024
+IMPORTS_TOGETHER_MAX: Final = 128
+"""Concurrent imports within these limits share a thread switch, which would cost as much as their encryption."""
+_sealers: Final[WeakValueDictionary[asyncio.AbstractEventLoop, SharedThread]] = WeakValueDictionary()
 _NOBODY: Final[Mapping[bytes, RpcClient]] = {}
 
 
@@ -640,7 +646,7 @@ async def _stored(
     author = await author_of(session)
     sealed: list[tuple[bytes, SealedRecord]] = []
     shared: list[bytes] = []
-    sealing = in_threads(lambda group: _seal_group(session, author, group, places), _grouped(payloads))
+    sealing = _sealed_groups(lambda group: _seal_group(session, author, group, places), payloads)
     async with aclosing(sealing):
         async for group, part in sealing:
             await session.rpc.put_envelopes([record.envelope for _, record in part])
@@ -657,6 +663,21 @@ async def _stored(
     if shared:
         await others.put(shared)
     return sealed
+
+
+async def _sealed_groups(
+    seal_group: Callable[[list[Payload]], list[tuple[bytes, SealedRecord]]], payloads: Sequence[Payload]
+) -> AsyncGenerator[tuple[list[Payload], list[tuple[bytes, SealedRecord]]], None]:
+    """Yield groups of payloads with their encrypted records."""
+    if 0 < len(payloads) <= SHARED_PAYLOADS_MAX and sum(len(one.raw) for one in payloads) <= SHARED_BYTES_MAX:
+        thread = _sealers.setdefault(
+            asyncio.get_running_loop(), SharedThread(IMPORTS_TOGETHER_MAX, "rpc.busy")
+        )
+        yield list(payloads), await thread.run(lambda: seal_group(list(payloads)))
+        return
+    async with aclosing(in_threads(seal_group, _grouped(payloads))) as sealing:
+        async for one in sealing:
+            yield one
 
 
 def _transactions(operations: list[Operation], *, heavy: bool) -> list[list[Operation]]:

@@ -53,10 +53,22 @@ async def test_a_grouped_read_sees_its_own_write(database):
     assert await database.read_grouped(add_between_reads) == ([], [1])
 
 
+def test_a_repeated_query_returns_more_rows_than_one_fetch(database, monkeypatch):
+    monkeypatch.setattr("consilium.database.direct.ROWS_PER_FETCH", 2)
+    database.prepare(SCHEMA)
+    query = sa.select(ITEMS.c.number).order_by(ITEMS.c.number)
+    for number in range(6):
+        add(database, number)
+        with database.read() as transaction:
+            assert list(transaction.execute(query).scalars()) == list(range(number + 1))
+            assert len(transaction.execute(query).all()) == number + 1
+
+
 def test_a_repeated_statement_gives_the_same_results_and_errors(database):
     database.prepare(SCHEMA)
     is_chosen = ITEMS.c.raw.in_(sa.bindparam("some", expanding=True, type_=sa.LargeBinary))
     query = ITEMS.select().where(is_chosen, ITEMS.c.number > 0).order_by(ITEMS.c.number).limit(2)
+    oddness = sa.select(ITEMS.c.is_odd).order_by(ITEMS.c.number)
     update = ITEMS.update().where(ITEMS.c.number == sa.bindparam("of"))
     for number in range(4):
         add(database, number)
@@ -67,6 +79,9 @@ def test_a_repeated_statement_gives_the_same_results_and_errors(database):
             assert rows[0].is_odd is True
             assert rows[1]._mapping[ITEMS.c.is_odd] is False
             assert transaction.execute(query, {"some": []}).first() is None
+            assert transaction.execute(query, {"some": []}).all() == []
+            assert transaction.execute(oddness).scalar() is False
+            assert repr(transaction.execute(oddness).scalars().all()) == "[False, True, False, True]"
             assert transaction.execute(update, {"of": 9, "raw": None}).rowcount == 0
             assert transaction.execute(update, {"of": 0, "raw": None}).rowcount == 1
             assert transaction.insert_new(ITEMS, [{"number": one, "is_odd": True} for one in (1, 3)]) == 0

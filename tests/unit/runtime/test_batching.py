@@ -6,7 +6,7 @@ import pytest
 
 from consilium.ledger.errors import Refused
 from consilium.runtime import batching
-from consilium.runtime.batching import Batcher
+from consilium.runtime.batching import Batcher, SharedThread
 
 
 async def test_calls_are_batched_in_order_and_fail_separately():
@@ -23,6 +23,13 @@ async def test_calls_are_batched_in_order_and_fail_separately():
     assert batches == [[0, 1, 2], [3, 4, 5], [6, 7]]
     assert results[:6:2] == [0, 1, 2]
     assert [type(one) for one in (*results[1:6:2], *results[6:])] == [ValueError] * 3 + [OSError] * 2
+
+
+async def test_functions_in_a_shared_thread_fail_separately():
+    thread = SharedThread(8, "rpc.busy")
+    calls = [thread.run(lambda divisor=divisor: 6 // divisor) for divisor in (1, 0, 2)]
+    first, failed, last = await asyncio.gather(*calls, return_exceptions=True)
+    assert (first, type(failed), last) == (6, ZeroDivisionError, 3)
 
 
 async def test_a_running_batch_is_not_joined_and_survives_a_cancelled_caller(monkeypatch):

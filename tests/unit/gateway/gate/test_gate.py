@@ -1,5 +1,6 @@
 """The gate stops what a careless handler would send."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -117,6 +118,17 @@ async def test_a_denial_and_an_erasure_withhold_what_a_cache_still_has(care):
     await care.tick()
     limits.close_of(patient, erased=True)
     assert await gate.withheld(colleague, [record, queued, log]) == {record, queued}
+
+
+async def test_concurrent_requests_share_the_lookup_of_their_requester(care):
+    lee, counts = FhirRequester(care.session(wallet_of("lee"))), []
+    await care.tick()
+    for requests in (1, 20):
+        limits, before = LedgerLimits(care.north), len(care.rpc.calls)
+        found = await asyncio.gather(*(limits.of_requester(lee) for _ in range(requests)))
+        assert {one.code for one in found} == {""}
+        counts.append(len(care.rpc.calls) - before)
+    assert counts[0] == counts[1] > 0
 
 
 async def test_a_denial_that_begins_later_needs_no_event(care):

@@ -28,7 +28,7 @@ from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ingest.queue import wiring
 from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.erasure import stop_ingestion
-from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
+from consilium.ingest.queue.inbox import _NEXT_PARTS, Inbox, QueuedPatient, ReferenceMapping, Row
 from consilium.ingest.queue.leases import Leases
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ingest.validation.conditions import Condition
@@ -251,6 +251,21 @@ async def test_many_small_deliveries_become_few_transactions(opened: Opened) -> 
         lines = await hospital.lines(taken[0].records[0])
         assert {one.records[0] for one in taken} < {one.record for one in lines}
         assert len(lines) == 61
+
+
+async def test_a_full_group_is_followed_by_the_next_without_a_pause(opened: Opened, monkeypatch) -> None:
+    monkeypatch.setattr("consilium.ingest.queue.pipeline.GROUP_PARTS_MAX", 2)
+    monkeypatch.setattr("consilium.ingest.queue.inbox._NEXT_PARTS", _NEXT_PARTS.limit(2))
+    async with opened(records=False) as hospital:
+        await hospital.road.take(delivery(ADA))
+        for one in range(4):
+            last = await hospital.road.take(delivery(Change(f"Observation/{one}", pulse(one, str(one)))))
+        recording = asyncio.create_task(hospital.road.run(interval_s=3_600))
+        try:
+            assert (await hospital.settled(last)).standing is QueuedBatchStatus.ANCHORED
+        finally:
+            recording.cancel()
+            await asyncio.gather(recording, return_exceptions=True)
 
 
 async def test_records_of_two_patients_go_to_each(opened: Opened) -> None:

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
 
 from consilium.client.crypto.envelope import envelope_digest
@@ -162,6 +163,35 @@ async def test_events_are_filtered_by_kind_and_subject(
     assert await service.events(BEFORE_ALL, 5, kinds, None) == everything[:5]
     assert await service.events(BEFORE_ALL, 5, frozenset(["no.such"]), doctor) == []
     assert await service.events(BEFORE_ALL, 5, None, FOUNDER) == []
+
+
+async def test_an_interrupted_search_continues_and_misses_nothing(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(services, "EVENTS_PAGE", 2)
+    node = HostedNode(four)
+    service = service_of(node)
+    everything = populate(node, heights=3)
+    rare, page, pages = frozenset(["rare"]), service._page, []
+    marked = [everything[5].cursor, everything[-1].cursor]
+
+    def three_pages(after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
+        pages.append(after)
+        if len(pages) % 4 == 0:
+            raise Refused("rpc.timeout")
+        return [
+            EventAt(one.cursor, msgspec.structs.replace(one.event, kind="rare"))
+            if one.cursor in marked
+            else one
+            for one in page(after, subject, size)
+        ]
+
+    monkeypatch.setattr(service, "_page", three_pages)
+    with pytest.raises(Refused):
+        await service.events(marked[0], 100, rare, None)
+    assert [one.cursor for one in await service.events(marked[0], 100, rare, None)] == marked[1:]
+    pages.extend([BEFORE_ALL] * (-len(pages) % 4))
+    assert [one.cursor for one in await service.events(BEFORE_ALL, 1, rare, None)] == marked[:1]
 
 
 @pytest.mark.parametrize(
