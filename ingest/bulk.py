@@ -127,15 +127,16 @@ async def import_group(
     intake: Intake,
     lockstep: LockstepClient,
     group: Group,
+    result: GroupResult,
     *,
     again: bool,
     advance: Callable[[int], None] = lambda resources: None,
-) -> GroupResult:
+) -> None:
     """Import a group's patients concurrently. An error ends only its own patient's import.
 
     `intake` must send its transactions through `lockstep`. `advance` is told how many more resources are done.
+    `result` receives each file's outcome at once, so it is valid after an interruption too.
     """
-    result = GroupResult()
 
     async def import_patient(files: PatientFiles) -> None:
         for index, one in enumerate(files):
@@ -155,7 +156,6 @@ async def import_group(
     async with asyncio.TaskGroup() as tasks:
         for files in group:
             tasks.create_task(in_lockstep(files))
-    return result
 
 
 async def _take(

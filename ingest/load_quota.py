@@ -24,7 +24,7 @@ MIB: Final = 1024**2
 class QuotaEstimate(NamedTuple):
     """An import's need for state, in bytes.
 
-    `certain` is the part for new patients. The rest is less if some resources are already in their charts.
+    `certain` is the part for new patients and the largest file of each. The rest may consist of duplicates.
     """
 
     needed: int
@@ -61,11 +61,11 @@ async def estimate(session: Session, patients: Sequence[PatientFiles]) -> QuotaE
     limits, available, version = await CertifiedState(session.rpc).judge(read)
     needed = certain = 0
     for files in patients:
-        size = sum(BUNDLE_BYTES + one.resources * RECORD_BYTES for one in files)
+        sizes = [BUNDLE_BYTES + one.resources * RECORD_BYTES for one in files]
+        needed += sum(sizes)
         if not files[0].owner.known.identity:
-            size += ENROLMENT_BYTES + limits.patient_bytes
-            certain += size
-        needed += size
+            needed += ENROLMENT_BYTES + limits.patient_bytes
+            certain += ENROLMENT_BYTES + limits.patient_bytes + max(sizes)
     return QuotaEstimate(
         needed, certain, available, limits.member_bytes, version >= rules.CUSTODY_VERSION_MIN
     )

@@ -149,7 +149,7 @@ class Report:
 
     def stands(self, value: dict[str, Any], show: Callable[[Console], None] = lambda console: None) -> None:
         """Record a partial result to print if the command later fails, so that a failed batch still reports its
-        completed items.
+        completed items. An iterator among the values is printed as a list, one item at a time.
         """
         self._standing = value, show
 
@@ -172,13 +172,8 @@ class Report:
 
     def result_list(self, items: Iterable[Any], show: Callable[[Console], None]) -> None:
         """Print a list as `result` does, without holding all its items in memory."""
-        if self.as_json and not self._said:
-            self._said, opening = True, "["
-            for item in items:
-                sys.stdout.write(f"{opening}\n  " + _json_text(item).replace("\n", "\n  "))
-                opening = ","
-            sys.stdout.write("[]\n" if opening == "[" else "\n]\n")
-            sys.stdout.flush()
+        if self.as_json:
+            self._say(iter(items))
         self.result(None, show)
 
     def answer(self, answer: Answer) -> None:
@@ -366,8 +361,27 @@ def with_notes(value: Any) -> Any:
 
 def write_value(value: Any) -> None:
     """Write one JSON value to standard output, escaping characters that its encoding cannot represent."""
-    sys.stdout.write(f"{_json_text(value)}\n")
+    sys.stdout.writelines(_json_pieces(value, "\n"))
+    sys.stdout.write("\n")
     sys.stdout.flush()
+
+
+def _json_pieces(value: Any, newline: str) -> Iterator[str]:
+    """Yield a value's JSON text. An iterator becomes a list, if it is the value or a member of the value."""
+    members: Iterable[tuple[str, Any]]
+    if isinstance(value, Iterator):
+        brackets, members = "[]", (("", item) for item in value)
+    elif isinstance(value, dict) and any(isinstance(item, Iterator) for item in value.values()):
+        brackets, members = "{}", ((f"{_json_text(name)}: ", item) for name, item in value.items())
+    else:
+        yield _json_text(value).replace("\n", newline)
+        return
+    opening = brackets[0]
+    for label, item in members:
+        yield f"{opening}{newline}  {label}"
+        yield from _json_pieces(item, f"{newline}  ")
+        opening = ","
+    yield f"{newline}{brackets[1]}" if opening == "," else brackets
 
 
 def _json_text(value: Any) -> str:

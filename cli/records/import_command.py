@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -209,7 +209,7 @@ def import_(
             None if recorder is None else (recorder.wallet, recorder.speaks_for or recorder.wallet.identity)
         )
         importer = Importer(chosen, institution, journal, accounts, targets, table_of(chosen.config), signer)
-        taken = stack.enter_context(closing(ImportResults()))
+        taken = ImportResults()
         run = import_run.ImportRun(
             report,
             importer,

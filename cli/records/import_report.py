@@ -6,7 +6,7 @@ patient data, such as a list of doctors or a README, are reported and skipped.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from functools import partial as partial_
 from pathlib import Path
@@ -96,13 +96,14 @@ def accepted(
     if is_named and not is_check:
         _require_one_patient(delivery)
     parts = _whose(delivery, is_named=is_named or is_check)
-    faulty = [one for one in delivery.outcomes if is_faulty(one, paths)]
+    named = frozenset(paths)
+    faulty = [one for one in delivery.outcomes if is_faulty(one, named)]
     if (faulty and not partial) or not parts:
-        told = [one for one in delivery.outcomes if one in faulty or not parts]
+        told = faulty if parts else delivery.outcomes
         report.stands({"files": [outcome_value(one) for one in told]}, partial_(_show, told))
         raise _refusal(faulty or told, nothing_left=not parts)
     for one in delivery.outcomes:
-        if one in faulty or one.nobodys or one.refusal is not None:
+        if one.left_out or one.nobodys or one.refusal is not None:
             for line in error_lines(one):
                 report.note(line)
         for line in _warning_lines(one):
@@ -191,7 +192,7 @@ def _whose(delivery: InputFiles, *, is_named: bool) -> list[Part]:
     return parts
 
 
-def is_faulty(one: Outcome, paths: Sequence[Path]) -> bool:
+def is_faulty(one: Outcome, paths: Collection[Path]) -> bool:
     """Return whether a file has errors that need `--partial`. A non-patient file found in a folder is not an error."""
     if one.refusal is not None:
         return one.path in paths or one.refusal.code not in NO_CHART

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pickle
 import tempfile
+import weakref
 from collections.abc import Iterator
 from typing import IO, Final
 
@@ -13,10 +14,14 @@ IN_MEMORY_BYTES_MAX: Final = 1024**2
 
 
 class ImportResults:
-    """The results of the imported files, which are iterated in the order of the input."""
+    """The results of the imported files, which are iterated in the order of the input.
+
+    The file lasts as long as this object, because a failed command prints the results after it has ended.
+    """
 
     def __init__(self) -> None:
-        self._file: IO[bytes] = tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115 - `close` does
+        self._file: IO[bytes] = tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115 - finalized
+        weakref.finalize(self, self._file.close)
         self._offsets: dict[int, int] = {}
         self._end = 0
 
@@ -33,7 +38,3 @@ class ImportResults:
         for position in sorted(self._offsets):
             self._file.seek(self._offsets[position])
             yield pickle.load(self._file)
-
-    def close(self) -> None:
-        """Discard the results."""
-        self._file.close()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor
 from contextlib import contextmanager
 from dataclasses import replace
@@ -56,6 +56,7 @@ from consilium.runtime.workers import Workers
 PERSON_CODES: Final = frozenset({"bundle.another_patient", "bundle.person_differs", "bundle.person_unclear"})
 UNCLEAR_MAX: Final = 20
 FAILURE_CHARS_MAX: Final = 1_800
+TABLE_ROWS_MAX: Final = 1_000
 WORKER_RESOURCES_MIN: Final = 6_000
 """The amount of work, in resources, from which worker processes repay their start."""
 PATIENT_RESOURCES: Final = 50
@@ -161,8 +162,8 @@ class ImportRun:
                     raise self._failure(len(planned))
             except BaseException:
                 if self._taken:
-                    value = [imported_file_value(one) for one in self._taken]
-                    self._report.stands({"imported": value}, partial(show_imported_files, list(self._taken)))
+                    value = map(imported_file_value, self._taken)
+                    self._report.stands({"imported": value}, partial(show_imported_files, self._taken))
                 raise
 
     async def _require_employer(self, session: Session) -> None:
@@ -238,10 +239,13 @@ class ImportRun:
             groups = [group for group in groups if not bulk.fits(group)]
         while (groups or self._deferred) and not self._is_stopped:
             group = groups.pop(0) if groups else [self._deferred.pop(0)]
-            result = await bulk.import_group(
-                intake(len(group) > 1), lockstep, group, again=self._again, advance=advance
-            )
-            await self._finish(session, group, result)
+            result = bulk.GroupResult()
+            try:
+                await bulk.import_group(
+                    intake(len(group) > 1), lockstep, group, result, again=self._again, advance=advance
+                )
+            finally:
+                await self._finish(session, group, result)
 
     async def _import_in_workers(
         self,
@@ -268,9 +272,20 @@ class ImportRun:
                 )
                 await self._finish(session, group, result)
 
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(workers.size):
-                tasks.create_task(feed())
+        async def feed_all() -> None:
+            async with asyncio.TaskGroup() as tasks:
+                for _ in range(workers.size):
+                    tasks.create_task(feed())
+
+        feeding = asyncio.create_task(feed_all())
+        try:
+            await asyncio.shield(feeding)
+        except asyncio.CancelledError:
+            # The workers ignore Ctrl-C, so their patients must still be reported and registered.
+            self._is_stopped = True
+            self._report.note("Finishing the groups in progress.")
+            await feeding
+            raise
 
     async def _finish(self, session: Session, group: bulk.Group, result: bulk.GroupResult) -> None:
         """Store and report a group's results."""
@@ -297,16 +312,26 @@ class ImportRun:
         self, own: Session, file: Part, taken: FileImportResult, agreed: AgreeingParty
     ) -> FileImportResult:
         session = Session(own.rpc, own.genesis, own.wallet, clock_ms=wall_ms)
-        async with connect_institutions(session, institution_targets(None, self._importer.node)) as asked:
-            found_by, notes = await registration.register(
-                session, file.bundle, taken.imported.patient, asked.members, agreed.value
-            )
+        try:
+            async with connect_institutions(session, institution_targets(None, self._importer.node)) as asked:
+                found_by, notes = await registration.register(
+                    session, file.bundle, taken.imported.patient, asked.members, agreed.value
+                )
+        except Refused as refusal:  # A repeated import would skip this file, so the user must be told.
+            found_by, notes = (), (f"the patient was not registered for patient discovery ({refusal.code})",)
         file.release()
         return replace(taken, found_by=found_by, notes=(*taken.notes, *notes))
 
     def _failure(self, planned: int) -> Refused:
+        """Return the run's error. An error that stopped the run comes first, and determines the exit status."""
         failed = [refusal for _, refusal in sorted(self._failed.items())]
-        count = f"Files imported: {len(self._taken)} of {planned}. Run the command again to import the rest."
+        failed.sort(key=lambda refusal: refusal.code.startswith(bulk.PATIENT_ERRORS))
+        advice = (
+            "Repeat the command only for the other files, because --again would record these twice."
+            if self._again and self._taken
+            else "Run the command again to import the rest."
+        )
+        count = f"Files imported: {len(self._taken)} of {planned}. {advice}"
         return Refused(failed[0].code, f"{_together(failed)[:FAILURE_CHARS_MAX]} {count}", failed[0].entry)
 
 
@@ -340,8 +365,11 @@ def unserved_note(taken: FileImportResult) -> str:
     )
 
 
-def show_imported_files(taken: Iterable[FileImportResult], console: Console) -> None:
-    """Print a table of the imported files."""
+def show_imported_files(taken: ImportResults, console: Console) -> None:
+    """Print a table of the imported files, or their totals if there are more than TABLE_ROWS_MAX."""
+    if len(taken) > TABLE_ROWS_MAX:
+        _show_totals(taken, console)
+        return
     rows = [
         (
             (one.patient_file or one.path).name,
@@ -373,6 +401,19 @@ def show_imported_files(taken: Iterable[FileImportResult], console: Console) -> 
                 f"{(one.patient_file or one.path).name}: the patient can be found by {', '.join(one.found_by)}",
                 markup=False,
             )
+
+
+def _show_totals(taken: ImportResults, console: Console) -> None:
+    patients: set[bytes] = set()
+    records = known = corrected = sensitive = 0
+    for one in taken:
+        patients.add(one.imported.patient)
+        records, known = records + len(one.imported.records), known + one.known
+        corrected, sensitive = corrected + one.corrected, sensitive + one.sensitive
+    columns = ("files", "patients", "records", "known before", "corrected", "sensitive")
+    console.print(
+        table("Imported", columns, [(len(taken), len(patients), records, known, corrected, sensitive)])
+    )
 
 
 def imported_file_value(taken: FileImportResult) -> dict[str, Any]:

@@ -155,7 +155,9 @@ def import_in_worker(setup: WorkerSetup, group: bulk.Group, again: bool) -> bulk
         if not connections:
             connections.append(await stack.enter_async_context(setup.open().connect()))
         _, lockstep, intake = connections[0]
-        return await bulk.import_group(intake(True), lockstep, group, again=again)
+        result = bulk.GroupResult()
+        await bulk.import_group(intake(True), lockstep, group, result, again=again)
+        return result
 
     try:
         return runner.run(run())

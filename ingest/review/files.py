@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import json
+from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
@@ -111,8 +114,21 @@ class ImportFindings:
     def imported(self, path: Path, account: bytes) -> None:
         """Link a file's item to an account that has received records from it."""
         if (number := self._whole_files.get(path)) is not None:
-            is_only = sum(one.charts for one in self._delivery.outcomes if one.path == path) == 1
-            self._queue.link(number, account, {ACCOUNT: account.hex()} if is_only else {})
+            self._queue.link(number, account, {ACCOUNT: account.hex()} if self._charts[path] == 1 else {})
+
+    @cached_property
+    def _charts(self) -> Counter[Path]:
+        charts: Counter[Path] = Counter()
+        for one in self._delivery.outcomes:
+            charts[one.path] += one.charts
+        return charts
+
+    @cached_property
+    def _parts(self) -> dict[Path, list[Part]]:
+        parts: dict[Path, list[Part]] = {}
+        for part in self._delivery.parts:
+            parts.setdefault(part.path, []).append(part)
+        return parts
 
     def _hold(self, path: Path, finding: Finding) -> int | None:
         try:
@@ -133,8 +149,11 @@ class ImportFindings:
 
     def _originals(self, wanted: set[Path]) -> Iterator[tuple[Path, bytes]]:
         """Yield each wanted file or archive member with its bytes, which are empty if it is too large or damaged."""
+        names = sorted(map(str, wanted))
         for file in files_in(self._paths) if wanted else ():
-            if not any(str(one).startswith(str(file)) for one in wanted):
+            # The name of an archive member begins with that of its file.
+            first = bisect_left(names, str(file))
+            if first == len(names) or not names[first].startswith(str(file)):
                 continue
             try:
                 for content in contents_of(file):
@@ -148,8 +167,8 @@ class ImportFindings:
 
     def _base(self, path: Path, original: bytes) -> Finding:
         patients = {}
-        for part in self._delivery.parts:
-            if part.path in (path, path.parent) and id(part.chart) not in patients:
+        for part in (*self._parts.get(path, ()), *self._parts.get(path.parent, ())):
+            if id(part.chart) not in patients:
                 patients[id(part.chart)] = _identifiers(part)
         key = hashlib.sha256(b"file " + (original or bytes(path.resolve()))).digest()
         form = items.FILE if original else items.NO_ORIGINAL

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import json
+from concurrent.futures import Future
 from contextlib import asynccontextmanager, closing
 from types import SimpleNamespace
 
 import pytest
 
 from consilium.appkit.cli.output import Report, reporting
-from consilium.cli.records import import_progress
+from consilium.cli.records import import_progress, import_run
 from consilium.cli.records.import_results import ImportResults
 from consilium.cli.records.import_run import ImportRun
 from consilium.cli.records.import_workers import Importer
@@ -27,6 +29,7 @@ from consilium.ingest.intake import Intake
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.readers.input_files import Reader
 from consilium.ledger.errors import Refused
+from consilium.runtime.workers import Workers
 from consilium.testkit.memory.network import EVERY_ROLE, empty_network
 from tests.unit.ingest.journals import journal_at
 from tests.unit.ingest.sources import export, observation, person
@@ -55,7 +58,8 @@ class Hospital:
         accounts = ManagedAccounts(self.wallets, self.folder)
         importer = Importer(node, self.care.north.wallet, self.journal, accounts, [], network_table())
         self.report = Report(as_json=False)
-        with closing(Reader()) as reader, closing(ImportResults()) as taken:
+        taken = ImportResults()
+        with closing(Reader()) as reader:
             try:
                 await ImportRun(self.report, importer, taken, **options).import_files(
                     reader.read(paths).parts
@@ -214,3 +218,89 @@ async def test_a_group_submits_its_transactions_together(hospital, monkeypatch):
     monkeypatch.setattr(hospital.care.rpc, "commit", counted)
     await hospital.load(*(chart(100 + number, 1) for number in range(3)))
     assert sizes == [3] * 4  # These are the enrolments, compartments, appointments and records.
+
+
+async def test_the_error_that_stops_the_run_determines_the_exit_status(hospital, monkeypatch):
+    async def failing(intake, file, *arguments, **options):
+        raise Refused("bundle.another_patient" if file.path.name == "0.json" else "rpc.unreachable")
+
+    monkeypatch.setattr(Intake, "take", failing)
+    with pytest.raises(Refused, match=r"^rpc\.unreachable: .*1\.json.*0\.json"):
+        await hospital.load(chart(100, 1), chart(200, 1))
+
+
+@pytest.mark.parametrize("error", [asyncio.CancelledError, Refused])
+async def test_a_patients_finished_files_are_reported_after_an_interruption(hospital, monkeypatch, error):
+    take = Intake.take
+
+    async def interrupted(intake, file, *arguments, **options):
+        if file.path.name == "0.json":
+            return await take(intake, file, *arguments, **options)
+        if error is Refused:
+            raise Refused("rpc.unreachable")
+        loading.cancel()
+        return await asyncio.Event().wait()
+
+    monkeypatch.setattr(Intake, "take", interrupted)
+    loading = asyncio.create_task(hospital.load(chart(100, 1), chart(100, 2), again=True))
+    with pytest.raises(error, match="--again would record these twice" if error is Refused else None):
+        await loading
+    listed = hospital.report._standing[0]["imported"]
+    assert [(one["file"], len(one["records"])) for one in listed] == [(str(hospital.folder / "0.json"), 2)]
+
+
+async def test_ctrl_c_waits_for_the_workers_groups_and_starts_no_other(hospital, monkeypatch):
+    (done,) = await hospital.load(chart(100, 1))
+    groups, running = [], Future()
+
+    def submit(work, setup, group, again):
+        groups.append(group)
+        loading.cancel()
+        return running
+
+    def note(report, text):
+        running.set_result(bulk.GroupResult(imported={0: done}))
+
+    monkeypatch.setattr(bulk, "GROUP_PATIENTS_MAX", 1)
+    monkeypatch.setattr(import_run, "WORKER_RESOURCES_MIN", 0)
+    monkeypatch.setattr(Report, "note", note)
+    workers = Workers(SimpleNamespace(submit=submit), 1), None
+    loading = asyncio.create_task(hospital.load(chart(200, 1), chart(300, 1), workers=workers))
+    with pytest.raises(asyncio.CancelledError):
+        await loading
+    assert (len(groups), hospital.taken) == (1, [done])
+
+
+async def test_duplicates_and_recorded_patients_do_not_exhaust_the_quota(hospital):
+    north, file = hospital.care.north, chart(100, *range(30))
+    await governance.propose(north, ballot.ChangeQuotas(quotas.Quotas(80_000, 65_536)))
+    await hospital.care.tick()
+    assert [one.known for one in await hospital.load(file, file + b" ", file + b"  ")] == [0, 31, 31]
+    await hospital.care.tick()
+    assert [one.known for one in await hospital.load(file + b"\n", file + b"\n\n")] == [31, 31]
+
+
+async def test_a_large_import_prints_totals_instead_of_every_file(hospital, monkeypatch, capsys):
+    results = ImportResults()
+    for position, one in enumerate(await hospital.load(chart(100, 1, 2), chart(200, 1), chart(100, 2, 3))):
+        results.add(position, one)
+    monkeypatch.setattr(import_run, "TABLE_ROWS_MAX", 2)
+    capsys.readouterr()
+    import_run.show_imported_files(results, hospital.report.console)
+    assert [word for word in capsys.readouterr().out.split() if word.isdigit()] == [
+        "3",
+        "2",
+        "6",
+        "2",
+        "0",
+        "0",
+    ]
+
+
+@pytest.mark.parametrize("items", [[], [{"text": "two\nlines", "records": [1, 2]}, {}]])
+def test_a_failed_command_streams_its_partial_result(capsys, items):
+    report = Report(as_json=True)
+    report.stands({"imported": iter(items)})
+    report.error("rpc.unreachable", "the node has stopped")
+    told = capsys.readouterr().out
+    assert told == json.dumps({"imported": items, "error": json.loads(told)["error"]}, indent=2) + "\n"

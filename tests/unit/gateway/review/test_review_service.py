@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import json
 from contextlib import closing
 from dataclasses import replace
@@ -229,6 +230,21 @@ async def test_a_file_with_an_invalid_entry_is_held_and_completed(office, tmp_pa
     await office.service.edit(1, bundle("final"), "Corrected the status")
     assert (await office.replay()).state is State.RESOLVED
     assert await office.count(ada) == [3]
+
+
+async def test_each_invalid_file_in_a_folder_is_held_with_its_own_original(office, tmp_path):
+    (folder := tmp_path / "export").mkdir()
+    for name, contents in {
+        "a.json": b"{1",
+        "a.json.gz": gzip.compress(b"{2"),
+        "c.json": b"{3",
+        "d.json": b"{4",
+    }.items():
+        (folder / name).write_bytes(contents)
+    with closing(Reader()) as reader:
+        read = reader.read([folder])
+        ImportFindings(office.queue, read, [folder], {}).hold(read.outcomes[1:3], [])
+    assert [office.queue.original(one.number) for one in office.queue.page()] == [b"{2", b"{3"]
 
 
 async def test_the_backlog_counts_items_and_stuck_writes(opened, monkeypatch):  # noqa: F811
