@@ -16,6 +16,8 @@ from typing import Final, NamedTuple, TypeVar
 from consilium.runtime.hardening import keep_secrets_in
 
 WORKERS_MAX: Final = 8
+SPARE_WORKERS: Final = 2
+"""They keep the cores busy while other workers wait for blocks and for the disk."""
 AHEAD_PER_WORKER: Final = 4
 
 _T = TypeVar("_T")
@@ -40,12 +42,12 @@ class Workers(NamedTuple):
 
 @contextmanager
 def worker_processes() -> Iterator[Workers]:
-    """Yield a pool with one process more than there are cores, because a worker may wait for the network.
+    """Yield a pool with SPARE_WORKERS more processes than there are cores.
 
     The workers end with the block, or as soon as this process dies.
     """
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    size = min(cores + 1, WORKERS_MAX)
+    size = min(cores + SPARE_WORKERS, WORKERS_MAX)
     pool = ProcessPoolExecutor(size, multiprocessing.get_context("spawn"), _start)
     try:
         yield Workers(pool, size)

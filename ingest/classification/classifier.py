@@ -40,7 +40,7 @@ from consilium.ingest.classification.links import (
     targets,
 )
 from consilium.ingest.classification.table import CODE_OF, Table, network_table
-from consilium.ingest.classification.texts import is_name, names_allergy, texts_of
+from consilium.ingest.classification.texts import is_name, is_timestamp, names_allergy, texts_of
 from consilium.ingest.classification.word_search import sensitive_words
 from consilium.ingest.validation.periods import data_period, moment
 
@@ -202,7 +202,7 @@ def _words(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     if kind in table.administrative or kind in _PERSONS:
         return
     for text in dict.fromkeys(texts_of(resource)):
-        if not names_allergy(text):
+        if not is_timestamp(text) and not names_allergy(text):
             for class_, word in sensitive_words(text).items():
                 if class_ not in found.classes:
                     found.add("word", [class_], word, firm=False)
@@ -285,7 +285,7 @@ def authors_of(resource: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def _by_author(found: _Evidence, resource: Mapping[str, Any], table: Table, author: Author) -> None:
-    if resource.get("resourceType") in table.administrative:
+    if author == NOT_PART2 or resource.get("resourceType") in table.administrative:
         return
     named = [
         one
@@ -339,10 +339,10 @@ def _birth(resources: Sequence[SourcedResource], known: str) -> int | None:
 def _minor(found: _Evidence, resource: Mapping[str, Any], table: Table, born_ms: int | None) -> None:
     if table.minor is None or born_ms is None:
         return
-    when = data_period(resource)
-    at_ms = when.start_ms if when is not None else None
     concerned = found.classes & {CODE_OF[name] for name in table.minor.classes}
-    if at_ms is None or not concerned:
+    when = data_period(resource) if concerned else None
+    at_ms = when.start_ms if when is not None else None
+    if at_ms is None:
         return
     years = int((at_ms - born_ms) / DAY_MS / _YEAR_DAYS)
     if table.minor.from_years <= years < table.minor.until_years:

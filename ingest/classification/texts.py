@@ -67,6 +67,7 @@ _SAID_ELSEWHERE: Final = ("generated", "extensions")
 """Narrative statuses that mean that the text was generated from the structured elements."""
 _READABLE: Final = re.compile(r"text/|application/(xhtml\+|[a-z0-9.+-]*)xml", re.IGNORECASE)
 _TAG: Final = re.compile(r"<[^<>]*>")
+_TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)", re.ASCII)
 _ALLERGY: Final = re.compile(
     r"\b(al+erg|anaph?yla|anafila|hyper?sensi[bt]|hipersensi|ipersensi|overgevoelig|uberempfindlich|ueberempfindlich"
     r"|unvertraglich|unvertraeglich|intoleran|agranuloc|stevens.johnson|lyell|nebenwirkung|bijwerking"
@@ -103,6 +104,11 @@ def is_name(text: str) -> bool:
     foreign = sum(not "a" <= letter <= "z" for letter in letters)
     known = bool(letters) and foreign <= FOREIGN_SHARE_MAX * len(letters)
     return known and _ELSEWHERE.match(plain) is None
+
+
+def is_timestamp(text: str) -> bool:
+    """Return whether a text is only a FHIR instant, which has no keyword and would displace cached displays."""
+    return _TIMESTAMP.fullmatch(text) is not None
 
 
 def names_allergy(text: str) -> bool:

@@ -506,3 +506,11 @@ def test_classes_reach_whoever_refers_to_them_over_any_number_of_steps(
     found = classify([SourcedResource(None, resource) for resource in resources])
     for number, each in enumerate(found):
         assert set(each.names) == (reached(number) or {"general"})
+
+
+def test_a_text_that_only_begins_with_a_timestamp_is_searched() -> None:
+    def noted(text: str) -> tuple[str, ...]:
+        return one({"resourceType": "Observation", "note": [{"text": text}]}).names
+
+    assert noted("2020-03-19T11:39:00Z") == ("general",)
+    assert noted("2020-03-19T11:39:00Z schizophrenia") == noted("schizophrenia") != ("general",)
