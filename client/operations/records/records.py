@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -673,7 +674,8 @@ async def _sealed_groups(
         thread = _sealers.setdefault(
             asyncio.get_running_loop(), SharedThread(IMPORTS_TOGETHER_MAX, "rpc.busy")
         )
-        yield list(payloads), await thread.run(lambda: seal_group(list(payloads)))
+        for group in _grouped(payloads):
+            yield group, await thread.run(partial(seal_group, group))
         return
     async with aclosing(in_threads(seal_group, _grouped(payloads))) as sealing:
         async for one in sealing:

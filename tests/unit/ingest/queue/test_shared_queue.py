@@ -103,8 +103,8 @@ async def test_another_gateway_takes_over_from_a_frozen_one_and_nothing_is_recor
                 await thawed.wait()
             return await real(*arguments, **options)
 
-        async def notice_end(self, patient):
-            await record_patient(self, patient)
+        async def notice_end(self, *arguments):
+            await record_patient(self, *arguments)
             if self is one.road and thawed.is_set():
                 ended.set()
 
