@@ -224,7 +224,7 @@ def _fhir(parser: argparse.ArgumentParser) -> None:
     )
     add("--patients", type=int, default=150, help="the number that counts as many patients (default 150)")
     add("--read-written", action="store_true", help="read the charts that are being written")
-    add("--write-seconds", type=float, default=10.0, help="duration of each kind of writes (default 10)")
+    add("--write-seconds", type=float, default=30.0, help="duration of each kind of writes (default 30)")
     add("--senders", type=int, default=32, help="concurrent writers (default 32)")
     add("--rate", type=float, default=340.0, help="resources offered a second; 0: no limit (default 340)")
 

@@ -39,7 +39,8 @@ async def authenticate_request(request: web.Request, askers: TokenResolver) -> F
         await request.app[GATE].admit(requester, is_read=is_read(request))
     request[ADMITTED] = requester
     senders = request.app.get(SENDERS)
-    if senders is not None and await senders.has_own_ids(requester):
+    # A write may give the sender its first own id, so it needs no lookup.
+    if senders is not None and (not is_read(request) or await senders.has_own_ids(requester)):
         request[SENDER] = requester
         if (
             request.method in (hdrs.METH_GET, hdrs.METH_HEAD)

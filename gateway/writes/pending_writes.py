@@ -10,7 +10,7 @@ import asyncio
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, cast
 
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
@@ -28,8 +28,11 @@ from consilium.gateway.writes.store import (
 )
 from consilium.ingest.queue.api import AcceptedBatch, IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
+from consilium.runtime.batching import Batcher
 
 LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
+SAVED_AT_ONCE_MAX: Final = 256
+_OF_ONE_PATIENT: Final = frozenset({"database.erased", "database.damaged"})
 _NOT_OPENED: Final = frozenset({"gateway.denied", "gateway.unreachable"})
 """A new patient has no chart until their first records are on the ledger."""
 
@@ -66,6 +69,7 @@ class PendingWrites:
         self.clock_ms: Final = clock_ms
         self._database = store.database
         self._chain_id = chain_id
+        self._saving = Batcher(self._save_all, SAVED_AT_ONCE_MAX, "database.locked")
 
     # --- charts -------------------------------------------------------------------------------------------------------
 
@@ -278,7 +282,18 @@ class PendingWrites:
 
     async def save(self, effects: WriteEffects) -> None:
         """Store a request's effects durably. Concurrent requests share one commit."""
-        await asyncio.shield(self._database.write_grouped(self.store.save, [effects]))
+        await asyncio.shield(self._saving.call(effects))
+
+    async def _save_all(self, effects: list[WriteEffects]) -> Sequence[Exception | None]:
+        """Store several requests' effects together, or separately if one of them is rejected."""
+        try:
+            await self._database.write_grouped(self.store.save, effects)
+        except Refused as refusal:
+            if len(effects) == 1 or refusal.code not in _OF_ONE_PATIENT:
+                raise
+            separate = (self._database.write_grouped(self.store.save, [one]) for one in effects)
+            return cast("list[Exception | None]", await asyncio.gather(*separate, return_exceptions=True))
+        return [None] * len(effects)
 
     async def sweep(self) -> None:
         """Delete the expired versions that are on the ledger or were rejected, and keep the others for longer."""

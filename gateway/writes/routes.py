@@ -28,7 +28,6 @@ from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.bundles import raw as encoded
 from consilium.gateway.rest.responses import PRIVATE, decode, encode, fhir_response, format_of, http_date
-from consilium.gateway.rest.senders import SENDER
 from consilium.gateway.writes import incoming
 from consilium.gateway.writes.bundles import BundleProcessor
 from consilium.gateway.writes.changes import ResourceWriter
@@ -102,7 +101,6 @@ class _WriteHandler:
         except Refused as refusal:
             raise as_http_error(refusal) from None
         (result,) = await self._writer.write(requester, [parsed], base_of(request))
-        request[SENDER] = requester  # The write may have given the sender its first own id.
         return await self._respond(request, requester, result)
 
     async def bundle(self, request: web.Request) -> web.StreamResponse:
@@ -116,7 +114,6 @@ class _WriteHandler:
         response = await BundleProcessor(self._writer, requester, base_of(request), prefer).process(
             raw, value
         )
-        request[SENDER] = requester
         return await fhir_response(request, response)
 
     async def anchor(self, request: web.Request) -> web.StreamResponse:
@@ -166,8 +163,11 @@ class _WriteHandler:
         if entry is not None:
             headers[hdrs.ETAG] = f'W/"{entry.version}"'
         if entry is not None and not entry.deleted:
-            link = encode({"location": f"{entry.type}/{entry.id}/_history/{entry.version}"})
-            location = decode(await self._ids.with_own_ids(requester, link, request.path_qs))["location"]
+            location = f"{entry.type}/{entry.id}/_history/{entry.version}"
+            # A resource that a POST has just created has no own id, but a patient's account may be older.
+            if request.method != hdrs.METH_POST or result.status != 201 or entry.type == "Patient":
+                link = encode({"location": location})
+                location = decode(await self._ids.with_own_ids(requester, link, request.path_qs))["location"]
             headers[hdrs.LOCATION] = f"{base_of(request)}/{location}"
             if entry.recorded_ms:
                 headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)

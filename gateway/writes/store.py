@@ -110,9 +110,12 @@ class WriteStore:
         self._cached_bytes = 0
         self._caching = threading.Lock()
 
-    def save(self, effects: Iterable[WriteEffects]) -> None:
+    def save(self, effects: Sequence[WriteEffects]) -> None:
         """Store the effects of several requests in one transaction."""
+        versions = [version for one in effects for version in one.versions]
         with self.database.write() as transaction:
+            for some in rows.batches(list({self.database.patient_ref(one.patient) for one in versions})):
+                transaction.load_keys(some)
             for one in effects:
                 for move in one.moves:
                     self._move(transaction, move)
@@ -124,7 +127,7 @@ class WriteStore:
                     if version.number > 1 and not version.deleted:
                         self._remove_identifiers(transaction, version, kept)
                 transaction.upsert(NAMES, list(names.values()))
-                transaction.upsert(VERSIONS, [self._version_row(transaction, each) for each in one.versions])
+            transaction.upsert(VERSIONS, [self._version_row(transaction, one) for one in versions])
 
     # --- names --------------------------------------------------------------------------------------------------------
 
