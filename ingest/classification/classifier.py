@@ -162,7 +162,7 @@ def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
 def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
     """Return whether a resource's own security labels make it sensitive."""
     found = _Evidence()
-    for label in _labels(resource):
+    for label in _labels(_objects(resource, [])):
         _label(found, label, table)
     return bool(found.classes) or found.confidentiality in _RESTRICTING
 
@@ -183,12 +183,13 @@ def _settled(found: _Evidence) -> Classified:
 
 
 def _by_content(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
-    for label in _labels(resource):
+    objects = _objects(resource, [])
+    for label in _labels(objects):
         _label(found, label, table)
     kind = resource.get("resourceType")
     if kind != _ALLERGY:
         classes_of = table.classes_of_diagnosis if kind in DIAGNOSED else table.classes_of_code
-        for system, code in codings_of(resource):
+        for system, code in _codings(objects):
             found.add("code", classes_of(system, code), f"{system}|{code}")
         _words(found, resource, table)
         found.links = links_of(resource, table)
@@ -202,8 +203,9 @@ def _words(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     if kind in table.administrative or kind in _PERSONS:
         return
     for text in dict.fromkeys(texts_of(resource)):
-        if not is_timestamp(text) and not names_allergy(text):
-            for class_, word in sensitive_words(text).items():
+        # The keyword search is cached and rarely finds anything, so it runs before the allergy check.
+        if not is_timestamp(text) and (words := sensitive_words(text)) and not names_allergy(text):
+            for class_, word in words.items():
                 if class_ not in found.classes:
                     found.add("word", [class_], word, firm=False)
 
@@ -231,34 +233,39 @@ def _higher(one: str, other: str) -> bool:
     return CONFIDENTIALITY.index(one) > CONFIDENTIALITY.index(other)
 
 
-def _labels(value: Any) -> Iterator[Mapping[str, Any]]:
-    """Yield the security labels of a resource, its contained resources and its elements (DS4P)."""
-    if isinstance(value, list):
+def _objects(value: Any, found: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Append every JSON object outside `meta` to `found` in document order, and return `found`."""
+    if isinstance(value, dict):
+        found.append(value)
+        for name, item in value.items():
+            if type(item) is not str and name != "meta":
+                _objects(item, found)
+    elif isinstance(value, list):
         for item in value:
-            yield from _labels(item)
-    elif isinstance(value, dict):
+            _objects(item, found)
+    return found
+
+
+def _labels(objects: Sequence[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
+    """Yield the security labels of a resource, its contained resources and its elements (DS4P)."""
+    for value in objects:
         meta = value.get("meta")
         if isinstance(meta, dict):
             yield from (label for label in meta.get("security", []) if isinstance(label, dict))
         if value.get("url") == INLINE_LABEL and isinstance(value.get("valueCoding"), dict):
             yield value["valueCoding"]
-        for name, item in value.items():
-            if name != "meta" and isinstance(item, (dict, list)):
-                yield from _labels(item)
 
 
 def codings_of(value: Any) -> Iterator[tuple[str, str]]:
     """Yield the system and code of every coding in a resource or element."""
-    if isinstance(value, list):
-        for item in value:
-            yield from codings_of(item)
-    elif isinstance(value, dict):
+    return _codings(_objects(value, []))
+
+
+def _codings(objects: Sequence[Mapping[str, Any]]) -> Iterator[tuple[str, str]]:
+    for value in objects:
         system, code = value.get("system"), value.get("code")
         if isinstance(system, str) and isinstance(code, str):
             yield system, code
-        for name, item in value.items():
-            if name != "meta" and isinstance(item, (dict, list)):
-                yield from codings_of(item)
 
 
 # --- rules 5 to 8: the resource's context -----------------------------------------------------------------------------

@@ -63,6 +63,8 @@ _PEOPLE: Final = frozenset(
 )
 _PLACES: Final = frozenset({"facility", "location", "serviceProvider"})
 _VISITS: Final = frozenset({"Appointment", "Encounter", "EpisodeOfCare"})
+_SKIPPED_IN_VISITS: Final = _TECHNICAL | _VACCINES | _PEOPLE
+_SKIPPED: Final = _SKIPPED_IN_VISITS | _PLACES
 _SAID_ELSEWHERE: Final = ("generated", "extensions")
 """Narrative statuses that mean that the text was generated from the structured elements."""
 _READABLE: Final = re.compile(r"text/|application/(xhtml\+|[a-z0-9.+-]*)xml", re.IGNORECASE)
@@ -86,13 +88,7 @@ def texts_of(resource: Mapping[str, Any]) -> Iterator[str]:
     narrative = resource.get("text")
     if isinstance(narrative, dict) and narrative.get("status") in _SAID_ELSEWHERE:
         resource = {name: value for name, value in resource.items() if name != "text"}
-    left_out = (
-        _TECHNICAL
-        | _VACCINES
-        | _PEOPLE
-        | (frozenset() if resource.get("resourceType") in _VISITS else _PLACES)
-    )
-    yield from _texts(resource, left_out)
+    yield from _texts(resource, _SKIPPED_IN_VISITS if resource.get("resourceType") in _VISITS else _SKIPPED)
 
 
 def is_name(text: str) -> bool:

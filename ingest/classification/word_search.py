@@ -71,6 +71,8 @@ def _of_name(text: str) -> Mapping[int, str]:
 
 def _of_text(text: str) -> dict[int, str]:
     listed = _listed_words(text)
+    if not listed.words:
+        return {}
     found: dict[PhraseKind, list[PhraseMatch]] = {kind: [] for kind in PhraseKind}
     for phrase, where in _phrases_found(listed, lexicon()):
         found[phrase.kind].append((phrase, where))
@@ -132,7 +134,8 @@ def _denied(found: Mapping[PhraseKind, list[PhraseMatch]], listed: _Listed, *, i
 
 def _listed_words(text: str) -> _Listed:
     listed_words = lexicon()
-    first_words = list(islice((word for word in _words(text) if word[0].isalnum()), _SHOUTED_WORDS_MIN + 1))
+    plain = _normalised(text)
+    first_words = list(islice((word for word in _words(plain) if word[0].isalnum()), _SHOUTED_WORDS_MIN + 1))
     if len(first_words) == 1:
         word = first_words[0]
         alone = {
@@ -144,7 +147,7 @@ def _listed_words(text: str) -> _Listed:
     shouted = len(first_words) > _SHOUTED_WORDS_MIN and text.isupper()
     listed = _Listed({}, set(), set())
     place = 0
-    for word in _words(text):
+    for word in _words(plain):
         if word in (_STOP, _COMMA):
             listed.ends.add(place)
             place += NEAR_WORDS if word == _STOP else 0
@@ -159,13 +162,20 @@ def _listed_words(text: str) -> _Listed:
     return listed
 
 
+def _normalised(text: str) -> str:
+    """Remove accents and the dots of abbreviations, and mark the words that are split across lines."""
+    text = without_accents(text)
+    if "." in text:
+        text = _ABBREVIATION.sub(lambda match: match[0].replace(".", "") + " ", text)
+    return _BROKEN_LINE.sub(_JOINT, text) if "\n" in text else text
+
+
 def _words(text: str) -> Iterator[str]:
-    """Yield words without accents, skipping stop words.
+    """Yield the words of a normalised text, skipping stop words.
 
     A word split across lines yields both its parts and the whole.
     """
-    text = _ABBREVIATION.sub(lambda match: match[0].replace(".", "") + " ", without_accents(text))
-    for match in _WORD.finditer(_BROKEN_LINE.sub(_JOINT, text)):
+    for match in _WORD.finditer(text):
         word = match[0]
         if _JOINT in word:
             yield from word.split(_JOINT)

@@ -16,7 +16,8 @@ import os
 import re
 import stat
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
 
@@ -77,6 +78,13 @@ class Entry:
     record: bytes | None = None
     version: SourceVersion | None = None
     classes: tuple[int, ...] = ()
+
+    def __reduce__(self) -> tuple[type[Entry], tuple[Any, ...]]:
+        # The default methods of a dataclass with slots look up its fields again for every instance.
+        return Entry, _entry_values(self)
+
+
+_entry_values: Final = attrgetter(*(one.name for one in fields(Entry)))
 
 
 @dataclass(frozen=True, slots=True)
