@@ -4,6 +4,9 @@ A small envelope is one row. A large one, such as an imaging study, is streamed 
 committed by one synced row once its digest matches. An interrupted stream is therefore never served, and a bad copy
 cannot damage a good one.
 
+Small envelopes that arrive in bulk are stored as streams of one chunk with consecutive ids. LevelDB rewrites rows
+with random keys many times as the store grows, but it moves rows with ascending keys almost untouched.
+
 An erased envelope leaves a permanent tombstone, so an old backup or a returning node cannot restore it. Envelopes
 are opaque here, and the caller supplies the digest function.
 """
@@ -36,6 +39,8 @@ from consilium.storage.vault.streams import Receiving, ResumableUpload
 __all__ = ["EnvelopeStore", "Incoming", "Totals", "Vault"]
 
 _STREAM_ID_BYTES: Final = 8
+BULK_ENVELOPES_MIN: Final = 16
+"""The smallest batch that is stored in arrival order."""
 RESUMED_WITHIN_MS: Final = 24 * 3_600 * 1_000
 """How long a partial upload can be resumed."""
 
@@ -79,6 +84,8 @@ class Vault:
             store.write([(schema.FORMAT, schema.format_bytes(schema.VAULT_FORMAT))], sync=True)
         schema.check_format(store, schema.VAULT_FORMAT)
         self._totals = totals_row(store)
+        self._last_stream = int.from_bytes(os.urandom(_STREAM_ID_BYTES), "big")
+        """The last consecutive stream id. The random start keeps the ids of different runs apart."""
         self._writing: set[bytes] = set()
         """The resumable streams that currently have a writer."""
         for key, sender in list(store.iterate(schema.RECEIVING)):  # A crash interrupted these.
@@ -103,16 +110,20 @@ class Vault:
                 raise Refused("vault.deleted")
             writes: list[Write] = []
             count = size = 0
+            now_ms, is_bulk = self._clock_ms(), len(given) >= BULK_ENVELOPES_MIN
             for digest, envelope in given.items():
-                # Always overwrite, which repairs a damaged copy.
-                writes.append((schema.ENVELOPE + digest, envelope))
-                before = self._row(digest)
-                if before is None:
+                row = self._row(digest)
+                if row is None:
                     count, size = count + 1, size + len(envelope)
-                if before is None or before.stream:
-                    row = Row(len(envelope), self._clock_ms(), b"")
+                    row = Row(len(envelope), now_ms, self._next_stream() if is_bulk else b"")
+                    row = row if row.is_one_row else row._replace(stream=b"")
                     writes.append((schema.ENVELOPE_SIZE + digest, row.encode()))
-                    writes += before.without_pieces() if before is not None else []
+                elif not row.is_one_row:
+                    writes += row.without_pieces()
+                    row = Row(len(envelope), now_ms, b"")
+                    writes.append((schema.ENVELOPE_SIZE + digest, row.encode()))
+                # Always overwrite, which repairs a damaged copy.
+                writes.append((row.key(digest), envelope))
             self._write(writes, count, size)
 
     def receive(self, digest: bytes) -> Incoming:
@@ -152,11 +163,11 @@ class Vault:
 
     def get(self, digest: bytes) -> bytes | None:
         row = self._row(digest)
-        if row is not None and row.stream:
-            if row.size > ENVELOPE_BYTES_MAX:
-                raise Refused("vault.oversized", f"{row.size} bytes: read it as a stream")
+        if row is not None and row.stream and row.size > ENVELOPE_BYTES_MAX:
+            raise Refused("vault.oversized", f"{row.size} bytes: read it as a stream")
+        if row is not None and not row.is_one_row:
             return b"".join(self._pieces(digest, row))
-        envelope = self._bytes(schema.ENVELOPE + digest, digest)
+        envelope = self._bytes(schema.ENVELOPE + digest if row is None else row.key(digest), digest)
         if envelope is not None and self._digest_of(envelope) != digest:
             raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]} was altered on this disk")
         return envelope
@@ -316,6 +327,10 @@ class Vault:
                 ):  # An active writer cleans up its own stream.
                     self.abandon(key[1:])
         return len(present)
+
+    def _next_stream(self) -> bytes:
+        self._last_stream = (self._last_stream + 1) % 256**_STREAM_ID_BYTES
+        return self._last_stream.to_bytes(_STREAM_ID_BYTES, "big")
 
     def _row(self, digest: bytes) -> Row | None:
         raw = self._store.get(schema.ENVELOPE_SIZE + digest)

@@ -15,7 +15,7 @@ _SIZE: Final = struct.Struct(">QQ")
 
 
 class Row(NamedTuple):
-    """An envelope's ENVELOPE_SIZE row. `stream` is empty if the envelope is stored in a single row."""
+    """An envelope's ENVELOPE_SIZE row. `stream` is empty if the envelope is stored under its digest."""
 
     size: int
     came_ms: int
@@ -23,6 +23,15 @@ class Row(NamedTuple):
 
     def encode(self) -> bytes:
         return _SIZE.pack(self.size, self.came_ms) + self.stream
+
+    @property
+    def is_one_row(self) -> bool:
+        """Whether one row holds the whole envelope, under its digest or as the only chunk of a stream."""
+        return not self.stream or 0 < self.size <= PIECE_BYTES
+
+    def key(self, digest: bytes) -> bytes:
+        """Return the key of the row that holds the envelope, or its first chunk."""
+        return schema.piece_key(self.stream, 0) if self.stream else schema.ENVELOPE + digest
 
     def piece_keys(self) -> Iterator[bytes]:
         """Return the keys of a streamed envelope's chunks, or none for a single-row envelope."""

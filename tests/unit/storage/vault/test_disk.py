@@ -14,6 +14,7 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.vault import disk, port, streams
 from consilium.storage.vault.disk import EnvelopeStore, Totals, Vault
 from consilium.storage.vault.port import PIECE_BYTES, check_all, is_whole
+from consilium.storage.vault.salvage import make_consistent
 from tests.folders import contents_of
 
 
@@ -363,3 +364,52 @@ def test_nothing_is_left_of_what_is_erased_or_old(streaming: Vault) -> None:
     late = 78 + disk.RESUMED_WITHIN_MS
     again = Vault(streaming._store, digest_of, hasher=Hasher, clock_ms=lambda: late)
     assert (pieces_kept(again), again.received(digest_of(third))) == (0, 0)
+
+
+BULK = [entry(b"bulk envelope %03d." % number) for number in range(disk.BULK_ENVELOPES_MIN)]
+
+
+def test_bulk_envelopes_are_stored_in_arrival_order(store: MemoryKV, opened: Vault) -> None:
+    others = [entry(b""), entry(bytes(PIECE_BYTES + 1))]
+    opened.put_many([*BULK, *others])
+    assert [value for _, value in store.iterate(schema.PIECE)] == [envelope for _, envelope in BULK]
+    again = Vault(store.crash(), digest_of)
+    later = [entry(envelope + b" later") for _, envelope in BULK]
+    again.put_many(later)
+    for digest, envelope in (*BULK, *others, *later):
+        assert again.get(digest) == b"".join(again.read(digest)) == envelope
+    assert again.totals().envelopes == 2 * len(BULK) + 2
+
+
+def test_a_damaged_bulk_envelope_is_repaired_in_place(store: MemoryKV, opened: Vault) -> None:
+    opened.put_many(BULK)
+    rows = list(store.iterate(b""))
+    key, _ = next(iter(store.iterate(schema.PIECE)))
+    store.write([(key, b"damaged")], sync=True)
+    with pytest.raises(Refused) as refused:
+        opened.get(BULK[0][0])
+    assert code_of(refused) == "vault.damaged"
+    assert not is_whole(opened, BULK[0][0])
+    opened.put_many(BULK[:1])
+    assert list(store.iterate(b"")) == rows
+
+
+@pytest.mark.parametrize("is_salvaged", [False, True])
+def test_an_erased_bulk_envelope_leaves_the_disk(tmp_path: Path, is_salvaged: bool) -> None:
+    level = LevelKV(tmp_path / "vault", create=True)
+    vault = Vault(level, digest_of, create=True)
+    vault.put_many(BULK)
+    digest, envelope = BULK[3]
+    if is_salvaged:  # Only the tombstone of the erasure survived.
+        level.write([(schema.TOMBSTONE + digest, b"")], sync=True)
+        make_consistent(level)
+        vault = Vault(level, digest_of)
+    else:
+        vault.erase([digest])
+    assert vault.scrub()
+    assert vault.get(digest) is None
+    assert vault.totals().envelopes == len(BULK) - 1
+    vault.close()
+    on_disk = b"".join(path.read_bytes() for path in (tmp_path / "vault").iterdir())
+    assert envelope not in on_disk
+    assert BULK[4][1] in on_disk
