@@ -232,7 +232,7 @@ def test_a_signed_backup_with_altered_contents_is_found_by_recomputing(config: C
     assert altered(0, schema.STATE, lambda value: value[:1] + b"?" + value[2:]) == "store.corrupt"
     assert altered(0, schema.BLOCK, lambda value: value[:-1]) == "store.corrupt"
     assert altered(0, schema.TIP, lambda value: value[::-1]) == "store.corrupt"
-    assert altered(1, schema.ENVELOPE, lambda value: value + b"!") == "store.corrupt"
+    assert altered(1, schema.PIECE, lambda value: value + b"!") == "store.corrupt"
     assert altered(2, schema.FORMAT, lambda value: b"") == "store.corrupt"
     assert altered(0, schema.FORMAT, lambda value: b"\x00\x00\x00\x09") == "store.newer_format"
 
