@@ -17,6 +17,8 @@ class RequestFacts:
     requester: FhirRequester | None = None
     patients: set[bytes] = field(default_factory=set)
     records: set[bytes] = field(default_factory=set)
+    transaction: str = ""
+    """The code of the IHE transaction, such as `ITI-83`, if the request is one."""
 
 
 _current: ContextVar[RequestFacts | None] = ContextVar("request facts", default=None)
@@ -34,10 +36,15 @@ def collecting() -> Iterator[RequestFacts]:
 
 
 def report(
-    *, requester: FhirRequester | None = None, patients: Iterable[bytes] = (), records: Iterable[bytes] = ()
+    *,
+    requester: FhirRequester | None = None,
+    patients: Iterable[bytes] = (),
+    records: Iterable[bytes] = (),
+    transaction: str = "",
 ) -> None:
     """Add facts about the current request. Outside `collecting`, this has no effect."""
     if (facts := _current.get()) is not None:
         facts.requester = requester or facts.requester
         facts.patients.update(patients)
         facts.records.update(records)
+        facts.transaction = transaction or facts.transaction
