@@ -16,7 +16,13 @@ from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.cli.gateway.database import database_of, require_in_backup
-from consilium.gateway.smart.clients import SERVICE_SCOPE, STANDARD_SCOPE, Client
+from consilium.gateway.smart.clients import (
+    PATIENT_APP_SCOPE,
+    PATIENT_REQUEST,
+    SERVICE_SCOPE,
+    STANDARD_SCOPE,
+    Client,
+)
 from consilium.gateway.smart.keysets import JSON_BYTES_MAX, key_set
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded
@@ -95,6 +101,9 @@ def add(
     checks: Annotated[
         bool, option("--checks", "Allow it to introspect any access token, as a proxy does.")
     ] = False,
+    for_patients: Annotated[
+        bool, option("--for-patients", "Let patients, and not staff, authorise it to read their own records.")
+    ] = False,
 ) -> Answer:
     """Register a client application with a node's FHIR gateway. The change takes effect without a restart."""
     is_address = keys.startswith(("http://", "https://"))
@@ -103,14 +112,15 @@ def add(
         name=name,
         redirects=tuple(redirect or ()),
         launch=launch,
-        scope=scope or (STANDARD_SCOPE if answers is None else SERVICE_SCOPE),
-        purposes=tuple(purpose or ("TREAT",)),
+        scope=scope or (PATIENT_APP_SCOPE if for_patients else SERVICE_SCOPE if answers else STANDARD_SCOPE),
+        purposes=tuple(purpose or (PATIENT_REQUEST if for_patients else "TREAT",)),
         jwks=_public_keys(Path(keys)) if keys and not is_address else None,
         jwks_url=keys if is_address else "",
         answers=answers.hex() if answers else "",
         application=application.hex() if application else "",
         starts=opens,
         checks=checks,
+        for_patients=for_patients,
     )
     with _clients(node) as clients:
         clients.add(client)

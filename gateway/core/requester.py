@@ -39,6 +39,7 @@ class FhirRequester:
         name: The practitioner's display name.
         purposes: The purposes that a request may state instead of `purpose`.
         client: The application's SMART client id, or empty for a development token.
+        is_patient_app: Whether the patient authorised the application. `session` then signs as the patient's guest.
     """
 
     session: Session
@@ -50,6 +51,7 @@ class FhirRequester:
     name: str = ""
     purposes: tuple[str, ...] = ()
     client: str = ""
+    is_patient_app: bool = False
 
     @property
     def sender(self) -> bytes:

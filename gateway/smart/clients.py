@@ -31,6 +31,9 @@ STANDARD_SCOPE: Final = (
 )
 PORTAL_SCOPE: Final = "openid fhirUser online_access user/*.cruds"
 SERVICE_SCOPE: Final = "system/*.rs"
+PATIENT_APP_SCOPE: Final = "launch/patient openid fhirUser online_access offline_access patient/*.rs"
+PATIENT_REQUEST: Final = "PATRQT"
+"""The purpose of use of every application for patients."""
 
 PORTAL: Final = "consilium-portal"
 """The client id of the node's portal, which is registered automatically."""
@@ -55,6 +58,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         application: The application's ledger identity, if it has one.
         starts: Whether it may launch other applications for a patient, as an EHR does.
         checks: Whether it may introspect other clients' tokens.
+        for_patients: Whether patients authorise it in their portal. Staff cannot log in to such an application.
     """
 
     id: Annotated[str, Meta(pattern=f"^{_ID.pattern}$")]
@@ -69,6 +73,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     application: str = ""
     starts: bool = False
     checks: bool = False
+    for_patients: bool = False
 
     @property
     def is_public(self) -> bool:
@@ -111,6 +116,18 @@ def validate_client(client: Client) -> None:
         scopes.read(client.scope)
     except scopes.BadScope as error:
         raise _bad(str(error)) from None
+    if client.for_patients:
+        _validate_patient_app(client)
+
+
+def _validate_patient_app(client: Client) -> None:
+    if client.is_service or client.starts or client.launch or client.application:
+        raise _bad("an application for patients supports only the standalone launch, and reads as a guest")
+    if client.purposes != (PATIENT_REQUEST,):
+        raise _bad(f"the only purpose of an application for patients is {PATIENT_REQUEST}")
+    for right in scopes.read(client.scope).rights:
+        if right.whose != scopes.PATIENT or set(right.letters) - set("rs"):
+            raise _bad(f"{right}: an application for patients can only read, with patient/ scopes")
 
 
 def is_safe(address: str) -> bool:

@@ -15,7 +15,6 @@ from authlib.oauth2.rfc7636 import CodeChallenge
 from authlib.oidc.core.grants import OpenIDCode
 from joserfc.jwk import RSAKey
 
-from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import KEY_METHOD, PUBLIC_METHOD, AuthlibClient
 from consilium.gateway.smart.oauth import AuthlibToken, Code, EndpointUrls, Login, Request
 from consilium.gateway.smart.store import REFRESH
@@ -91,7 +90,9 @@ class RefreshGrant(RefreshTokenGrant):
 
     def authenticate_user(self, refresh_token: AuthlibToken) -> Login:
         grant = refresh_token.token.grant
-        return Login(grant.subject, grant.practitioner, grant.until_ms, 0, grant.patient)
+        return Login(
+            grant.subject, grant.practitioner, grant.until_ms, 0, grant.patient, guest_key=grant.guest_key
+        )
 
     def revoke_old_credential(self, refresh_token: AuthlibToken) -> None:
         """Do nothing. `save_token` has already marked the old token as used."""
@@ -132,7 +133,4 @@ class IdToken(OpenIDCode):
         }
 
     def generate_user_info(self, user: Login, scope: str) -> dict[str, str]:
-        known = {"sub": user.practitioner.hex()}
-        if scopes.FHIR_USER in scope.split():
-            known["fhirUser"] = f"{self._place.fhir}/Practitioner/{user.practitioner.hex()}"
-        return known
+        return self._place.user_claims(user, scope)

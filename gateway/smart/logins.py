@@ -26,6 +26,7 @@ from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.oauth import Login, OAuthResponse, Request
+from consilium.gateway.smart.patient_apps import PatientApps
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.provider import LOGOUT, Attempt, Provider
 from consilium.gateway.smart.server import Server
@@ -75,12 +76,14 @@ class Logins:
         staff: Staff,
         shifts: SessionKeyManager,
         patients: Patients,
+        patient_apps: PatientApps,
     ) -> None:
         self._server = server
         self._provider = provider
         self._staff = staff
         self._shifts = shifts
         self._patients = patients
+        self._patient_apps = patient_apps
         self._database = server.store.database
         self._pending = ExpiringMap(self._database, "logins", _Pending, PENDING_MAX, server.clock_ms)
 
@@ -93,8 +96,11 @@ class Logins:
         try:
             require_plain(data)
             pending = await self._database.query(self._sound, request, browser)
-            await self._store(pending.attempt.state, pending)
-            address = await self._provider.address(pending.attempt)
+            if request.client.client.for_patients:
+                address = await self._patient_apps.begin(pending.parameters, browser)
+            else:
+                await self._store(pending.attempt.state, pending)
+                address = await self._provider.address(pending.attempt)
         except OAuth2Error as error:
             if not error.redirect_uri:
                 raise

@@ -10,6 +10,7 @@ from authlib.oauth2.rfc6749.requests import BasicOAuth2Payload, OAuth2Request
 from joserfc.jwk import KeySet
 
 from consilium.gateway.smart.clients import AuthlibClient
+from consilium.gateway.smart.scopes import FHIR_USER
 from consilium.gateway.smart.store import Grant, Token
 
 
@@ -25,6 +26,7 @@ class Login:
     name: str = ""
     login: str = ""
     browser: str = ""
+    guest_key: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,3 +150,11 @@ class EndpointUrls:
         use.
         """
         return [f"{self.issuer}/token", self.issuer]
+
+    def user_claims(self, user: Login | Grant, scope: str) -> dict[str, str]:
+        """Return the `sub` claim, and `fhirUser` if the scope has it. The user of a patient's app is the patient."""
+        kind, identity = "Practitioner", user.practitioner.hex()
+        if user.guest_key and user.patient is not None:
+            kind, identity = "Patient", user.patient.hex()
+        fhir_user = {FHIR_USER: f"{self.fhir}/{kind}/{identity}"} if FHIR_USER in scope.split() else {}
+        return {"sub": identity, **fhir_user}

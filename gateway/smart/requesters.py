@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from consilium.client.session import Session
 from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.clients import Client
+from consilium.gateway.smart.patient_apps import NoPatientApps, PatientApps
 from consilium.gateway.smart.session_keys import SessionKeyManager
-from consilium.gateway.smart.store import ACCESS, Store, Token
+from consilium.gateway.smart.store import ACCESS, Grant, Store, Token
 from consilium.ledger.errors import Refused
 
 
@@ -15,12 +17,18 @@ class TokenAskers:
     """Implements `Askers` for SMART tokens. `only` restricts it to one client, for staff routes that have no scope."""
 
     def __init__(
-        self, clients: Clients, store: Store, shifts: SessionKeyManager, only: str | None = None
+        self,
+        clients: Clients,
+        store: Store,
+        shifts: SessionKeyManager,
+        only: str | None = None,
+        patient_apps: PatientApps | None = None,
     ) -> None:
         self._clients = clients
         self._store = store
         self._shifts = shifts
         self._only = only
+        self._patient_apps = patient_apps or NoPatientApps()
 
     async def known(self, token: str) -> Token:
         """Return a valid access token's record.
@@ -51,7 +59,7 @@ class TokenAskers:
         grant = known.grant
         granted = scopes.read(known.scope)
         return FhirRequester(
-            session=await self._shifts.session(grant.practitioner),
+            session=await self._session(grant),
             purpose=granted.purpose or TREATMENT,
             scopes=granted,
             patient=grant.patient,
@@ -60,4 +68,12 @@ class TokenAskers:
             name=grant.name,
             purposes=client.purposes,
             client=grant.client,
+            is_patient_app=bool(grant.guest_key),
         )
+
+    async def _session(self, grant: Grant) -> Session:
+        if not grant.guest_key:
+            return await self._shifts.session(grant.practitioner)
+        if (session := await self._patient_apps.session(grant)) is None:
+            raise Refused("gateway.unauthorised", "the patient has ended this application's access")
+        return session

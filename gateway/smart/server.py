@@ -150,4 +150,5 @@ def _grant(request: Request, scope: str, now_ms: int) -> Grant:
         name=login.name,
         login=login.login,
         browser=login.browser,
+        guest_key=login.guest_key,
     )

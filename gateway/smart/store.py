@@ -70,7 +70,8 @@ class Shift(NamedTuple):
 class Grant(NamedTuple):
     """One authorisation of a client. `subject` and `name` are empty for a backend service.
 
-    `login` and `browser` are the identity provider's `sub` and `sid`, used to match a logout.
+    `login` and `browser` are the identity provider's `sub` and `sid`, used to match a logout. For a patient's
+    app, `practitioner` is the guest's id and `guest_key` is the encrypted root of the guest's wallet.
     """
 
     id: bytes
@@ -83,6 +84,7 @@ class Grant(NamedTuple):
     name: str = ""
     login: str = ""
     browser: str = ""
+    guest_key: bytes = b""
 
 
 class Token(NamedTuple):

@@ -7,7 +7,6 @@ from typing import Any, Final
 from authlib.oauth2.rfc7009 import RevocationEndpoint
 from authlib.oauth2.rfc7662 import IntrospectionEndpoint
 
-from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import AuthlibClient
 from consilium.gateway.smart.grants import METHODS
 from consilium.gateway.smart.oauth import AuthlibToken, Request
@@ -35,12 +34,10 @@ class Introspection(IntrospectionEndpoint):
             "exp": known.until_ms // 1_000,
             "iat": known.since_ms // 1_000,
             "iss": self.server.place.issuer,
-            "sub": grant.practitioner.hex(),
+            **self.server.place.user_claims(grant, known.scope),
         }
         if grant.patient is not None:
             told["patient"] = grant.patient.hex()
-        if scopes.FHIR_USER in known.scope.split():
-            told["fhirUser"] = f"{self.server.place.fhir}/Practitioner/{grant.practitioner.hex()}"
         return told
 
 

@@ -8,7 +8,7 @@ async with opened(settings, institution, hospital, fhir="https://…/fhir", host
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +28,7 @@ from consilium.gateway.smart.demo import DemoLogin
 from consilium.gateway.smart.keysets import Fetcher
 from consilium.gateway.smart.logins import Logins
 from consilium.gateway.smart.oauth import EndpointUrls
+from consilium.gateway.smart.patient_apps import NoPatientApps, PatientApps
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.provider import Attempt, AuthenticatedUser, LogoutEvent, OpenIdProvider, Provider
 from consilium.gateway.smart.requesters import TokenAskers
@@ -73,6 +74,7 @@ async def open_smart_server(
     host: str,
     pages: Sequence[str] = (),
     named: Named = lambda practitioner, name: None,
+    patient_apps: Callable[[Server], PatientApps] = lambda server: NoPatientApps(),
 ) -> AsyncIterator[Smart]:
     """Start the SMART server and yield its components.
 
@@ -84,6 +86,7 @@ async def open_smart_server(
     store = Store(database, lambda: institution.clock_ms)
     signing = await asyncio.to_thread(load_signing_key, database)
     server = await asyncio.to_thread(Server, place, clients, store, signing, lambda: institution.clock_ms)
+    apps = await asyncio.to_thread(patient_apps, server)
     shifts = SessionKeyManager(institution, store)
     at_portal = TokenAskers(clients, store, shifts, PORTAL)
     screens = BrowserSessions(institution, database)
@@ -98,18 +101,19 @@ async def open_smart_server(
         provider = _provider(settings, fetcher, place, host)
         staff = Staff(institution, store, settings.enrols_staff, named)
         patients = Patients(institution, hospital.known, hospital.systems)
-        logins = Logins(server, provider, staff, shifts, patients)
-        tokens = applications.Applications(server, clients, shifts, patients, fetcher)
+        logins = Logins(server, provider, staff, shifts, patients, apps)
+        tokens = applications.Applications(server, clients, shifts, patients, fetcher, apps)
         sweeping = asyncio.create_task(periodically(SWEPT_S, sweep), name="gateway.logins")
         try:
             yield Smart(
-                askers=TokenAskers(clients, store, shifts),
+                askers=TokenAskers(clients, store, shifts, patient_apps=apps),
                 at_portal=at_portal,
                 staff=staff,
                 routes=[
                     *discovery.routes(server),
                     *people.routes(server, logins, is_demo=settings.demo),
                     *tokens.routes(),
+                    *apps.routes(),
                     *at_screens.routes(at_portal, screens),
                 ],
                 served=discovery.security_section(place.issuer),

@@ -24,6 +24,7 @@ from consilium.gateway.smart.keysets import Fetcher, key_set
 from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
 from consilium.gateway.smart.logins import require_plain
 from consilium.gateway.smart.oauth import OAuthResponse, Request
+from consilium.gateway.smart.patient_apps import PatientApps
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response, unavailable
 from consilium.gateway.smart.server import Server
@@ -48,12 +49,14 @@ class Applications:
         shifts: SessionKeyManager,
         patients: Patients,
         fetcher: Fetcher,
+        patient_apps: PatientApps,
     ) -> None:
         self._server = server
         self._clients = clients
         self._shifts = shifts
         self._patients = patients
         self._fetcher = fetcher
+        self._patient_apps = patient_apps
         self._database = server.store.database
         self._tokens = RateLimiter(TOKENS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
 
@@ -98,6 +101,8 @@ class Applications:
             await self._patients.find(data.get("patient", "")) if name == LAUNCH else None,
         )
         ends = await self._whose(data.get("token", "")) if name == REVOCATION else None
+        if name != REVOCATION:
+            await self._revoke_ended_guest(data.get("refresh_token" if name == TOKEN else "token", ""))
         if name == TOKEN:
             answer = await self._server.transact(partial(self._server.create_token_response, asked))
         else:
@@ -105,6 +110,12 @@ class Applications:
         if ends is not None:
             await self._shifts.end(ends)
         return answer
+
+    async def _revoke_ended_guest(self, token: str) -> None:
+        """Revoke the grant of a patient's app if the ledger has ended its access."""
+        known = await self._database.query(self._server.store.token, token) if token else None
+        if known is not None and known.grant.guest_key:
+            await self._patient_apps.session(known.grant)
 
     async def _whose(self, token: str) -> bytes | None:
         known = await self._database.query(self._server.store.token, token)
