@@ -27,7 +27,7 @@ from typer import testing  # noqa: E402
 if TYPE_CHECKING:
     from tests.portal.browsers import Browsers
 
-pytest_plugins = ["tests.tiers", "tests.isolation", "tests.databases"]
+pytest_plugins = ["tests.tiers", "tests.isolation", "tests.databases", "tests.conformance.fixtures"]
 
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "ci")
 """`HYPOTHESIS_PROFILE=explore` looks for new examples."""

@@ -36,6 +36,8 @@ def main(arguments: list[str]) -> int:
     arguments = [argument for argument in arguments if argument not in TIERS_OF_FLAG]
     if all(argument.startswith("-") for argument in arguments):
         _compile_tests()
+        if "integration" in tiers:
+            _install_conformance_tools()
     if len(tiers) > 1:
         return _run_tiers(tiers, arguments)
     return _pytest(tiers[0] if tiers else None, arguments)
@@ -45,6 +47,11 @@ def _compile_tests() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
     folders = settings["tool"]["pytest"]["ini_options"]["testpaths"]
     subprocess.run([sys.executable, "-m", "scripts._test_compile", *folders], cwd=ROOT, check=False)
+
+
+def _install_conformance_tools() -> None:
+    """Install the tools before any test's timeout starts. If this fails, the tests that need them fail."""
+    subprocess.run([sys.executable, "-m", "tests.conformance.tools"], cwd=ROOT, check=False)
 
 
 def _run_tiers(tiers: list[str], arguments: list[str]) -> int:

@@ -13,8 +13,16 @@ import pytest
 
 DEFAULT, INTEGRATION, SAFETY, SOAK = TIERS = ("default", "integration", "safety", "soak")
 TIER_OF_MARKER = {"smoke": DEFAULT, "integration": INTEGRATION, "safety": SAFETY, "soak": SOAK}
-INTEGRATION_FIXTURES = {"consilium_cluster", "browsers", "browser_program", "node_program", "test_data"}
-"""A test that uses a cluster, a browser, Node.js or third-party data is an integration test without a marker."""
+INTEGRATION_FIXTURES = {
+    "consilium_cluster",
+    "browsers",
+    "browser_program",
+    "node_program",
+    "test_data",
+    "java_command",
+    "node_tools",
+}
+"""A test that uses a cluster, a browser, Node.js, Java or third-party data is an integration test without a marker."""
 PERMITTED_SKIP = re.compile(r"CONSILIUM_TEST_DATA|^(Skipped: )?(this (machine|system|Python)|only root) ")
 """The reasons that `--strict-skips` accepts: third-party data is absent, or the machine lacks a capability."""
 SEED = pytest.StashKey[int | None]()

@@ -1,0 +1,79 @@
+// Serves HAPI FHIR's validator on a loopback port, with base R4 and the given packages and no terminology server.
+// Usage: Validator.java PORT_FILE OWNER_PID PACKAGE...
+// POST a resource as JSON or XML, with an optional Profile header. The response is a JSON list of issues.
+
+import ca.uhn.fhir.context.FhirContext;
+import ca.uhn.fhir.context.support.DefaultProfileValidationSupport;
+import ca.uhn.fhir.validation.FhirValidator;
+import ca.uhn.fhir.validation.ValidationOptions;
+import com.google.gson.Gson;
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import org.hl7.fhir.common.hapi.validation.support.CommonCodeSystemsTerminologyService;
+import org.hl7.fhir.common.hapi.validation.support.InMemoryTerminologyServerValidationSupport;
+import org.hl7.fhir.common.hapi.validation.support.PrePopulatedValidationSupport;
+import org.hl7.fhir.common.hapi.validation.support.SnapshotGeneratingValidationSupport;
+import org.hl7.fhir.common.hapi.validation.support.ValidationSupportChain;
+import org.hl7.fhir.common.hapi.validation.validator.FhirInstanceValidator;
+import org.hl7.fhir.utilities.http.ManagedWebAccess;
+import org.hl7.fhir.utilities.npm.NpmPackage;
+
+public class Validator {
+  public static void main(String[] arguments) throws IOException {
+    ProcessHandle.of(Long.parseLong(arguments[1])).orElseThrow().onExit().thenRun(() -> System.exit(0));
+    ManagedWebAccess.setAccessPolicy(ManagedWebAccess.WebAccessPolicy.PROHIBITED);
+    FhirValidator validator = build(Arrays.copyOfRange(arguments, 2, arguments.length));
+
+    HttpServer server = HttpServer.create(new InetSocketAddress(InetAddress.getByName("127.0.0.1"), 0), 0);
+    server.createContext("/", exchange -> respond(validator, exchange));
+    server.start();
+    Path partial = Files.writeString(Path.of(arguments[0] + ".partial"), "" + server.getAddress().getPort());
+    Files.move(partial, Path.of(arguments[0]), StandardCopyOption.ATOMIC_MOVE);
+  }
+
+  static FhirValidator build(String[] archives) throws IOException {
+    FhirContext context = FhirContext.forR4();
+    var packages = new PrePopulatedValidationSupport(context);
+    for (String archive : archives) {
+      NpmPackage loaded = NpmPackage.fromPackage(Files.newInputStream(Path.of(archive)));
+      for (String name : loaded.listResources("StructureDefinition", "ValueSet", "CodeSystem")) {
+        packages.addResource(context.newJsonParser().parseResource(loaded.loadResource(name)));
+      }
+    }
+    var module = new FhirInstanceValidator(new ValidationSupportChain(
+        packages,
+        new DefaultProfileValidationSupport(context),
+        new CommonCodeSystemsTerminologyService(context),
+        new InMemoryTerminologyServerValidationSupport(context),
+        new SnapshotGeneratingValidationSupport(context)));
+    return context.newValidator().registerValidatorModule(module);
+  }
+
+  static void respond(FhirValidator validator, HttpExchange exchange) throws IOException {
+    String resource = new String(exchange.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
+    var options = new ValidationOptions().addProfileIfNotBlank(exchange.getRequestHeaders().getFirst("Profile"));
+    List<List<String>> issues = new ArrayList<>();
+    try {
+      for (var message : validator.validateWithResult(resource, options).getMessages()) {
+        issues.add(Arrays.asList(
+            message.getSeverity().getCode(), message.getLocationString(), message.getMessageId(), message.getMessage()));
+      }
+    } catch (RuntimeException | Error error) {
+      issues.add(List.of("fatal", "", "", error.toString()));
+    }
+    byte[] body = new Gson().toJson(issues).getBytes(StandardCharsets.UTF_8);
+    exchange.sendResponseHeaders(200, body.length);
+    exchange.getResponseBody().write(body);
+    exchange.close();
+  }
+}

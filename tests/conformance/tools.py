@@ -1,0 +1,130 @@
+"""Install the pinned third-party tools of the conformance tests into the user's cache, and build their commands.
+
+Each folder is named after the digest of its pins, so checkouts with different pins do not disturb each other.
+`python -m tests.conformance.tools` installs everything.
+"""
+
+from __future__ import annotations
+
+import base64
+import fcntl
+import hashlib
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from scripts import _portal
+
+HERE = Path(__file__).parent
+INSTALL_TIMEOUT_S = 600
+COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
+IPS = "hl7.fhir.uv.ips@2.0.0"
+IPS_SHA512 = "4PWToJ9b1FgXsm9DIvHiU6HO9Z5m75jxk0e0MXOmhFlf2m2slk/d6RoiSYIChKJlvmtJ7GbRftt7PphlwmZcbQ=="
+JVM_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xss4m", "-Xmx3g", "-Dfile.encoding=UTF-8")
+"""The programs are short-lived, so the optimising compiler would cost more than it saves."""
+
+
+class InstallationError(Exception):
+    """A package manager failed. Tests report this as a failure, and do not skip."""
+
+
+def missing_java() -> str:
+    """Return a message if the Java toolchain is incomplete, and "" otherwise."""
+    missing = [name for name in ("java", "javac", "mvn") if shutil.which(name) is None]
+    return f"PATH has no {', '.join(missing)}. Install JDK 17 or later, and Maven." if missing else ""
+
+
+def java_command(source: Path, *arguments: object) -> list[str]:
+    """Return the command that runs a single-file Java program with the libraries of pom.xml."""
+    return ["java", *JVM_FLAGS, "-cp", f"{java_libraries()}/*", str(source), *map(str, arguments)]
+
+
+def java_libraries() -> Path:
+    """Return the folder that holds the JAR files of pom.xml."""
+
+    def install(folder: Path) -> None:
+        shutil.copy(HERE / "pom.xml", folder)
+        _run(folder, "mvn", "--batch-mode", "--quiet", COPY_DEPENDENCIES, "-DoutputDirectory=lib")
+
+    return _cached("java", (HERE / "pom.xml").read_bytes(), install) / "lib"
+
+
+def node_modules() -> Path:
+    """Return the `node_modules` folder that holds the packages of package-lock.json."""
+
+    def install(folder: Path) -> None:
+        for name in ("package.json", "package-lock.json"):
+            shutil.copy(HERE / name, folder)
+        _npm(folder, "ci", "--ignore-scripts")
+
+    return _cached("npm", (HERE / "package-lock.json").read_bytes(), install) / "node_modules"
+
+
+def node_environment() -> dict[str, str]:
+    """Return an environment in which `require` finds the packages of package-lock.json."""
+    return {**os.environ, "NODE_PATH": str(node_modules())}
+
+
+def ips_package() -> Path:
+    """Return the archive of the International Patient Summary's profiles.
+
+    It cannot be in package.json, because it declares FHIR packages as dependencies that npm does not have.
+    """
+    name = f"{IPS.replace('@', '-')}.tgz"
+
+    def install(folder: Path) -> None:
+        _npm(folder, "pack", "--ignore-scripts", IPS)
+        if base64.b64encode(hashlib.sha512((folder / name).read_bytes()).digest()).decode() != IPS_SHA512:
+            raise InstallationError(f"The archive of {IPS} does not have the pinned digest.")
+
+    return _cached("ips", IPS_SHA512.encode(), install) / name
+
+
+def _cached(name: str, pins: bytes, install: Callable[[Path], None]) -> Path:
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "consilium" / "conformance"
+    folder = cache / f"{name}-{hashlib.sha256(pins).hexdigest()[:12]}"
+    cache.mkdir(parents=True, exist_ok=True)
+    with folder.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.is_dir():
+            partial = folder.with_suffix(".partial")
+            shutil.rmtree(partial, ignore_errors=True)
+            partial.mkdir()
+            install(partial)
+            partial.rename(folder)
+    return folder
+
+
+def _npm(folder: Path, *arguments: str) -> None:
+    node = _portal.node()
+    _run(folder, str(node), str(node.parents[1] / "lib/node_modules/npm/bin/npm-cli.js"), *arguments)
+
+
+def _run(folder: Path, *command: str) -> None:
+    done = subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S, check=False
+    )
+    if done.returncode != 0:
+        raise InstallationError(f"{' '.join(command)} failed:\n{(done.stdout + done.stderr)[-3_000:]}")
+
+
+def main() -> int:
+    """Install every tool that this machine can run."""
+    try:
+        node_modules()
+        ips_package()
+        if reason := missing_java():
+            print(f"The conformance tests that need Java will be skipped. {reason}", file=sys.stderr)
+        else:
+            java_libraries()
+    except (InstallationError, _portal.CannotBuild, subprocess.TimeoutExpired) as error:
+        print(f"error: {error}", file=sys.stderr)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
