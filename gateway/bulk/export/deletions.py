@@ -14,9 +14,10 @@ from typing import Any, Final, NamedTuple
 from consilium.client.operations.network.history import records_of
 from consilium.database import Database
 from consilium.formats.fhir.values import parts
+from consilium.gateway.bulk.export.changes import reference
 from consilium.gateway.bulk.export.copies import ExportableEntry
 from consilium.gateway.bulk.export.schema import EXPORTED
-from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.charts.successors import successors
 from consilium.gateway.core.requester import FhirRequester
@@ -57,10 +58,10 @@ class DeletionTracker:
     ) -> list[str]:
         """Remember a patient's exported resources, and return the references of those to remove.
 
-        `chart` is None if it did not open. `deletions` are the deletions in it that the requester may export.
+        `chart` is None if it did not open. `deletions` are its exportable deletions after `since_ms`.
         """
         copies = await self._database.query(self._read, patient)
-        new = {_reference(one.entry): _Copy(one.entry.record) for one in exported if one.entry.record}
+        new = {reference(one.entry): _Copy(one.entry.record) for one in exported if one.entry.record}
         earlier = {name: one for name, one in copies.items() if name not in new}
         gone = await self._gone(
             patient, chart, {name: one for name, one in earlier.items() if not one.gone_ms}
@@ -70,7 +71,7 @@ class DeletionTracker:
             await self._database.run(self._save, patient, changed)
         names = {*gone, *(name for name, one in earlier.items() if one.gone_ms > self._since_ms)}
         if self._since_ms:
-            names |= {_reference(one.entry) for one in deletions if one.since_ms >= self._since_ms}
+            names |= {reference(one.entry) for one in deletions}
         return sorted(one for one in names if may_read(self._requester, one.partition("/")[0]))
 
     async def _gone(self, patient: bytes, chart: OpenChart | None, copies: Mapping[str, _Copy]) -> list[str]:
@@ -110,10 +111,6 @@ class DeletionTracker:
         with self._database.write() as transaction:
             value = transaction.pack(ref, {**self._read(patient), **changed})
             transaction.upsert(EXPORTED, {"requester": self._key, "patient": ref, "value": value})
-
-
-def _reference(entry: Entry) -> str:
-    return f"{entry.type}/{entry.id}"
 
 
 def _is_retracted(resource: Mapping[str, Any]) -> bool:

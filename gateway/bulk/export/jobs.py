@@ -24,8 +24,10 @@ import structlog
 
 from consilium.database import Database, errors
 from consilium.formats.fhir import definitions
+from consilium.gateway.bulk.export.changes import ExportSeries, reference
 from consilium.gateway.bulk.export.copies import ExportableEntry, ExportPolicy
 from consilium.gateway.bulk.export.deletions import DeletionTracker
+from consilium.gateway.bulk.export.selection import Selection
 from consilium.gateway.bulk.export.store import KEPT_MS, Export, ExportRequest, ExportStore
 from consilium.gateway.bulk.export.tables import format_of
 from consilium.gateway.bulk.export.writing import DELETED, Files
@@ -92,9 +94,10 @@ class Exports:
             request=order.request,
             format=order.format,
             patients=len(order.patients),
-            begun_ms=now_ms,
+            begun_ms=await ExportSeries(self._database, asker, order.group).next_transaction_time(now_ms),
             ends_ms=now_ms + KEPT_MS,
             limits=await gate.fingerprint(asker, order.patients),
+            warnings=order.warnings,
         )
         await self._database.run(self._store.add, export, order)
         self._start(_Run(export.run, asker, order, export.begun_ms))
@@ -243,9 +246,8 @@ class Exports:
 
     async def _write(self, run: _Run) -> None:
         database, store = self._database, self._store
-        files, copies = Files(format_of(run.order.format)), ExportPolicy(run.asker, self._clock_ms())
+        files, reader = Files(format_of(run.order.format)), _ChangeReader(database, run, self._clock_ms())
         processed, is_incomplete = 0, False
-        tracker = DeletionTracker(database, run.asker, run.begun_ms, run.order.since_ms)
         unopened = dict.fromkeys(covered_patients(run.asker, run.order.patients))
         async for some in open_readable_charts(self._charts, run.asker, run.order.patients):
             # Register the charts before any await, so that no revocation is missed.
@@ -253,27 +255,65 @@ class Exports:
             if not await database.run(store.advance, run.id, processed, others_of, run.others_until_ms):
                 run.others_ended = True
             for chart in some:
-                taken = [one for one in await copies.of(chart) if _takes(run, one)]
-                await database.run(
-                    store.append, run.id, await asyncio.to_thread(files.add, taken, chart.patient)
-                )
                 unopened.pop(chart.patient, None)
-                deleted = await tracker.update(chart.patient, chart, taken, await copies.deletions(chart))
-                await self._append_deleted(run, files, chart.patient, deleted)
+                await self._append(run, files, chart.patient, *await reader.read(chart.patient, chart))
             is_incomplete |= any(chart.is_incomplete for chart in some)
             processed += OPENED_AT_ONCE
         for patient in unopened:
-            await self._append_deleted(run, files, patient, await tracker.update(patient, None, (), ()))
+            await self._append(run, files, patient, *await reader.read(patient, None))
         await database.run(store.append, run.id, await asyncio.to_thread(files.close))
         self._stored_others |= bool(run.others_of)
         await database.run(
             store.finish, run.id, files.listed, others_ended=run.others_ended, is_incomplete=is_incomplete
         )
 
-    async def _append_deleted(self, run: _Run, files: Files, patient: bytes, references: list[str]) -> None:
-        if references:
-            chunks = await asyncio.to_thread(files.add_deleted, references, patient)
-            await self._database.run(self._store.append, run.id, chunks)
+    async def _append(
+        self, run: _Run, files: Files, patient: bytes, copies: list[ExportableEntry], deleted: list[str]
+    ) -> None:
+        chunks = await asyncio.to_thread(
+            lambda: files.add(copies, patient) + files.add_deleted(deleted, patient)
+        )
+        await self._database.run(self._store.append, run.id, chunks)
+
+
+class _ChangeReader:
+    """Finds what one run must export of each chart."""
+
+    def __init__(self, database: Database, run: _Run, now_ms: int) -> None:
+        order = run.order
+        self._run = run
+        self._policy = ExportPolicy(run.asker, now_ms)
+        self._series = ExportSeries(database, run.asker, order.group)
+        self._tracker = DeletionTracker(database, run.asker, run.begun_ms, order.since_ms)
+        self._selection = Selection(order.types, order.filters, order.elements, order.base, now_ms)
+        self._is_chained: bool | None = None
+
+    async def read(self, patient: bytes, chart: OpenChart | None) -> tuple[list[ExportableEntry], list[str]]:
+        """Return the entries to export and the references to list as deleted. `chart` is None if it did not open."""
+        run, selection = self._run, self._selection
+        current = (
+            [] if chart is None else [*await self._policy.of(chart), *await self._policy.deletions(chart)]
+        )
+        current = [one for one in current if not (run.others_ended and one.entry.decision is not None)]
+        changed = await self._changed(patient, current)
+        taken = [one for one in changed if not one.entry.deleted and may_read(run.asker, one.entry.type)]
+        if chart is not None:
+            taken = await asyncio.to_thread(lambda: list(map(selection.reduced, selection.of(chart, taken))))
+        deleted = await self._tracker.update(
+            patient, chart, taken, [one for one in changed if one.entry.deleted]
+        )
+        if absent := set(deleted).difference(reference(one.entry) for one in current):
+            await self._series.forget(patient, absent)
+        return taken, deleted
+
+    async def _changed(self, patient: bytes, current: list[ExportableEntry]) -> list[ExportableEntry]:
+        since_ms = self._run.order.since_ms
+        if self._is_chained is None:
+            self._is_chained = await self._series.has_transaction_time(since_ms)
+        found_ms = await self._series.found_times(patient, current, since_ms, self._run.begun_ms)
+        if self._is_chained:
+            return [one for one in current if found_ms[reference(one.entry)] > since_ms]
+        return [one for one in current if not since_ms or one.since_ms > since_ms]
 
 
 def _note_others(run: _Run, chart: OpenChart) -> bool:
@@ -283,12 +323,3 @@ def _note_others(run: _Run, chart: OpenChart) -> bool:
     run.others_of.add(chart.patient)
     run.others_until_ms = min(chart.until_ms, run.others_until_ms or chart.until_ms)
     return True
-
-
-def _takes(run: _Run, copy: ExportableEntry) -> bool:
-    entry, order = copy.entry, run.order
-    if run.others_ended and entry.decision is not None:
-        return False
-    is_wanted = not order.types or entry.type in order.types
-    is_new = copy.since_ms >= order.since_ms
-    return is_wanted and is_new and may_read(run.asker, entry.type)

@@ -50,6 +50,19 @@ EXPORTED: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
 )
 """The resources of each patient that each requester has exported, so that a later export can report their removal."""
+TRANSACTION_TIMES: Final = SCHEMA.table(
+    "transaction_times",
+    sa.Column("series", sa.LargeBinary, primary_key=True),
+    sa.Column("time_ms", sa.BigInteger, primary_key=True),
+)
+"""The `transactionTime` of each export. A *series* is a keyed hash of a requester and a patient list."""
+VERSIONS: Final = SCHEMA.table(
+    "versions",
+    sa.Column("series", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+"""The versions of each patient's resources that a series has found, which make `_since` exact."""
 
 
 def delete_job(transaction: DatabaseTransaction, identifier: str, run: str) -> None:

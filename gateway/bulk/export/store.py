@@ -34,13 +34,21 @@ CHUNKS_PER_TRANSACTION: Final = 32
 
 
 class ExportRequest(msgspec.Struct, frozen=True):
-    """An export request. `request` is the kick-off URL, and `format` a media type. Empty `types` means all types."""
+    """An export request. `request` is the kick-off URL, and `format` a media type. Empty `types` means all types.
+
+    `group` is the list's id, and `base` the endpoint's URL. `warnings` describe what lenient handling has ignored.
+    """
 
     request: str
     patients: list[bytes]
     format: str
     types: frozenset[str] = frozenset()
     since_ms: int = 0
+    group: str = ""
+    base: str = ""
+    filters: list[str] = []
+    elements: list[str] = []
+    warnings: list[str] = []
 
 
 class Export(msgspec.Struct):
@@ -49,6 +57,7 @@ class Export(msgspec.Struct):
     Attributes:
         requester: The practitioner, purpose and application that may fetch it.
         reach: A hash of what the requester's token may read. Only an equal token can restart the job.
+        begun_ms: Its `transactionTime`.
         run: The current attempt, which holds a lease until `lease_until_ms`.
         done_ms: When it finished, or None.
         error: The code and detail of its failure, or None.
@@ -77,6 +86,7 @@ class Export(msgspec.Struct):
     others_ended: bool = False
     is_incomplete: bool = False
     limits: bytes = b""
+    warnings: list[str] = []
 
     @property
     def has_others(self) -> bool:

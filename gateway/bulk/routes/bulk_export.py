@@ -12,20 +12,20 @@ from aiohttp import hdrs, web
 
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.gateway.bulk.export.jobs import Exports
-from consilium.gateway.bulk.export.store import Export, ExportRequest
-from consilium.gateway.bulk.export.tables import NDJSON, format_of
+from consilium.gateway.bulk.export.store import Export
+from consilium.gateway.bulk.export.tables import NDJSON
 from consilium.gateway.bulk.export.writing import DELETED
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.bulk.routes.kick_off import read_kick_off
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID, patients_on
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.core import partial_results, request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.gate.disclosures import declare
-from consilium.gateway.rest.addresses import ROOT, base_of, patient_of, self_of
+from consilium.gateway.rest.addresses import ROOT, base_of
 from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.files import FileDownload
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError, outcome_of
-from consilium.gateway.rest.parameters import prefer_values, read_parameters
 from consilium.gateway.rest.responses import PRIVATE, encode, http_date
 from consilium.ledger.errors import Refused
 
@@ -38,7 +38,7 @@ NOTES: Final = "notes.ndjson"
 """The name of the file with an export's warnings, including the standard warning about incomplete results."""
 ENDED: Final = (
     "Other institutions' records were removed from this export because an access decision has ended or may "
-    "have ended. Export again, with fewer patients if the export is slow."
+    "have ended. Export again with the same _since, and with fewer patients if the export is slow."
 )
 
 
@@ -47,23 +47,10 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
 
     async def begin(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", "Group")
-        if "respond-async" not in prefer_values(request):
-            raise Refused("gateway.bad_request", "exports are asynchronous: send `Prefer: respond-async`")
-        asked = await read_parameters(request, {"_outputFormat", "_since", "_type", "patient"})
-        since, only = asked.time("_since"), asked.listed("patient")
-        patients = await patients_on(parts, lists, "Group", request.match_info["id"])
-        if only:
-            wanted = {patient_of(one.removeprefix("Patient/")) for one in only}
-            patients = [one for one in patients if one in wanted]
-        order = ExportRequest(
-            request=self_of(request),
-            patients=patients,
-            format=format_of(asked.one("_outputFormat")).media_type,
-            types=frozenset(asked.listed("_type")),
-            since_ms=0 if since is None else since.start_ms or 0,
-        )
+        members = await patients_on(parts, lists, "Group", request.match_info["id"])
+        order = await read_kick_off(request, asker, members)
         export = await exports.begin(asker, order, request.app[GATE])
-        request_facts.report(patients=patients)
+        request_facts.report(patients=order.patients)
         return web.Response(status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _address(request, export)})
 
     async def find(request: web.Request) -> Export:
@@ -91,9 +78,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
         if export.done_ms is None or export.error is not None:
             raise Refused("gateway.not_found", "the export has no files yet")
         if name == NOTES:
-            ended = [outcome_of("warning", "expired", ENDED)] if export.others_ended else []
-            missing = [partial_results.missing_outcome()] if export.is_incomplete else []
-            lines = b"".join(encode(one) + b"\n" for one in (partial_results.outcome(), *missing, *ended))
+            lines = b"".join(encode(one) + b"\n" for one in _notes(export))
             return web.Response(body=lines, content_type=NDJSON.media_type, headers=PRIVATE)
         if (file := export.files.get(name)) is None:
             raise Refused("gateway.not_found", "the export file does not exist or has expired")
@@ -113,7 +98,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
 
     group, status = f"{ROOT}/Group/{LIST_ID}/$export", f"{ROOT}/$export/{{export:[A-Za-z0-9_\\-]{{1,64}}}}"
     return [
-        web.get(group, begin),
+        web.get(group, begin, allow_head=False),
         web.post(group, begin),
         web.get(status, poll),
         web.delete(status, remove),
@@ -123,6 +108,15 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
 
 def _address(request: web.Request, export: Export) -> str:
     return f"{base_of(request)}/$export/{export.id}"
+
+
+def _notes(export: Export) -> list[dict[str, Any]]:
+    return [
+        partial_results.outcome(),
+        *([partial_results.missing_outcome()] if export.is_incomplete else []),
+        *([outcome_of("warning", "expired", ENDED)] if export.others_ended else []),
+        *(outcome_of("warning", "not-supported", f"{one}, and was ignored.") for one in export.warnings),
+    ]
 
 
 def _manifest(export: Export, address: str) -> dict[str, Any]:
@@ -139,5 +133,5 @@ def _manifest(export: Export, address: str) -> dict[str, Any]:
         "requiresAccessToken": True,
         "output": output,
         "deleted": deleted,
-        "error": [{"type": "OperationOutcome", "url": f"{address}/{NOTES}"}],
+        "error": [{"type": "OperationOutcome", "url": f"{address}/{NOTES}", "count": len(_notes(export))}],
     }

@@ -402,7 +402,7 @@ async def test_an_export_that_fails_says_why(exports_of, monkeypatch):
     [
         ({}, {}, 400),
         ({"_outputFormat": "text/csv"}, ASYNC, 406),
-        ({"_typeFilter": "Observation?code=1"}, ASYNC, 400),
+        ({"_typeFilter": "Observation?colour=1"}, ASYNC, 400),
         ({"_since": "lately"}, ASYNC, 400),
         ({"patient": "me"}, ASYNC, 403),
     ],

@@ -1,0 +1,139 @@
+"""Decide which resources have changed after an export's `_since`.
+
+Times alone cannot chain exports. A record becomes readable some time after it is recorded, a custodian can be
+unavailable, and the gateway's clock differs from the ledger's. The store therefore remembers, for each *series* (one
+requester's exports of one list), the `transactionTime` of each export, and which export first found each version. If
+`_since` is such a `transactionTime`, the changes are the versions that a later export found first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Collection, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.database import Database
+from consilium.gateway.bulk.export.copies import ExportableEntry
+from consilium.gateway.bulk.export.schema import TRANSACTION_TIMES, VERSIONS
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.responses import encode
+from consilium.gateway.shared import rows
+
+TRANSACTION_TIMES_MAX: Final = 10_000
+"""The number of `transactionTime` values that a series keeps. An older one is treated as any other time."""
+DIGEST_BYTES: Final = 12
+
+
+class _Version(NamedTuple):
+    """A version's digest, and the `transactionTime` of the export that first found it."""
+
+    digest: bytes
+    found_ms: int
+
+
+class _Chart(msgspec.Struct, array_like=True):
+    """A chart's versions by reference, and the latest `transactionTime` among the exports that have read it."""
+
+    latest_ms: int = 0
+    versions: dict[str, _Version] = {}
+
+
+class ExportSeries:
+    """One requester's exports of the patient list `group`."""
+
+    def __init__(self, database: Database, requester: FhirRequester, group: str) -> None:
+        self._database = database
+        identity, purpose, application = requester.whose
+        self._key = database.lookup(
+            "exports.series", identity, purpose, application or b"", requester.client, group
+        )
+
+    async def next_transaction_time(self, now_ms: int) -> int:
+        """Reserve a `transactionTime` that is later than all earlier ones, even if the gateways' clocks differ."""
+        return await self._database.run(self._reserve, now_ms)
+
+    async def has_transaction_time(self, time_ms: int) -> bool:
+        """Return whether an export of this series had this `transactionTime`."""
+        return await self._database.query(self._has, time_ms)
+
+    async def found_times(
+        self, patient: bytes, current: Sequence[ExportableEntry], since_ms: int, transaction_ms: int
+    ) -> dict[str, int]:
+        """Remember a chart's versions, and map each reference to the `transactionTime` at which it was first found.
+
+        If this export should have had a version that is absent now, the export that finds it again counts it as new.
+        """
+        digests = await asyncio.to_thread(
+            lambda: {reference(one.entry): _digest(one.entry) for one in current}
+        )
+        return await self._database.run(self._note, patient, digests, since_ms, transaction_ms)
+
+    async def forget(self, patient: bytes, references: Collection[str]) -> None:
+        """Forget the resources that the requester must remove, so that they count as new if they return."""
+        await self._database.run(self._forget, patient, references)
+
+    def _reserve(self, now_ms: int) -> int:
+        is_own, column = TRANSACTION_TIMES.c.series == self._key, TRANSACTION_TIMES.c.time_ms
+        newest = sa.select(column).where(is_own).order_by(column.desc()).limit(1)
+        with self._database.write() as transaction:
+            time_ms: int = max(now_ms, (transaction.execute(newest).scalar() or 0) + 1)
+            transaction.insert(TRANSACTION_TIMES, {"series": self._key, "time_ms": time_ms})
+            if (surplus := transaction.execute(newest.offset(TRANSACTION_TIMES_MAX)).scalar()) is not None:
+                transaction.execute(TRANSACTION_TIMES.delete().where(is_own, column <= surplus))
+        return time_ms
+
+    def _has(self, time_ms: int) -> bool:
+        conditions = (TRANSACTION_TIMES.c.series == self._key, TRANSACTION_TIMES.c.time_ms == time_ms)
+        with self._database.read() as transaction:
+            return rows.first(transaction, TRANSACTION_TIMES, *conditions) is not None
+
+    def _note(
+        self, patient: bytes, digests: dict[str, bytes], since_ms: int, transaction_ms: int
+    ) -> dict[str, int]:
+        with self._database.write():
+            known = self._read(patient)
+            # If a later export has overtaken this one, it lacks these versions, so its successor must include them.
+            found_ms = transaction_ms if transaction_ms >= known.latest_ms else known.latest_ms + 1
+            versions = {name: one for name, one in known.versions.items() if one.found_ms <= since_ms}
+            for name, digest in digests.items():
+                earlier = known.versions.get(name)
+                versions[name] = (
+                    earlier if earlier and earlier.digest == digest else _Version(digest, found_ms)
+                )
+            if versions or known.latest_ms:
+                self._save(patient, _Chart(max(known.latest_ms, transaction_ms), versions))
+        return {name: versions[name].found_ms for name in digests}
+
+    def _forget(self, patient: bytes, references: Collection[str]) -> None:
+        with self._database.write():
+            known = self._read(patient)
+            if [name for name in references if known.versions.pop(name, None)]:
+                self._save(patient, known)
+
+    def _read(self, patient: bytes) -> _Chart:
+        is_own = (VERSIONS.c.series == self._key, VERSIONS.c.patient == self._database.patient_ref(patient))
+        with self._database.read() as transaction:
+            row = rows.first(transaction, VERSIONS, *is_own)
+            return _Chart() if row is None else transaction.unpack(row.value, _Chart)
+
+    def _save(self, patient: bytes, chart: _Chart) -> None:
+        ref = self._database.patient_ref(patient)
+        with self._database.write() as transaction:
+            row = {"series": self._key, "patient": ref, "value": transaction.pack(ref, chart)}
+            transaction.upsert(VERSIONS, row)
+
+
+def reference(entry: Entry) -> str:
+    """Return a resource's relative reference."""
+    return f"{entry.type}/{entry.id}"
+
+
+def _digest(entry: Entry) -> bytes:
+    """Hash a version as it is served. `meta` is left out, because it names the current access decision."""
+    content = encode([entry.record, entry.confirmed, {**entry.resource, "meta": None}])
+    return hashlib.blake2b(content, digest_size=DIGEST_BYTES).digest()
