@@ -6,14 +6,15 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from consilium.formats.fhir import xml
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.polling import QUESTION
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
-from consilium.gateway.rest.responses import encode
+from consilium.gateway.rest.responses import JSON, XML_TYPES, encode
 from consilium.gateway.subscriptions import notifications, requests
-from consilium.gateway.subscriptions.models import REMOVED, NumberedEvent, QueuedEvent, Subscription
+from consilium.gateway.subscriptions.models import REMOVED, Message, NumberedEvent, QueuedEvent, Subscription
 from consilium.gateway.subscriptions.sources import DENIED, Records, Source, filter_matching
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
@@ -132,6 +133,33 @@ class EventEvaluator:
                     resources[event.focus] = entry
         now_ms = self._clock_ms()
         return encode(notifications.notification(one, kind, self._base, now_ms, events, content, resources))
+
+    async def message(
+        self, one: Subscription, asker: FhirRequester, events: Sequence[NumberedEvent]
+    ) -> Message | None:
+        """Return the notification of some events, or None if its resource is no longer readable.
+
+        A plain R4 subscription has one event per notification. Raises the same errors as `look`.
+        """
+        asked, event = one.asked, events[0]
+        if not asked.plain_type:
+            return Message(await self.notification(one, asker, notifications.EVENTS, events))
+        if not asked.payload:
+            return Message(b"" if asked.channel == requests.HOOK else f"ping {one.id}".encode())
+        if event.about == REMOVED:
+            return Message(method="DELETE", path=event.focus)
+        entry = await self._opened(one, asker, event)
+        if entry is None or await self._gate.withheld(
+            asker, [Disclosure(entry.type, event.patient, entry.record)]
+        ):
+            return None
+        body, media_type = entry.body or encode(entry.resource), asked.payload
+        if media_type in XML_TYPES:
+            try:
+                body = (await asyncio.to_thread(xml.xml_of, dict(entry.resource))).encode()
+            except (KeyError, TypeError, AttributeError, ValueError):
+                media_type = JSON  # A resource with elements that R4 does not define has no XML form.
+        return Message(body, media_type, "PUT", event.focus)
 
     async def _opened(self, one: Subscription, asker: FhirRequester, event: NumberedEvent) -> Entry | None:
         try:

@@ -26,6 +26,15 @@ class Subscription(msgspec.Struct, frozen=True):
     told: int = 0
 
 
+class Message(NamedTuple):
+    """A notification for a channel. A webhook receives it by `method`, at its URL followed by `path`."""
+
+    body: bytes = b""
+    media_type: str = "application/fhir+json"
+    method: str = "POST"
+    path: str = ""
+
+
 class QueuedEvent(NamedTuple):
     """A queued event whose visibility to the subscriber has not been checked yet."""
 

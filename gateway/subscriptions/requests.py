@@ -1,6 +1,6 @@
-"""Parse and serialise FHIR R4 Subscription resources with the backport's extensions.
+"""Parse and serialise FHIR R4 Subscription resources, whose `criteria` is a topic of the backport or a plain R4 search.
 
-Source: Subscriptions R5 Backport 1.1.0, StructureDefinition-backport-subscription.html.
+Source: Subscriptions R5 Backport 1.1.0, StructureDefinition-backport-subscription.html; FHIR R4 subscription.html.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from consilium.formats.fhir.values import parts, text
+from consilium.gateway.rest.responses import JSON_TYPES, XML_TYPES
+from consilium.gateway.search.criteria import parse_criteria
 from consilium.gateway.search.query import Query, parse, patients_of
-from consilium.gateway.subscriptions.topics import TOPICS, Topic
+from consilium.gateway.subscriptions.topics import ACCESS, CONSENT, RECORD, TOPICS, Topic
 from consilium.ingest.validation.periods import moment
 from consilium.ledger.errors import Refused
 
@@ -57,6 +59,9 @@ class Asked(msgspec.Struct, frozen=True):
 
     `filters` are searches such as `Observation?patient=Patient/…`; if empty, the whole topic matches. A
     `heartbeat_s` of 0 disables heartbeats. `headers` are sent with each webhook request, as `Name: value`.
+
+    If `criteria` is a plain R4 search, `plain_type` is its resource type and `filters` has the search. `payload` is
+    then the media type in which resources are sent, or empty.
     """
 
     topic: str
@@ -70,32 +75,22 @@ class Asked(msgspec.Struct, frozen=True):
     end_ms: int | None = None
     reason: str = ""
     channel: str = HOOK
+    plain_type: str = ""
+    payload: str = ""
 
 
 def read(resource: Any) -> Asked:
     """Parse a Subscription. Raises Refused `gateway.bad_request` with the element, or `search.*` for a filter."""
     if not isinstance(resource, Mapping) or resource.get("resourceType") != "Subscription":
         raise Refused("gateway.bad_request", "the body is not a Subscription")
-    topic = TOPICS.get(text(resource.get("criteria")))
-    if topic is None:
-        raise _bad("criteria", f"expected a topic: {', '.join(TOPICS)}")
     channel = resource.get("channel")
     if not isinstance(channel, Mapping) or channel.get("type") not in (HOOK, WEBSOCKET):
         raise _bad("channel.type", f"expected {HOOK} or {WEBSOCKET}")
     is_hook = channel["type"] == HOOK
-    if channel.get("payload", "application/fhir+json") not in ("application/fhir+json", "application/json"):
-        raise _bad("channel.payload", "expected application/fhir+json")
-    content = _extended(channel.get("_payload"), CONTENT) or [EMPTY]
-    if content[0] not in (EMPTY, ID_ONLY, FULL):
-        raise _bad("channel.payload.extension", f"expected {EMPTY}, {ID_ONLY} or {FULL}")
-    filters = tuple(text(one) for one in _extended(resource.get("_criteria"), FILTER))
-    if len(filters) > FILTERS_MAX:
-        raise _bad("criteria.extension", f"{len(filters)} filters; the limit is {FILTERS_MAX}")
     asked = Asked(
-        topic=topic.url,
+        topic=text(resource.get("criteria")),
         endpoint=_short(channel.get("endpoint"), "channel.endpoint", ENDPOINT_CHARS_MAX) if is_hook else "",
-        content=content[0],
-        filters=filters,
+        filters=tuple(text(one) for one in _extended(resource.get("_criteria"), FILTER)),
         headers=_headers(channel.get("header", [])) if is_hook else (),
         heartbeat_s=_number(channel, HEARTBEAT, (HEARTBEAT_S_MIN, HEARTBEAT_S_MAX), 0),
         answer_s=_number(channel, TIMEOUT, (1, ANSWER_S_MAX), ANSWER_S_MAX),
@@ -104,8 +99,51 @@ def read(resource: Any) -> Asked:
         reason=_short(resource.get("reason", ""), "reason", REASON_CHARS_MAX),
         channel=channel["type"],
     )
+    asked = _with_topic(asked, channel) if asked.topic in TOPICS else _with_search(asked, channel)
     queries(asked)
     return asked
+
+
+def _with_topic(asked: Asked, channel: Mapping[str, Any]) -> Asked:
+    if channel.get("payload", "application/fhir+json") not in ("application/fhir+json", "application/json"):
+        raise _bad("channel.payload", "expected application/fhir+json")
+    content = _extended(channel.get("_payload"), CONTENT) or [EMPTY]
+    if content[0] not in (EMPTY, ID_ONLY, FULL):
+        raise _bad("channel.payload.extension", f"expected {EMPTY}, {ID_ONLY} or {FULL}")
+    if len(asked.filters) > FILTERS_MAX:
+        raise _bad("criteria.extension", f"{len(asked.filters)} filters; the limit is {FILTERS_MAX}")
+    return msgspec.structs.replace(asked, content=content[0])
+
+
+def _with_search(asked: Asked, channel: Mapping[str, Any]) -> Asked:
+    """Complete a subscription whose `criteria`, which `asked.topic` still holds, is a plain R4 search."""
+    criteria = asked.topic
+    if not criteria.partition("?")[0].isalpha():
+        raise _bad(
+            "criteria", f"expected a search such as Observation?status=final, or a topic: {', '.join(TOPICS)}"
+        )
+    kind = parse_criteria(criteria, "Subscription.criteria").type
+    if kind in ("Consent", "Subscription"):
+        raise _bad(
+            "criteria", f"a search for {kind} is not supported; {CONSENT.url} reports proposed consents"
+        )
+    content = _extended(channel.get("_payload"), CONTENT)
+    for url, given in ((FILTER, asked.filters), (HEARTBEAT, asked.heartbeat_s), (CONTENT, content)):
+        if given:
+            raise _bad("criteria", f"the extension {url.rpartition('/')[2]} needs a topic, not a search")
+    payload = channel.get("payload", "")
+    if payload not in ("", *JSON_TYPES, *XML_TYPES):
+        raise _bad("channel.payload", "expected application/fhir+json, application/fhir+xml or no payload")
+    payload = payload if asked.channel == HOOK else ""  # A WebSocket's `ping` has no payload.
+    return msgspec.structs.replace(
+        asked,
+        topic=(ACCESS if kind in ACCESS.types else RECORD).url,
+        filters=(criteria,),
+        content=FULL if payload else EMPTY,
+        events_at_once=1,
+        plain_type=kind,
+        payload=payload,
+    )
 
 
 def queries(asked: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
@@ -136,36 +174,40 @@ def patients(asked: Asked, launched_for: bytes | None, base: str = "") -> frozen
             raise Refused("gateway.denied")
         return frozenset({launched_for})
     if everybody and topic.named:
-        raise _bad("criteria.extension", f"name the patient: {min(topic.types)}?patient=ID")
+        place = "criteria" if asked.plain_type else "criteria.extension"
+        raise _bad(place, f"name the patient: {min(topic.types)}?patient=ID")
     return None if everybody else frozenset().union(*named)
 
 
 def written(asked: Asked, identifier: str, status: str, error: str) -> dict[str, Any]:
     """Return the Subscription resource. Its headers are omitted because they may contain credentials."""
+    found: dict[str, Any] = {
+        "resourceType": "Subscription",
+        "id": identifier,
+        "status": status,
+        **({} if asked.end_ms is None else {"end": instant(asked.end_ms)}),
+        "reason": asked.reason or topic_name(TOPICS[asked.topic]),
+        **({"error": error} if error else {}),
+    }
+    channel = {"type": asked.channel, **({"endpoint": asked.endpoint} if asked.endpoint else {})}
+    if asked.plain_type:
+        criteria = next(
+            iter(asked.filters), asked.plain_type
+        )  # An erasure removes a search that names the patient.
+        payload = {"payload": asked.payload} if asked.payload else {}
+        return found | {"criteria": criteria, "channel": channel | payload}
     extensions = [
         {"url": TIMEOUT, "valueUnsignedInt": asked.answer_s},
         {"url": AT_ONCE, "valuePositiveInt": asked.events_at_once},
     ]
     if asked.heartbeat_s:
         extensions.insert(0, {"url": HEARTBEAT, "valueUnsignedInt": asked.heartbeat_s})
-    found: dict[str, Any] = {
-        "resourceType": "Subscription",
-        "id": identifier,
-        "meta": {"profile": [PROFILE]},
-        "status": status,
-        "reason": asked.reason or topic_name(TOPICS[asked.topic]),
-        "criteria": asked.topic,
-    }
+    found |= {"meta": {"profile": [PROFILE]}, "criteria": asked.topic}
     if asked.filters:
         found["_criteria"] = {"extension": [{"url": FILTER, "valueString": one} for one in asked.filters]}
-    if asked.end_ms is not None:
-        found["end"] = instant(asked.end_ms)
-    if error:
-        found["error"] = error
     found["channel"] = {
         "extension": extensions,
-        "type": asked.channel,
-        **({"endpoint": asked.endpoint} if asked.endpoint else {}),
+        **channel,
         "payload": "application/fhir+json",
         "_payload": {"extension": [{"url": CONTENT, "valueCode": asked.content}]},
     }

@@ -23,11 +23,13 @@ from consilium.client.session import new_id
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.core.subscribers import Subscriber, Subscribers
+from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.bundles import with_full_url
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response, read_resource
+from consilium.gateway.search.query import types_of
 from consilium.gateway.subscriptions import notifications, requests
 from consilium.gateway.subscriptions.event_collector import EventCollector
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
@@ -99,7 +101,7 @@ class SubscriptionHandler:
         return [
             web.post(_PATH, self.create),
             web.get(_PATH, self.search),
-            web.get(WEBSOCKET_PATH, self._lines.open),
+            web.get(WEBSOCKET_PATH, self.connect),
             *(make(f"{_PATH}/$status", self.statuses) for make in (web.get, web.post)),
             *(make(f"{_PATH}/{_WORD}", self.bind) for make in (web.get, web.post)),
             *(make(f"{_ONE}/{_WORD}", self.bind) for make in (web.get, web.post)),
@@ -114,8 +116,8 @@ class SubscriptionHandler:
 
     async def create(self, request: web.Request) -> web.StreamResponse:
         """Create a subscription. The webhook handshake follows asynchronously."""
-        _, who = await self._who(request)
-        wanted = self._read(await read_resource(request), who, base_of(request))
+        asker, who = await self._who(request)
+        wanted = self._read(await read_resource(request), asker, base_of(request))
         since = str(await self._hearing.position())
         made = Subscription(new_id().hex(), who, wanted, _begun(wanted), "", since)
         await self._database.run(self._store.add, made)
@@ -125,9 +127,9 @@ class SubscriptionHandler:
 
     async def update(self, request: web.Request) -> web.StreamResponse:
         """Update a subscription, or restart one in error. Omitted headers are kept if the webhook URL is unchanged."""
-        _, who, known = await self._own(request)
+        asker, _, known = await self._own(request)
         resource = await read_resource(request)
-        wanted = self._read(resource, who, base_of(request))
+        wanted = self._read(resource, asker, base_of(request))
         if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
             wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
         status = OFF if resource.get("status") == OFF else _begun(wanted)
@@ -138,10 +140,15 @@ class SubscriptionHandler:
         self._sending.changed(made.id)
         return await fhir_response(request, _resource(made))
 
-    def _read(self, resource: Any, who: Subscriber, base: str) -> requests.Asked:
-        """Parse and validate a Subscription. Raises Refused `gateway.bad_request`, `gateway.hook_refused`."""
+    def _read(self, resource: Any, asker: FhirRequester, base: str) -> requests.Asked:
+        """Parse and validate a Subscription. Raises Refused `gateway.*` or `search.*`."""
         wanted = requests.read(resource)
-        requests.patients(wanted, who.patient, base)
+        requests.patients(wanted, asker.patient, base)
+        if wanted.plain_type:
+            require_scope(asker, "r", wanted.plain_type)
+        for query in requests.queries(wanted, base):
+            for kind in types_of(query) - {query.type}:  # A chain reveals the content of other types.
+                require_scope(asker, "s", kind)
         if wanted.channel == requests.HOOK:
             self._hooks.require(wanted.endpoint)
         return wanted
@@ -226,6 +233,20 @@ class SubscriptionHandler:
         ]
         return await fhir_response(request, {"resourceType": "Parameters", "parameter": parameters})
 
+    async def connect(self, request: web.Request) -> web.StreamResponse:
+        """Accept a WebSocket. Its access token, if it has one, is checked for each `bind` command."""
+
+        async def owns(identifier: str) -> bool:
+            try:
+                _, who = await self._who(request)
+            except Refused as refusal:
+                if refusal.code != "gateway.unauthorised":
+                    raise
+                return False
+            return any(one.id == identifier for one in await self._owned_by(who))
+
+        return await self._lines.open(owns)
+
     async def _listed(
         self, request: web.Request, shown: Callable[[Subscription], dict[str, Any]]
     ) -> web.StreamResponse:
@@ -264,8 +285,8 @@ class SubscriptionHandler:
 
 
 def _begun(wanted: requests.Asked) -> str:
-    """Return a subscription's initial status. A webhook needs a handshake first, and a WebSocket does not."""
-    return REQUESTED if wanted.channel == requests.HOOK else ACTIVE
+    """Return a subscription's initial status. Only the webhook of a topic needs a handshake first."""
+    return REQUESTED if wanted.channel == requests.HOOK and not wanted.plain_type else ACTIVE
 
 
 def _unknown() -> Refused:
@@ -282,13 +303,14 @@ def _full_url(request: web.Request, resource: dict[str, Any]) -> dict[str, str]:
 
 
 def _searchset(request: web.Request, found: list[dict[str, Any]]) -> dict[str, Any]:
+    entries = [
+        with_full_url({**_full_url(request, one), "resource": one, "search": {"mode": "match"}})
+        for one in found
+    ]
     return {
         "resourceType": "Bundle",
         "type": "searchset",
         "total": len(found),
         "link": [{"relation": "self", "url": self_of(request)}],
-        "entry": [
-            with_full_url({**_full_url(request, one), "resource": one, "search": {"mode": "match"}})
-            for one in found
-        ],
+        **({"entry": entries} if entries else {}),
     }

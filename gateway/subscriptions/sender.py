@@ -23,7 +23,15 @@ from consilium.gateway.core.subscribers import Subscribers, automated_requester
 from consilium.gateway.shared.leases import Lease
 from consilium.gateway.subscriptions import notifications
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
-from consilium.gateway.subscriptions.models import ACTIVE, ERROR, OFF, REQUESTED, NumberedEvent, Subscription
+from consilium.gateway.subscriptions.models import (
+    ACTIVE,
+    ERROR,
+    OFF,
+    REQUESTED,
+    Message,
+    NumberedEvent,
+    Subscription,
+)
 from consilium.gateway.subscriptions.requests import HOOK, Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
@@ -53,7 +61,7 @@ class Channels(Protocol):
         """Return whether the subscription's channel can receive notifications."""
         ...
 
-    async def post(self, one: Subscription, body: bytes) -> str:
+    async def post(self, one: Subscription, message: Message) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
         ...
 
@@ -205,7 +213,7 @@ class NotificationSender:
             await self._pause(one, courier, CHECKED_S)
         elif one.status == REQUESTED:
             body = await self._looking.notification(one, None, notifications.HANDSHAKE)
-            if await self._sent(one, courier, body):
+            if await self._sent(one, courier, Message(body)):
                 await self._set_status(one, ACTIVE)
         else:
             await self._deliver_next(one, courier)
@@ -220,9 +228,8 @@ class NotificationSender:
             if quiet_s > 0:
                 await _wait_for(courier.bell.news, min(CHECKED_S, quiet_s))
             else:
-                await self._sent(
-                    one, courier, await self._looking.notification(one, None, notifications.HEARTBEAT)
-                )
+                body = await self._looking.notification(one, None, notifications.HEARTBEAT)
+                await self._sent(one, courier, Message(body))
             return
         asker = await self._subscribers.again(one.who)
         if asker is None:
@@ -238,12 +245,17 @@ class NotificationSender:
                 await self._database.run(self._store.forget, one.id, gone)
         fresh = await self._database.query(self._store.find, one.id)  # This has the new event count.
         if events and fresh is not None:
-            body = await self._looking.notification(fresh, asker, notifications.EVENTS, events)
-            if await self._sent(fresh, courier, body, events):
+            events = events[: fresh.asked.events_at_once]
+            message = await self._looking.message(fresh, asker, events)
+            if message is None or await self._sent(fresh, courier, message, events):
                 await self._database.run(self._store.sent, one.id, [event.number for event in events])
 
     async def _sent(
-        self, one: Subscription, courier: _DeliveryState, body: bytes, events: Sequence[NumberedEvent] = ()
+        self,
+        one: Subscription,
+        courier: _DeliveryState,
+        message: Message,
+        events: Sequence[NumberedEvent] = (),
     ) -> bool:
         """Post a notification and return whether it was delivered.
 
@@ -254,7 +266,7 @@ class NotificationSender:
             courier.asked, courier.failures = one.asked, 0
         if not self._is_responsible(one):
             return False
-        failure = await self._channels.post(one, body)
+        failure = await self._channels.post(one, message)
         if events and self._audit is not None:  # A failed attempt may have reached the recipient too.
             await self._audit.record(_activity(one, events, is_delivered=not failure))
         if not failure:

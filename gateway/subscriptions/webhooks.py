@@ -20,11 +20,14 @@ from aiohttp import hdrs
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from consilium.gateway.smart.clients import is_safe
+from consilium.gateway.subscriptions.models import Message
 from consilium.gateway.subscriptions.requests import Asked, split_header
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import LOOPBACK, is_address
 
 HOOKS_AT_ONCE: Final = 32
+NOT_DELETED: Final = frozenset({404, 405, 410, 501})
+"""Responses to a DELETE that a retry cannot change. R4 does not require a webhook to accept that method."""
 _CARRIERS: Final = [ipaddress.ip_network(one) for one in ("64:ff9b::/96", "2002::/16", "2001::/32")]
 """IPv6 ranges that embed an IPv4 address, which may be private."""
 
@@ -64,18 +67,26 @@ class WebhookClient:
         ):
             raise Refused("gateway.hook_refused", f"{host} is inside the institution's network")
 
-    async def post(self, asked: Asked, body: bytes) -> str:
+    async def post(self, asked: Asked, message: Message) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
         try:
             self.require(asked.endpoint)
         except Refused as refusal:
             return f"The webhook is not allowed: {refusal.detail}."
-        headers = {hdrs.CONTENT_TYPE: "application/fhir+json", **dict(map(split_header, asked.headers))}
+        headers = {hdrs.CONTENT_TYPE: message.media_type, **dict(map(split_header, asked.headers))}
+        url = urlsplit(asked.endpoint)
+        if message.path:
+            url = url._replace(path=f"{url.path.rstrip('/')}/{message.path}")
         limit = aiohttp.ClientTimeout(total=asked.answer_s)
         async with self._room:
             try:
-                async with self._session().post(
-                    asked.endpoint, data=body, headers=headers, allow_redirects=False, timeout=limit
+                async with self._session().request(
+                    message.method,
+                    url.geturl(),
+                    data=message.body,
+                    headers=headers,
+                    allow_redirects=False,
+                    timeout=limit,
                 ) as answer:
                     status = answer.status
             except TimeoutError:
@@ -89,6 +100,8 @@ class WebhookClient:
                 return "The webhook cannot be reached."
             except (aiohttp.ClientError, ValueError) as error:
                 return f"The webhook did not return a valid HTTP response ({type(error).__name__})."
+        if message.method == hdrs.METH_DELETE and status in NOT_DELETED:
+            return ""
         if 300 <= status < 400:
             return f"The webhook returned status {status}: redirects are not followed."
         return "" if 200 <= status < 300 else f"The webhook returned status {status}."

@@ -3,7 +3,9 @@
 A client obtains a single-use binding token and sends it over the WebSocket. Notifications stay queued while there
 is no connection. They are not acknowledged, so the client must detect losses from the event numbers.
 
-Source: Subscriptions R5 Backport 1.1.0, channels.html#websockets; RFC 6455.
+A client that connects with an access token may send R4's `bind ID` instead.
+
+Source: Subscriptions R5 Backport 1.1.0, channels.html#websockets; FHIR R4 subscription.html; RFC 6455.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 BIND: Final = "bind-with-token"
+BIND_BY_ID: Final = "bind"
 WORD_BYTES: Final = 32
 WORD_S: Final = 60.0
 WORDS_MAX: Final = 10_000
@@ -35,6 +38,9 @@ SILENT_S: Final = 10.0
 PING_S: Final = 30.0
 SENT_S: Final = 30.0
 MESSAGE_BYTES_MAX: Final = 4_096
+
+Ownership = Callable[[str], Awaitable[bool]]
+"""Returns whether a connection's access token owns the subscription with this id."""
 
 
 class SubscriptionSocket(web.WebSocketResponse):
@@ -106,17 +112,17 @@ class WebSocketChannel:
                 del self._open[subscription]
         return "No WebSocket is connected."
 
-    async def open(self, request: web.Request) -> web.StreamResponse:
+    async def open(self, owns: Ownership) -> web.StreamResponse:
         """Accept a WebSocket request. Raises Refused `gateway.subscriptions_full`."""
         if len(self._lines) >= LINES_MAX:
             raise Refused("gateway.subscriptions_full", f"at most {LINES_MAX} WebSockets can be open")
-        return SubscriptionSocket(self._talk)
+        return SubscriptionSocket(lambda line: self._talk(line, owns))
 
     async def close(self) -> None:
         """Close all connections."""
         await asyncio.gather(*(line.close(code=WSCloseCode.GOING_AWAY) for line in self._lines))
 
-    async def _talk(self, line: SubscriptionSocket) -> None:
+    async def _talk(self, line: SubscriptionSocket, owns: Ownership) -> None:
         mine: set[str] = set()
         self._lines.add(line)
         try:
@@ -125,7 +131,7 @@ class WebSocketChannel:
                     said = await line.receive(None if mine else SILENT_S)
                     if said.type is not WSMsgType.TEXT:
                         break
-                    if not (wanted := await self._take(said.data)):
+                    if not (wanted := await self._take(said.data, owns)):
                         break
                     for one in wanted:
                         self._open[one] = line
@@ -144,8 +150,12 @@ class WebSocketChannel:
             with contextlib.suppress(ConnectionError):
                 await line.close()
 
-    async def _take(self, said: str) -> Sequence[str]:
-        """Consume a `bind-with-token` command and return its subscriptions, or none if it is invalid."""
+    async def _take(self, said: str, owns: Ownership) -> Sequence[str]:
+        """Execute a `bind` or `bind-with-token` command and return its subscriptions, or none if it is invalid."""
+        command, _, identifier = said.strip().partition(" ")
+        if command == BIND_BY_ID and await owns(identifier):
+            await self._database.run(self._store.connect, identifier, self._gateway)
+            return [identifier]
         command, _, token = said.partition(":")
         return await self._database.run(self._bind, token.strip()) if command.strip() == BIND else ()
 

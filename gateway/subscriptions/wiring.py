@@ -23,7 +23,7 @@ from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.subscriptions import notifications, topics
 from consilium.gateway.subscriptions.event_collector import EventCollector
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
-from consilium.gateway.subscriptions.models import Subscription
+from consilium.gateway.subscriptions.models import Message, Subscription
 from consilium.gateway.subscriptions.requests import HOOK
 from consilium.gateway.subscriptions.routes import SubscriptionHandler
 from consilium.gateway.subscriptions.sender import NotificationSender
@@ -78,6 +78,8 @@ class Subscriptions:
 
         async def greeting(identifier: str) -> bytes:
             one = await database.query(self._store.find, identifier)
+            if one is not None and one.asked.plain_type:
+                return f"bound {identifier}".encode()
             return b"{}" if one is None else await looking.notification(one, None, notifications.HANDSHAKE)
 
         self._lines = lines = WebSocketChannel(
@@ -113,8 +115,8 @@ class _Channels:
         """Return True for a webhook, and for a WebSocket that is connected."""
         return one.asked.channel == HOOK or self._lines.has(one.id)
 
-    async def post(self, one: Subscription, body: bytes) -> str:
+    async def post(self, one: Subscription, message: Message) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
         if one.asked.channel == HOOK:
-            return await self._hooks.post(one.asked, body)
-        return await self._lines.post(one.id, body)
+            return await self._hooks.post(one.asked, message)
+        return await self._lines.post(one.id, message.body)

@@ -39,7 +39,7 @@ def test_what_is_written_reads_back() -> None:
     [
         ([], "not a Subscription"),
         ({"resourceType": "Patient"}, "not a Subscription"),
-        (subscription() | {"criteria": "Observation?code=1"}, "criteria"),
+        (subscription() | {"criteria": "https://topics.example/unknown"}, "criteria"),
         (subscription() | {"end": "soon"}, "end"),
         (
             subscription() | {"_criteria": {"extension": [{"url": requests.FILTER, "valueString": "?"}]}},

@@ -7,6 +7,7 @@ import socket
 import pytest
 from aiohttp.abc import AbstractResolver, ResolveResult
 
+from consilium.gateway.subscriptions.models import Message
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.ledger.errors import Refused
@@ -86,7 +87,7 @@ async def test_the_connection_goes_to_what_was_checked() -> None:
         named = Asked("", f"https://hook.example:{port}")
         for addresses in (("127.0.0.1",), ("127.0.0.2", "127.0.0.1")):
             hooks = WebhookClient(["127.0.0.2/32"], is_tried=False, resolver=Names(*addresses))
-            assert "resolves to an address inside" in await hooks.post(named, b"{}")
+            assert "resolves to an address inside" in await hooks.post(named, Message(b"{}"))
             await hooks.close()
         assert taker.got.empty()
 
@@ -96,7 +97,7 @@ async def test_a_redirection_is_not_followed() -> None:
     async with hook() as (taker, address), hook() as (other, elsewhere):
         taker.answers, taker.location = [307], elsewhere
         hooks = WebhookClient([], is_tried=True)
-        assert "redirects are not followed" in await hooks.post(Asked("", address), b"{}")
+        assert "redirects are not followed" in await hooks.post(Asked("", address), Message(b"{}"))
         assert other.got.empty()
         await hooks.close()
 
@@ -106,6 +107,6 @@ async def test_it_says_why_a_hook_failed() -> None:
     hooks = WebhookClient([], is_tried=True)
     async with hook() as (taker, address):
         taker.answers = [418]
-        assert await hooks.post(Asked("", address), b"{}") == "The webhook returned status 418."
-    assert await hooks.post(Asked("", address), b"{}") == "The webhook cannot be reached."
+        assert await hooks.post(Asked("", address), Message(b"{}")) == "The webhook returned status 418."
+    assert await hooks.post(Asked("", address), Message(b"{}")) == "The webhook cannot be reached."
     await hooks.close()
