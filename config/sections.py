@@ -678,6 +678,17 @@ class GatewaySection(Section, frozen=True):
             "content without a patient's consent (docs/guides/operators/review.md).",
         ),
     ] = []
+    privacy_officers: Annotated[
+        list[Annotated[str, Meta(pattern="^[0-9a-fA-F]{32}$")]],
+        Meta(
+            max_length=1_024,
+            description="The ids of the practitioners who may search the gateway's audit log across patients. Empty: "
+            "the gateway keeps no such log (docs/guides/operators/audit-log.md).",
+        ),
+    ] = []
+    audit_log_days: Annotated[
+        int, Meta(ge=1, le=36_600, description="The number of days for which the audit log keeps an event.")
+    ] = 2_192
     hook_networks: Annotated[
         list[Host],
         Meta(

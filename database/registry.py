@@ -29,6 +29,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.bulk.wards.schema",
     "consilium.gateway.bulk.export.schema",
     "consilium.gateway.audit.outbox",
+    "consilium.gateway.audit.log",
     "consilium.database.new_staff",
     # The node
     "consilium.node.services.patient_index.directory",

@@ -247,8 +247,10 @@ def _service(database: Database, by: str) -> ReviewService:
     except (KeyError, OSError):  # A container's user may have no name.
         user = "an unnamed user"
     config, wallet, audit = database.config, database.wallet, None
-    if config is not None and wallet is not None and config.telemetry.audit_address:
-        audit = AuditTrail(database, wallet.identity)
+    if config is not None and wallet is not None:
+        has_feed, has_log = bool(config.telemetry.audit_address), bool(config.gateway.privacy_officers)
+        if has_feed or has_log:
+            audit = AuditTrail(database, wallet.identity, has_feed=has_feed, has_log=has_log)
     return ReviewService(ReviewQueue(database), Reviewer(f"{one_line(by)}, as {user}" if by else user), audit)
 
 

@@ -22,6 +22,7 @@ from consilium.database.schema import IDENTITY
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.stores import EndpointStores
 from consilium.gateway.audit.feed import AuditFeed
+from consilium.gateway.audit.routes import AuditLogRoutes
 from consilium.gateway.bulk import wiring
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.charts.cache import OpenCharts
@@ -187,6 +188,9 @@ async def serve(
         review = await asyncio.to_thread(
             ReviewRoutes, smart.at_portal, settings.reviewers, session, database, own.road, trail
         )
+    audit_log = await asyncio.to_thread(
+        AuditLogRoutes, database, askers, stores.cursors, settings.privacy_officers, settings.audit_log_days
+    )
     health = partial(_health, session.rpc, charts, database, own.recorder)
     routes = routes_of(
         askers,
@@ -194,7 +198,7 @@ async def serve(
         health,
         smart.routes if smart else (),
         subscriptions.routes,
-        deciding.routes(askers, stores.proposals, accountings, stores.shared_accountings),
+        audit_log.routes(deciding.routes(askers, stores.proposals, accountings, stores.shared_accountings)),
         StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
         desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
         review.routes() if review else (),
@@ -234,6 +238,7 @@ async def serve(
             periodically(RENEWAL_INTERVAL_MS / 1_000, exports.renew), name="gateway.export_leases"
         ),
         asyncio.create_task(periodically(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
+        asyncio.create_task(periodically(EXPIRY_INTERVAL_S, audit_log.sweep), name="gateway.audit_log"),
     ]
     try:
         if runner.server is None:

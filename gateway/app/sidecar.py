@@ -58,7 +58,7 @@ class SidecarConnections:
 
     @property
     def trail(self) -> AuditTrail | None:
-        """Where the process stores its audit events, or None if no audit feed is configured."""
+        """Where the process stores its audit events, or None if there is neither a feed nor a log."""
         return None if self.audit is None else self.audit.trail
 
 
@@ -89,9 +89,10 @@ async def connect_sidecar(
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)
         running, audit = [recording, wallet], None
-        if beside.config.telemetry.audit_address:
-            siem = SyslogServer(beside.config.telemetry, beside.config.folder)
-            audit = await database.run(AuditFeed, database, siem, institution.identity)
+        telemetry, has_log = beside.config.telemetry, bool(beside.config.gateway.privacy_officers)
+        if telemetry.audit_address or has_log:
+            siem = SyslogServer(telemetry, beside.config.folder) if telemetry.audit_address else None
+            audit = await database.run(AuditFeed, database, siem, institution.identity, has_log=has_log)
             running.append(asyncio.create_task(audit.run(), name="gateway.audit"))
             stack.push_async_callback(end_task, running[-1])
         yield SidecarConnections(institution, named, road, running, database, audit, recorder)

@@ -1,1 +1,1 @@
-"""The audit feed: an AuditEvent for each request to the endpoint, sent to a SIEM by syslog over TLS."""
+"""An AuditEvent for each request to the endpoint, sent to a SIEM by syslog and kept for the privacy officers."""

@@ -1,7 +1,6 @@
-"""Describe requests to the endpoint and the gateway's other activities as FHIR R4 AuditEvents.
+"""Describe the gateway's activities as FHIR R4 AuditEvents, and build the elements that all events share.
 
-An event names people, patients and records only by their ids on the ledger. It has the route, and never the query or a
-body, because those can contain names.
+An event names people, patients and records only by their ids on the ledger.
 
 Source: FHIR R4 auditevent.html; DICOM PS3.15, A.5.
 """
@@ -9,20 +8,18 @@ Source: FHIR R4 auditevent.html; DICOM PS3.15, A.5.
 from __future__ import annotations
 
 import uuid
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
-from consilium.formats.fhir.builders import coded, coding
-from consilium.gateway.core.request_facts import RequestFacts
+from consilium.formats.fhir.builders import coding
 
 ENTITIES_MAX: Final = 16
-"""A request with more patients and records becomes several events, so that each fits syslog's 8,192 bytes."""
+"""An activity with more records becomes several events, so that each fits syslog's 8,192 bytes."""
 
-_DCM: Final = "http://dicom.nema.org/resources/ontology/DCM"
-_TERMS: Final = "http://terminology.hl7.org/CodeSystem/"
-_ACTIONS: Final = {"GET": "R", "HEAD": "R", "PUT": "U", "PATCH": "U", "DELETE": "D"}
+DCM: Final = "http://dicom.nema.org/resources/ontology/DCM"
+TERMS: Final = "http://terminology.hl7.org/CodeSystem/"
 
 IMPORT: Final = ("110107", "Import", "C")
 EXPORT: Final = ("110106", "Export", "R")
@@ -65,99 +62,85 @@ def activity_events(activity: Activity, institution: bytes, at_ms: int) -> Itera
     code, display, action = activity.kind
     agent: dict[str, Any] = {"requestor": True}
     if activity.person is not None:
-        agent["who"] = _identity(activity.person)
+        agent["who"] = identity_reference(activity.person)
     if activity.system:
         agent["name"] = activity.system[:NAME_CHARS_MAX]
     if activity.address:
         agent["network"] = {"address": activity.address[:NAME_CHARS_MAX]}
     event = {
-        "type": coding(_DCM, code, display),
+        "type": coding(DCM, code, display),
         "action": action,
         "recorded": instant(at_ms),
         "outcome": activity.outcome,
         "outcomeDesc": activity.description,
         "agent": [agent],
-        "source": {"observer": _identity(institution, "Organization")},
+        "source": source_of(institution),
     }
-    return _with_entities(event, activity.patients, activity.records)
+    records = [record_entity(one) for one in sorted(set(activity.records)) if one]
+    return with_entities(event, activity.patients, records)
 
 
-class AuditedRequest(NamedTuple):
-    """A finished request. `route` is a template, such as `/fhir/Observation/{id}`, and `address` is the caller's."""
-
-    method: str
-    route: str
-    status: int
-    address: str
-    at_ms: int
-    facts: RequestFacts
-
-
-def audit_events(request: AuditedRequest, institution: bytes) -> Iterator[dict[str, Any]]:
-    """Yield at least one event for a request."""
-    is_login = request.status == 401 or request.route.startswith("/smart/")
-    event = {
-        "type": coding(_DCM, "110114", "User Authentication")
-        if is_login
-        else coding(_TERMS + "audit-event-type", "rest", "RESTful Operation"),
-        "action": "E" if is_login else _action(request),
-        "recorded": instant(request.at_ms),
-        "outcome": "0" if request.status < 400 else "4" if request.status < 500 else "8",
-        "outcomeDesc": f"{request.method} {request.route} {request.status}",
-        "agent": _agents(request),
-        "source": {"observer": _identity(institution, "Organization")},
-    }
-    return _with_entities(event, request.facts.patients, request.facts.records)
-
-
-def _with_entities(
-    event: dict[str, Any], patients: Collection[bytes], records: Collection[bytes]
+def with_entities(
+    event: dict[str, Any], patients: Collection[bytes], data: Sequence[dict[str, Any]]
 ) -> Iterator[dict[str, Any]]:
-    entities = [
-        *(_entity(_identity(one, "Patient"), "1", "1") for one in sorted(set(patients))),
-        *(_entity(_named("urn:consilium:record", one), "2", "4") for one in sorted(set(records))),
-    ]
-    for start in range(0, len(entities) or 1, ENTITIES_MAX):
-        named = {"entity": entities[start : start + ENTITIES_MAX]} if entities else {}
-        yield {"resourceType": "AuditEvent", "id": str(uuid.uuid4()), **event, **named}
+    """Yield copies of an event that together have all entities. Each names at most one patient, as BALP requires.
+
+    If there are several patients, the records get their own events, because it is not known whose they are.
+    """
+    people = [[patient_entity(one)] for one in sorted(set(patients))]
+    batches = [list(data[start : start + ENTITIES_MAX]) for start in range(0, len(data), ENTITIES_MAX)]
+    if len(people) == 1 or any("query" in one for one in data):
+        groups = [person + batch for person in people or [[]] for batch in batches or [[]]]
+    else:
+        groups = people + batches
+    for entities in groups or [[]]:
+        named = {"entity": entities} if entities else {}
+        yield {"resourceType": "AuditEvent", "id": uuid.uuid4().hex, **event, **named}
 
 
-def _action(request: AuditedRequest) -> str:
-    return _ACTIONS.get(request.method) or (
-        "C" if request.facts.records and "{id}" not in request.route else "E"
-    )
+def patient_in(event: Mapping[str, Any]) -> bytes | None:
+    """Return the ledger id of an event's patient, or None."""
+    found = (one["what"] for one in event.get("entity", ()) if one["role"]["code"] == "1")
+    return next((bytes.fromhex(one["identifier"]["value"]) for one in found), None)
 
 
-def _agents(request: AuditedRequest) -> list[dict[str, Any]]:
-    requester = request.facts.requester
-    client: dict[str, Any] = {
-        "type": coded(_DCM, "110150", display="Application"),
-        "requestor": not requester,
-    }
-    if request.address:
-        client["network"] = {"address": request.address, "type": "2"}
-    if requester is None:
-        return [client]
-    if requester.application is not None:
-        client["who"] = _identity(requester.application, "Device")
-    purpose = coded(_TERMS + "v3-ActReason", requester.purpose)
-    return [
-        client,
-        {"who": _identity(requester.session.identity), "requestor": True, "purposeOfUse": [purpose]},
-    ]
+def user_in(event: Mapping[str, Any]) -> bytes | None:
+    """Return the ledger id of the person who caused an event, or None. The institution itself is not a person."""
+    found = (one.get("who", {}) for one in event["agent"] if one["requestor"])
+    found = (one for one in found if one.get("identifier") != event["source"]["observer"]["identifier"])
+    return next((bytes.fromhex(one["identifier"]["value"]) for one in found if "identifier" in one), None)
 
 
-def _entity(what: dict[str, Any], kind: str, role: str) -> dict[str, Any]:
+def entity(kind: str, role: str) -> dict[str, Any]:
+    """Return an entity with only the codes of its type and role."""
+    return {"type": coding(TERMS + "audit-entity-type", kind), "role": coding(TERMS + "object-role", role)}
+
+
+def patient_entity(patient: bytes) -> dict[str, Any]:
+    """Return the entity for a patient."""
+    what = {"reference": f"Patient/{patient.hex()}", **identity_reference(patient, "Patient")}
+    return {"what": what, **entity("1", "1")}
+
+
+def record_entity(record: bytes, role: str = "4") -> dict[str, Any]:
+    """Return the entity for a record. The default role is a domain resource."""
     return {
-        "what": what,
-        "type": {"system": _TERMS + "audit-entity-type", "code": kind},
-        "role": {"system": _TERMS + "object-role", "code": role},
+        "what": {"identifier": {"system": "urn:consilium:record", "value": record.hex()}},
+        **entity("2", role),
     }
 
 
-def _identity(identity: bytes, kind: str = "") -> dict[str, Any]:
-    return {**({"type": kind} if kind else {}), **_named(IDENTITY_SYSTEM, identity)}
+def identity_reference(identity: bytes, kind: str = "") -> dict[str, Any]:
+    """Return a reference to an identity on the ledger."""
+    return {
+        **({"type": kind} if kind else {}),
+        "identifier": {"system": IDENTITY_SYSTEM, "value": identity.hex()},
+    }
 
 
-def _named(system: str, identifier: bytes) -> dict[str, Any]:
-    return {"identifier": {"system": system, "value": identifier.hex()}}
+def source_of(institution: bytes) -> dict[str, Any]:
+    """Return the `source` of the institution's events."""
+    return {
+        "observer": identity_reference(institution, "Organization"),
+        "type": [coding(TERMS + "security-source-type", "4", "Application Server")],
+    }

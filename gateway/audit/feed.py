@@ -14,10 +14,10 @@ from prometheus_client import Gauge
 
 from consilium.database import Database
 from consilium.gateway.audit import syslog
-from consilium.gateway.audit.events import AuditedRequest, audit_events
+from consilium.gateway.audit.requests import AuditedRequest, audit_events
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.core import request_facts
-from consilium.gateway.rest.addresses import route_of
+from consilium.gateway.rest.addresses import base_of, route_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
@@ -31,11 +31,21 @@ _log = structlog.get_logger("gateway")
 
 
 class AuditFeed:
-    """The audit feed of one gateway. Creating it blocks on the database."""
+    """The audit feed of one gateway. Creating it blocks on the database.
 
-    def __init__(self, database: Database, server: syslog.SyslogServer, institution: bytes) -> None:
+    Without a `server`, the events go only to the privacy officers' log, if there is one (`has_log`).
+    """
+
+    def __init__(
+        self,
+        database: Database,
+        server: syslog.SyslogServer | None,
+        institution: bytes,
+        *,
+        has_log: bool = False,
+    ) -> None:
         self._database, self._server = database, server
-        self.trail = AuditTrail(database, institution)
+        self.trail = AuditTrail(database, institution, has_feed=server is not None, has_log=has_log)
         self.metrics = self.trail.metrics
         self._outbox = self.trail.outbox
         self._waiting = Gauge(
@@ -52,7 +62,8 @@ class AuditFeed:
             return await handler(request)
         status = 500
         with request_facts.collecting() as facts:
-            if _LEDGER_ID.fullmatch(named := request.match_info.get("id", "")):
+            named = request.match_info.get("id", "")
+            if _LEDGER_ID.fullmatch(named) and not route.startswith("/fhir/AuditEvent/"):
                 (facts.patients if route.startswith("/fhir/Patient/") else facts.records).add(
                     bytes.fromhex(named)
                 )
@@ -65,9 +76,11 @@ class AuditFeed:
                 raise
             finally:
                 audited = AuditedRequest(
-                    request.method, route, status, request.remote or "", wall_ms(), facts
+                    request.method, route, status, request.remote or "", base_of(request), wall_ms(), facts
                 )
-                await self.trail.store(audit_events(audited, self.trail.institution))
+                await self.trail.store(
+                    audit_events(audited, self.trail.institution), is_anonymous=facts.requester is None
+                )
 
     async def run(self) -> None:
         """Deliver the queue until cancelled. Only one of the institution's gateways delivers at a time."""
@@ -90,6 +103,8 @@ class AuditFeed:
 
     async def deliver(self) -> bool:
         """Send the oldest messages, and return whether there may be more. Raises Refused `database.*` or OSError."""
+        if self._server is None:
+            return False
         waiting = await self._database.query(self._outbox.waiting)
         self._waiting.set(waiting)
         if not waiting:

@@ -1,4 +1,4 @@
-"""Store audit events in the outbox, from which `feed` delivers them."""
+"""Store audit events in the outbox, from which `feed` delivers them, and in the privacy officers' log."""
 
 from __future__ import annotations
 
@@ -13,12 +13,16 @@ from prometheus_client import CollectorRegistry, Counter
 from consilium.database import Database
 from consilium.gateway.audit import syslog
 from consilium.gateway.audit.events import Activity, activity_events
+from consilium.gateway.audit.log import AuditLog
 from consilium.gateway.audit.outbox import AuditOutbox
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.rate_limit import RateLimiter
 
 STORE_WAIT_S: Final = 1.0
 """How long the audited work waits for its event to be stored. After that, the event is stored in the background."""
+ANONYMOUS_PER_MINUTE_MAX: Final = 120
+"""The log keeps this many requests without a valid token, so that they cannot fill the database."""
 
 _log: Final = structlog.get_logger("gateway")
 
@@ -27,9 +31,15 @@ class AuditTrail:
     """Stores one process's audit events. Creating it blocks on the database.
 
     A full outbox or a failed database never stops the audited work. The loss is counted and logged.
+    `has_feed` and `has_log` say whether the events go to the outbox and to the log.
     """
 
-    def __init__(self, database: Database, institution: bytes) -> None:
+    def __init__(
+        self, database: Database, institution: bytes, *, has_feed: bool = True, has_log: bool = False
+    ) -> None:
+        self._has_feed = has_feed
+        self._log = AuditLog(database) if has_log else None
+        self._anonymous = RateLimiter(ANONYMOUS_PER_MINUTE_MAX)
         self.outbox = AuditOutbox(database)
         self.institution = institution
         self.metrics = CollectorRegistry()
@@ -44,19 +54,33 @@ class AuditTrail:
         """Store the events for an activity that has just ended."""
         await self.store(activity_events(activity, self.institution, wall_ms()))
 
-    async def store(self, events: Iterable[dict[str, Any]]) -> None:
+    async def store(self, events: Iterable[dict[str, Any]], *, is_anonymous: bool = False) -> None:
         """Store AuditEvents, and wait for that for at most STORE_WAIT_S."""
-        task = asyncio.create_task(self._store(list(events)), name="gateway.audit_event")
+        task = asyncio.create_task(self._store(events, is_anonymous), name="gateway.audit_event")
         self._storing.add(task)
         task.add_done_callback(self._storing.discard)
         await asyncio.wait([task], timeout=STORE_WAIT_S)
 
-    async def _store(self, events: list[dict[str, Any]]) -> None:
-        messages = [syslog.message(event["recorded"], msgspec.json.encode(event)) for event in events]
+    async def _store(self, given: Iterable[dict[str, Any]], is_anonymous: bool) -> None:
+        events = logged = list(given)
+        if is_anonymous:  # Such a request can name any id, and each patient in the log gets a key.
+            logged = [] if self._anonymous.take() else [{k: v for k, v in events[0].items() if k != "entity"}]
         try:
-            reason = "" if await self._database.run(self.outbox.add, messages) else "the queue is full"
+            reason = await self._database.run(self._save, events, logged)
         except Refused as refusal:
             reason = str(refusal)
         if reason:
             self._lost.inc()
             _log.warning("gateway.audit_lost", activity=events[0]["outcomeDesc"], reason=reason)
+
+    def _save(self, events: list[dict[str, Any]], logged: list[dict[str, Any]]) -> str:
+        """Store events for the feed and for the log. Return the reason for a loss, or an empty string."""
+        reason = ""
+        if self._has_feed:
+            messages = [syslog.message(event["recorded"], msgspec.json.encode(event)) for event in events]
+            reason = "" if self.outbox.add(messages) else "the queue is full"
+        if self._log is not None and logged:
+            self._log.add(logged)
+        elif self._log is not None:
+            reason = reason or "there are too many requests without a valid token"
+        return reason

@@ -36,6 +36,14 @@ class Settings(Protocol):
         """The ids of the practitioners who may use the review queue."""
 
     @property
+    def privacy_officers(self) -> list[str]:
+        """The ids of the practitioners who may search the audit log."""
+
+    @property
+    def audit_log_days(self) -> int:
+        """The number of days for which the audit log keeps an event."""
+
+    @property
     def memory_bytes(self) -> int:
         """The memory limit for all cached charts."""
 

@@ -115,12 +115,12 @@ async def test_each_request_reaches_the_siem_without_names_or_queries(database, 
             await client.get("/livez", headers=TOKEN)
             await client.get("/fhir/Group/ward?patients=40", headers=TOKEN)
         await feed_to(database, tmp_path, **server.settings).deliver()  # Another gateway delivers them.
-        allowed, refused, *ward = await server.events(5)
+        allowed, refused, *ward = await server.events(42)
     assert (allowed["action"], allowed["outcomeDesc"]) == ("R", "GET /fhir/Observation/{id} 200")
     assert allowed["agent"][1]["who"]["identifier"]["value"] == DOCTOR.hex()
     assert [one["what"]["identifier"]["value"] for one in allowed["entity"]] == ["00" * 16, "ab" * 16]
     assert (refused["type"]["code"], refused["outcome"]) == ("110114", "4")
-    assert sum(len(one["entity"]) for one in ward) == 40
+    assert [len(one["entity"]) for one in ward] == [1] * 40
     assert outbox.AuditOutbox(database).waiting() == 0
 
 

@@ -1,0 +1,197 @@
+"""Describe requests to the endpoint as AuditEvents that follow IHE Basic Audit Log Patterns.
+
+An event has the route, and never the query string or a body, because those can contain names. It claims a profile only
+if the request succeeded and the event has every element that the profile requires.
+
+Source: IHE ITI BALP 1.1, the Create, Read, Update, Delete and Query patterns; the audit sections of PIXm, PDQm and MHD.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.formats.fhir.builders import coded, coding
+from consilium.gateway.audit.events import (
+    DCM,
+    NAME_CHARS_MAX,
+    TERMS,
+    entity,
+    identity_reference,
+    patient_entity,
+    record_entity,
+    source_of,
+    with_entities,
+)
+from consilium.gateway.consent.audit_events import PROFILES
+from consilium.gateway.core.request_facts import RequestFacts
+
+INTERACTIONS: Final = "http://hl7.org/fhir/restful-interaction"
+IHE_TRANSACTIONS: Final = "urn:ihe:event-type-code"
+TRANSACTION_NAMES: Final = {
+    "ITI-65": "Provide Document Bundle",
+    "ITI-66": "Find Document Lists",
+    "ITI-67": "Find Document References",
+    "ITI-68": "Retrieve Document",
+    "ITI-78": "Mobile Patient Demographics Query",
+    "ITI-81": "Retrieve ATNA AuditEvent",
+    "ITI-83": "Mobile Patient Identifier Cross-reference Query",
+    "ITI-104": "Patient Identity Feed FHIR",
+    "ITI-105": "Simplified Publish",
+    "ITI-119": "Patient Demographics Match",
+}
+_QUERY_OPERATIONS: Final = ("ITI-83", "ITI-119")
+"""The transactions that are FHIR operations, but that IHE audits as queries."""
+_WRITES: Final = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
+
+_SOURCE: Final = (DCM, "110153")
+_DESTINATION: Final = (DCM, "110152")
+_APPLICATION: Final = (DCM, "110150")
+_CUSTODIAN: Final = (TERMS + "provenance-participant-type", "custodian")
+
+
+class _Pattern(NamedTuple):
+    """A profile's name, its action, and the agent types of the client, the server and the user."""
+
+    profile: str
+    action: str
+    client: tuple[str, str] = _SOURCE
+    server: tuple[str, str] = _DESTINATION
+    user: str = "IRCP"
+
+
+_READ: Final = _Pattern("Read", "R", _DESTINATION, _SOURCE)
+_UPDATE: Final = _Pattern("Update", "U", user="INF")
+_QUERY: Final = _Pattern("Query", "E")
+_OTHER: Final = _Pattern("", "E")
+_PATTERNS: Final = {
+    "create": _Pattern("Create", "C", user="INF"),
+    "read": _READ,
+    "vread": _READ,
+    "update": _UPDATE,
+    "patch": _UPDATE,
+    "delete": _Pattern("Delete", "D", _APPLICATION, _CUSTODIAN, "INF"),
+    "search": _QUERY,
+    "search-type": _QUERY,
+    "history-instance": _READ._replace(profile=""),
+    "history-type": _READ._replace(profile=""),
+    "transaction": _OTHER._replace(user="INF"),
+}
+
+
+class AuditedRequest(NamedTuple):
+    """A finished request.
+
+    `route` is a template, such as `/fhir/Observation/{id}`. `address` is the caller's, and `base` the endpoint's URL.
+    """
+
+    method: str
+    route: str
+    status: int
+    address: str
+    base: str
+    at_ms: int
+    facts: RequestFacts
+
+
+def audit_events(request: AuditedRequest, institution: bytes) -> Iterator[dict[str, Any]]:
+    """Yield a request's events: at least one, and one for each patient."""
+    facts, interaction = request.facts, _interaction(request)
+    pattern = _PATTERNS.get(interaction, _OTHER)
+    kind, action = _type_and_action(request, interaction, pattern)
+    subtypes = [coding(INTERACTIONS, interaction, interaction)] if interaction else []
+    if facts.transaction in TRANSACTION_NAMES:
+        subtypes.append(coding(IHE_TRANSACTIONS, facts.transaction, TRANSACTION_NAMES[facts.transaction]))
+    event = {
+        "type": kind,
+        **({"subtype": subtypes} if subtypes else {}),
+        "action": action,
+        "recorded": instant(request.at_ms),
+        "outcome": "0" if request.status < 400 else "4" if request.status < 500 else "8",
+        "outcomeDesc": f"{request.method} {request.route} {request.status}",
+        "agent": _agents(request, pattern, institution),
+        "source": source_of(institution),
+    }
+    may_claim = pattern.profile and request.status < 400 and kind["code"] == "rest" and request.address
+    for one in with_entities(event, facts.patients, _data(request, pattern)):
+        roles = [each["role"]["code"] for each in one.get("entity", ())]
+        if may_claim and len(roles) - roles.count("1") == 1:
+            name = f"IHE.BasicAudit.{'Patient' if '1' in roles else ''}{pattern.profile}"
+            one["meta"] = {"profile": [PROFILES + name]}
+        yield one
+
+
+def _interaction(request: AuditedRequest) -> str:
+    """Return the code of a request's RESTful interaction, or an empty string if it is not a FHIR request."""
+    root, *steps = request.route.strip("/").split("/")
+    if root != "fhir":
+        return ""
+    if not steps:
+        return "transaction" if request.method == "POST" else "search-system"
+    if any(one.startswith("$") for one in steps) or steps[0] == "notifications":
+        return "search" if request.facts.transaction in _QUERY_OPERATIONS else "operation"
+    if steps[-1] == "_search":
+        return "search-type"
+    if request.method in _WRITES:
+        return "create" if request.method == "PUT" and request.status == 201 else _WRITES[request.method]
+    if steps[-1] == "_history":
+        return "history-instance" if len(steps) > 2 else "history-type"
+    if "_history" in steps:
+        return "vread"
+    return "read" if len(steps) == 2 else "search-type"
+
+
+def _type_and_action(
+    request: AuditedRequest, interaction: str, pattern: _Pattern
+) -> tuple[dict[str, Any], str]:
+    if request.status == 401 or request.route.startswith("/smart/"):
+        return coding(DCM, "110114", "User Authentication"), "E"
+    if request.facts.transaction == "ITI-65":
+        return coding(DCM, "110107", "Import"), "C"
+    if request.facts.transaction == "ITI-81":
+        return coding(DCM, "110101", "Audit Log Used"), "R"
+    action = pattern.action
+    if not interaction:
+        action = {"GET": "R", "HEAD": "R", "PUT": "U", "PATCH": "U", "DELETE": "D"}.get(request.method, "E")
+    return coding(TERMS + "audit-event-type", "rest", "RESTful Operation"), action
+
+
+def _data(request: AuditedRequest, pattern: _Pattern) -> list[dict[str, Any]]:
+    """Return the entities other than patients: the query, or else the records."""
+    facts = request.facts
+    if pattern is _QUERY:
+        query = base64.b64encode(f"{request.method} {request.route}".encode()).decode()
+        return [{**entity("2", "24"), "query": query}]
+    role = "3" if facts.transaction == "ITI-68" else "4"
+    if facts.records:
+        return [record_entity(one, role) for one in sorted(facts.records)]
+    if pattern.profile and len(facts.patients) == 1 and request.route.startswith("/fhir/Patient"):
+        return [patient_entity(*facts.patients) | entity("2", role)]
+    return []
+
+
+def _agents(request: AuditedRequest, pattern: _Pattern, institution: bytes) -> list[dict[str, Any]]:
+    requester = request.facts.requester
+    application: dict[str, Any] = {"display": (requester and requester.client) or "not stated"}
+    if requester is not None and requester.application is not None:
+        application = identity_reference(requester.application, "Device")
+    client = {"type": coded(*pattern.client), "who": application, "requestor": requester is None}
+    if request.address:
+        client["network"] = {"address": request.address, "type": "2"}
+    server = {
+        "type": coded(*pattern.server),
+        "who": identity_reference(institution, "Organization"),
+        "requestor": False,
+        "network": {"address": request.base[:NAME_CHARS_MAX], "type": "5"},
+    }
+    if requester is None:
+        return [client, server]
+    user = {
+        "type": coded(TERMS + "v3-ParticipationType", pattern.user),
+        "who": identity_reference(requester.session.identity),
+        "requestor": True,
+        "purposeOfUse": [coded(TERMS + "v3-ActReason", requester.purpose)],
+    }
+    return [client, user, server]
