@@ -67,6 +67,8 @@ class AuditFeed:
                 (facts.patients if route.startswith("/fhir/Patient/") else facts.records).add(
                     bytes.fromhex(named)
                 )
+            if _LEDGER_ID.fullmatch(named := request.query.get("patient", "").removeprefix("Patient/")):
+                facts.patients.add(bytes.fromhex(named))
             try:
                 response = await handler(request)
                 status = response.status

@@ -1,0 +1,111 @@
+"""Exports whose `_since` is the previous `transactionTime` lose nothing and repeat nothing."""
+
+import asyncio
+import random
+from dataclasses import replace
+
+import pytest
+
+from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeCharts, a_chart, an_entry
+from tests.unit.gateway.bulk.test_exporting import (  # noqa: F401 (`exports_of` is a fixture)
+    ASYNC,
+    EXPORT,
+    NOW_MS,
+    a_result,
+    exported,
+    exports_of,
+    fetched,
+    finished,
+)
+
+pytestmark = pytest.mark.integration
+
+
+async def changes(made, manifest):
+    """Return an export's results as ids and values, and the ids of its deleted results."""
+    results = await fetched(made, manifest, "Observation.ndjson") if manifest["output"] else []
+    bundles = (
+        await fetched(made, {"output": manifest["deleted"]}, "deleted.ndjson") if manifest["deleted"] else []
+    )
+    deleted = [
+        one["request"]["url"].removeprefix("Observation/") for each in bundles for one in each["entry"]
+    ]
+    return {one["id"]: one["valueQuantity"]["value"] for one in results}, deleted
+
+
+async def since(made, previous=None):
+    chained = {"_since": previous["transactionTime"]} if previous else {}
+    return (await exported(made, _type="Observation", **chained))[1]
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_a_chain_reproduces_the_chart_whatever_the_clocks_say(exports_of, seed):  # noqa: F811
+    rng, charts = random.Random(seed), FakeCharts()
+    made = await exports_of(charts)
+    current, deletions, copy, manifest = {}, {}, {}, None
+    for step in range(12):
+        for number in rng.sample(range(6), 2):
+            # A record's time on the ledger may lie before the previous export, or after the next one.
+            entry = an_entry(a_result(number, valueQuantity={"value": step}))
+            entry = replace(entry, recorded_ms=made.clock.now_ms + rng.choice([-5_000, 0, 5_000]))
+            if entry.id in current and rng.random() < 0.5:
+                del current[entry.id]
+                deletions["Observation", entry.id] = [replace(entry, deleted=True)]
+            else:
+                current[entry.id] = entry
+                deletions.pop(("Observation", entry.id), None)
+        charts.charts[ADA] = replace(a_chart(*current.values()), older=dict(deletions))
+        made.clock.now_ms += rng.choice([-10, 0, 10])
+        if rng.random() < 0.5:
+            await since(made, manifest)  # The client loses this export and starts it again.
+        manifest = await since(made, manifest)
+        results, deleted = await changes(made, manifest)
+        assert not results.items() & copy.items()
+        assert set(deleted) <= set(copy)
+        copy = {name: value for name, value in (copy | results).items() if name not in deleted}
+        assert copy == {name: one.resource["valueQuantity"]["value"] for name, one in current.items()}
+
+
+async def test_an_old_record_that_an_export_could_not_read_is_in_the_next_one(exports_of):  # noqa: F811
+    whole = a_chart(a_result(1), a_result(2))
+    charts = FakeCharts(whole)
+    made = await exports_of(charts)
+    await exported(made, _type="Patient")
+    charts.charts[ADA] = replace(a_chart(a_result(1)), is_incomplete=True)
+    first = await since(made)
+    charts.charts = {ADA: whole, BEN: a_chart(a_result(3), patient=BEN)}
+    second = await since(made, first)
+    assert [list((await changes(made, one))[0]) for one in (first, second)] == [["o1"], ["o2", "o3"]]
+    assert await changes(made, await since(made, second)) == ({}, [])
+
+
+async def test_a_record_that_only_an_overtaken_export_finds_is_not_lost(exports_of):  # noqa: F811
+    charts = FakeCharts(a_chart(a_result(1)))
+    open_many, stalled, resume = charts.open_many, asyncio.Event(), asyncio.Event()
+
+    async def stall_once(asker, patients):
+        if not stalled.is_set():
+            stalled.set()
+            await resume.wait()
+        return await open_many(asker, patients)
+
+    charts.open_many = stall_once
+    made = await exports_of(charts)
+    addresses = []
+    for _ in range(2):
+        async with made.client.get(EXPORT, headers=ASYNC) as response:
+            addresses.append(response.headers["Content-Location"].removeprefix("https://north.example"))
+        await stalled.wait()
+    await asyncio.wait(list(made.exports._runs.values()), return_when=asyncio.FIRST_COMPLETED)
+    charts.charts[ADA] = a_chart(a_result(1), a_result(2))
+    resume.set()
+    _, later = [await finished(made, one) for one in addresses]
+    assert list((await changes(made, await since(made, later)))[0]) == ["o2"]
+
+
+async def test_any_other_time_selects_what_was_recorded_after_it(exports_of):  # noqa: F811
+    entries = [replace(an_entry(a_result(one)), recorded_ms=NOW_MS - 1_000 + one) for one in (0, 1)]
+    made = await exports_of(FakeCharts(a_chart(*entries)))
+    assert list(
+        (await changes(made, await since(made, {"transactionTime": "2025-06-15T15:06:39.000Z"})))[0]
+    ) == ["o1"]
