@@ -119,7 +119,7 @@ async def test_a_result_under_another_patients_number_goes_where_the_reviewer_sa
     assert history[0]["by"] == f"Ann ({'41' * 16})"
     await asyncio.gather(*office.trail._storing)
     events = [one.decode() for one in office.trail.outbox.oldest(9).values()]
-    assert len(events) == 4
+    assert len(events) == 7  # An action that concerns two patients has an event for each.
     assert any("assign, now open" in one and ines.hex() in one for one in events)
     assert not any("ward confirmed" in one or "Wardlow" in one for one in events)
 
