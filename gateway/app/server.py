@@ -127,12 +127,12 @@ def routes_of(
 
     `names` are institution names.
     """
-    return [
-        *metadata.routes(served, health),
+    routes = [
         *(route for part in parts for route in part),
         *searching.routes(askers, charts),
         *reads.routes(askers, charts, names),
     ]
+    return [*metadata.routes(served, routes, health), *routes]
 
 
 async def serve(

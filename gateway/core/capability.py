@@ -1,17 +1,25 @@
-"""Build the CapabilityStatement from the capabilities that each component of the FHIR endpoint declares.
+"""Build the CapabilityStatement from the endpoint's routes and the details that its components declare.
 
 Source: FHIR R4 capabilitystatement.html, http.html#capabilities.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final
+from collections.abc import Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, NamedTuple
 
 import consilium
 
 FHIR_VERSION: Final = "4.0.1"
+PATIENT_COMPARTMENT: Final = "http://hl7.org/fhir/CompartmentDefinition/patient"
+
+
+class Capability(NamedTuple):
+    """An interaction such as `read`, or an operation such as `$match`. The type `""` means system level."""
+
+    type: str
+    code: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +27,8 @@ class DeclaredCapabilities:
     """The FHIR capabilities of one endpoint component.
 
     All mappings are keyed by resource type, and `""` means system level. `operations` maps names to canonical URLs,
-    `parameters` holds `searchParam` elements, and `details` holds other elements such as `searchInclude`.
+    `parameters` holds `searchParam` elements, `profiles` holds the URLs for `supportedProfile`, and `details` holds
+    other elements such as `searchInclude`. If several components give a list for one element, the lists are merged.
     """
 
     interactions: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -28,57 +37,80 @@ class DeclaredCapabilities:
     details: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     security: Mapping[str, Any] = field(default_factory=dict)
     patch_formats: Sequence[str] = ()
+    profiles: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    instantiates: Sequence[str] = ()
+    implementation_guides: Sequence[str] = ()
+
+    def limited_to(self, routed: Container[Capability]) -> DeclaredCapabilities:
+        """Return these capabilities without the interactions and operations that no route serves."""
+        interactions = {
+            name: [code for code in codes if Capability(name, code) in routed]
+            for name, codes in self.interactions.items()
+        }
+        operations = {
+            name: {key: url for key, url in urls.items() if Capability(name, f"${key}") in routed}
+            for name, urls in self.operations.items()
+        }
+        return replace(self, interactions=interactions, operations=operations)
 
 
 def statement(parts: Iterable[DeclaredCapabilities], base: str, date: str) -> dict[str, Any]:
     """Merge the components' capabilities into a CapabilityStatement. `date` is the process's start time."""
     served = list(parts)
-    names = sorted(
-        {
-            name
-            for part in served
-            for given in (part.interactions, part.operations, part.parameters, part.details)
-            for name in given
-            if name
-        }
-    )
-    rest: dict[str, Any] = {"mode": "server"}
-    security = {key: value for part in served for key, value in part.security.items()}
-    if security:
-        rest["security"] = security
-    rest["resource"] = [{"type": name, **_of_type(name, served)} for name in names]
-    rest |= {key: value for key, value in _of_type("", served).items() if key in ("interaction", "operation")}
-    patch_formats = [one for part in served for one in part.patch_formats]
-    return {
+    names = {name for part in served for given in (part.interactions, part.operations) for name in given}
+    rest = {
+        "mode": "server",
+        "security": {key: value for part in served for key, value in part.security.items()},
+        "resource": [{"type": name, **_of_type(name, served)} for name in sorted(names - {""})],
+        **_of_type("", served),
+        "compartment": [PATIENT_COMPARTMENT],
+    }
+    found = {
         "resourceType": "CapabilityStatement",
         "status": "active",
         "date": date,
         "kind": "instance",
+        "instantiates": _distinct(url for part in served for url in part.instantiates),
         "software": {"name": "Consilium", "version": consilium.__version__},
         "implementation": {
             "description": "Patient charts, limited to what the requester may read",
             "url": base,
         },
         "fhirVersion": FHIR_VERSION,
-        "format": ["application/fhir+json", "application/fhir+xml"],
-        **({"patchFormat": patch_formats} if patch_formats else {}),
-        "rest": [rest],
+        "format": ["application/fhir+json", "application/fhir+xml", "json", "xml"],
+        "patchFormat": _distinct(one for part in served for one in part.patch_formats),
+        "implementationGuide": _distinct(url for part in served for url in part.implementation_guides),
+        "rest": [_without_empty(rest)],
     }
+    return _without_empty(found)
 
 
 def _of_type(name: str, served: Sequence[DeclaredCapabilities]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
-    codes = dict.fromkeys(code for part in served for code in part.interactions.get(name, ()))
-    if codes:
-        found["interaction"] = [{"code": code} for code in codes]
+    codes = _distinct(code for part in served for code in part.interactions.get(name, ()))
+    found: dict[str, Any] = {
+        "supportedProfile": _distinct(url for part in served for url in part.profiles.get(name, ())),
+        "interaction": [{"code": code} for code in codes],
+    }
     if "read" in codes:
         found |= {"versioning": "versioned", "readHistory": "vread" in codes, "updateCreate": False}
     for part in served:
-        found |= part.details.get(name, {})
+        for key, value in part.details.get(name, {}).items():
+            if isinstance(value, list | tuple):
+                earlier = found.get(key, [])
+                found[key] = [*earlier, *(one for one in value if one not in earlier)]
+            else:
+                found[key] = value
     parameters = {one["name"]: dict(one) for part in served for one in part.parameters.get(name, ())}
-    if parameters:
-        found["searchParam"] = list(parameters.values())
     operations = {key: url for part in served for key, url in part.operations.get(name, {}).items()}
-    if operations:
-        found["operation"] = [{"name": key, "definition": url} for key, url in operations.items()]
-    return found
+    found["searchParam"] = list(parameters.values())
+    found["operation"] = [{"name": key, "definition": url} for key, url in operations.items()]
+    return _without_empty(found)
+
+
+def _distinct(values: Iterable[str]) -> list[str]:
+    return list(dict.fromkeys(values))
+
+
+def _without_empty(element: Mapping[str, Any]) -> dict[str, Any]:
+    """Remove empty arrays and objects, which FHIR's JSON format forbids."""
+    return {key: value for key, value in element.items() if value not in ([], {})}

@@ -7,29 +7,52 @@ Source: FHIR R4 http.html#capabilities.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import instant
-from consilium.gateway.core.capability import DeclaredCapabilities, statement
+from consilium.gateway.core.capability import Capability, DeclaredCapabilities, statement
 from consilium.gateway.rest.addresses import ROOT, base_of
 from consilium.gateway.rest.responses import fhir_response
+from consilium.gateway.rest.route_capabilities import capabilities_of
+from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 ALIVE: Final = "/livez"
 HEALTH: Final = ("/healthz", "/health")
+MODES: Final = ("full", "normative")
+WEBSOCKET_EXTENSION: Final = "http://hl7.org/fhir/StructureDefinition/capabilitystatement-websocket"
 
 
 def routes(
-    parts: Sequence[DeclaredCapabilities], health: Callable[[], Awaitable[dict[str, Any]]]
+    parts: Sequence[DeclaredCapabilities],
+    others: Iterable[web.RouteDef],
+    health: Callable[[], Awaitable[dict[str, Any]]],
 ) -> list[web.RouteDef]:
-    """Return the metadata and health routes. `health` returns a status object with the key `healthy`."""
+    """Return the metadata and health routes.
+
+    The CapabilityStatement lists an interaction or operation of `parts` only if one of the `others` serves it.
+    `health` returns a status object with the key `healthy`.
+    """
     started = instant(wall_ms())
+    routed = {capability for route in others for capability in capabilities_of(route)}
+    served = [part.limited_to(routed) for part in parts]
+
+    @lru_cache(maxsize=1)
+    def statement_at(base: str) -> dict[str, Any]:
+        websocket = {"url": WEBSOCKET_EXTENSION, "valueUri": f"ws{base.removeprefix('http')}/notifications"}
+        extensions = [websocket] if Capability("Subscription", "create") in routed else []
+        own = DeclaredCapabilities(details={"": {"extension": extensions}})
+        return statement([*served, own], base, started)
 
     async def metadata(request: web.Request) -> web.StreamResponse:
-        return await fhir_response(request, statement(parts, base_of(request), started))
+        for mode in request.query.getall("mode", ()):
+            if mode not in MODES:
+                raise Refused("gateway.bad_request", f"mode={mode[:100]} is not supported; use mode=full")
+        return await fhir_response(request, statement_at(base_of(request)))
 
     async def say(request: web.Request) -> web.StreamResponse:
         told = await health()

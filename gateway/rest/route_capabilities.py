@@ -1,0 +1,53 @@
+"""Derive the FHIR interactions and operations that routes serve from their methods and URL patterns.
+
+Source: FHIR R4 http.html#summary, operations.html#executing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from aiohttp import web
+
+from consilium.formats.fhir.definitions import resource_types
+from consilium.gateway.core.capability import Capability
+from consilium.gateway.rest.addresses import ROOT
+
+_VARIABLE: Final = re.compile(r"\{(\w+)(?::((?:[^{}]|\{[^{}]*\})*))?\}")
+_INTERACTIONS: Final[Mapping[tuple[str, str], str]] = {
+    ("GET", ""): "search-type",
+    ("POST", "_search"): "search-type",
+    ("POST", ""): "create",
+    ("PUT", ""): "update",
+    ("PATCH", ""): "patch",
+    ("DELETE", ""): "delete",
+    ("GET", "*"): "read",
+    ("PUT", "*"): "update",
+    ("PATCH", "*"): "patch",
+    ("DELETE", "*"): "delete",
+    ("GET", "*/_history"): "history-instance",
+    ("GET", "*/_history/*"): "vread",
+}
+"""Maps a method and the path after the resource type to an interaction. `*` stands for a variable."""
+
+
+def capabilities_of(route: web.RouteDef) -> set[Capability]:
+    """Return what a route serves. The result is empty if FHIR's RESTful API defines nothing at its URL."""
+    if route.path == ROOT and route.method == "POST":
+        return {Capability("", "transaction"), Capability("", "batch")}
+    if not route.path.startswith(f"{ROOT}/"):
+        return set()
+    first, _, rest = _VARIABLE.sub("*", route.path).removeprefix(f"{ROOT}/").partition("/")
+    if first.startswith("$"):
+        return set() if rest else {Capability("", first)}
+    pattern = dict(_VARIABLE.findall(route.path)).get("type")
+    if (route.method, first, rest) == ("GET", "Patient", "*/*") and pattern:  # A compartment search.
+        first, rest = "*", ""
+    last = rest.rpartition("/")[2]
+    code = last if last.startswith("$") else _INTERACTIONS.get((route.method, rest))
+    if code is None:
+        return set()
+    matches = re.compile((pattern or "") if first == "*" else re.escape(first)).fullmatch
+    return {Capability(name, code) for name in resource_types() if matches(name)}
