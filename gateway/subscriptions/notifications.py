@@ -42,7 +42,12 @@ def status_of(
         given.append({"name": "notification-event", "part": part})
     if one.error:
         given.append({"name": "error", "valueCodeableConcept": {"text": one.error}})
-    return {"resourceType": "Parameters", "meta": {"profile": [STATUS_PROFILE]}, "parameter": given}
+    return {
+        "resourceType": "Parameters",
+        "id": one.id,
+        "meta": {"profile": [STATUS_PROFILE]},
+        "parameter": given,
+    }
 
 
 def notification(

@@ -148,3 +148,11 @@ async def test_what_is_unsupported_is_named_and_creates_nothing(database, monkey
             await subscribe(one, criteria, 403)
         found = await one.endpoint.get("Subscription")
         assert (found["total"], "entry" in found) == (0, False)
+
+
+async def test_subscriptions_and_their_statuses_are_valid_fhir(database, monkeypatch, fhir_validator):
+    async with subscriber(database, monkeypatch) as one:
+        made = await subscribe(one, payload=JSON)
+        await one.subscribe(filters=(POTASSIUM,))
+        for path in ("Subscription", "Subscription/$status", f"Subscription/{made['id']}/$events"):
+            assert await fhir_validator.errors(await one.endpoint.get(path)) == []
