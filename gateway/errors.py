@@ -249,8 +249,7 @@ AREAS: Final = {
         ),
         "search.unsupported": CatalogueEntry(
             "This modifier is not supported for the search parameter.",
-            "Remove the modifier and filter the results in your client. To ignore such parameters, send the "
-            "header `Prefer: handling=lenient`.",
+            "Remove the modifier and filter the results in your client.",
         ),
     },
     "Logins at a FHIR endpoint": {

@@ -14,11 +14,11 @@ import structlog
 from aiohttp import web
 
 from consilium.appkit.staff_actions import StaffActionsByApplication
-from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.database import Database
 from consilium.database.schema import IDENTITY
+from consilium.gateway import us_core
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.stores import EndpointStores
 from consilium.gateway.audit.feed import AuditFeed
@@ -27,6 +27,7 @@ from consilium.gateway.bulk import wiring
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
+from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
 from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.gateway.consent import routes as deciding
 from consilium.gateway.consent.accounting import AccountingCache
@@ -50,7 +51,7 @@ from consilium.gateway.staff import actions as desks, chart_status
 from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
-from consilium.gateway.writes import routes as writing
+from consilium.gateway.writes import routes as writing, validate_routes
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ledger.errors import Refused
 
@@ -68,6 +69,8 @@ SERVED: Final[Sequence[DeclaredCapabilities]] = (
     reads.SERVED,
     searching.SERVED,
     writing.SERVED,
+    validate_routes.SERVED,
+    us_core.SERVED,
     deciding.SERVED,
     *wiring.SERVED,
     SUBSCRIPTIONS,
@@ -121,16 +124,14 @@ def routes_of(
     health: Callable[[], Awaitable[dict[str, Any]]],
     *parts: Iterable[web.RouteDef],
     served: Sequence[DeclaredCapabilities] = SERVED,
-    names: Names = NO_NAMES,
+    institutions: Institutions = NO_INSTITUTIONS,
 ) -> list[web.RouteDef]:
-    """Return all routes. The first match wins, so the routes for any resource type come last.
-
-    `names` are institution names.
-    """
+    """Return all routes. The first match wins, so the routes for any resource type come last."""
     routes = [
         *(route for part in parts for route in part),
-        *searching.routes(askers, charts),
-        *reads.routes(askers, charts, names),
+        *validate_routes.routes(askers),
+        *searching.routes(askers, charts, institutions=institutions),
+        *reads.routes(askers, charts, institutions),
     ]
     return [*metadata.routes(served, routes, health), *routes]
 
@@ -206,7 +207,7 @@ async def serve(
         stores.bulk.routes(askers, stores.charts),
         writing.routes(askers, stores.senders, stores.writer),
         served=[*SERVED, smart.served] if smart else SERVED,
-        names=hospital.names,
+        institutions=Institutions(hospital.names, session.identity),
     )
     entrances: list[HttpListenerPort] = []
 

@@ -2,7 +2,7 @@
 
 The results include the patient summary, which is generated on demand.
 
-Source: HL7 International Patient Access 1.0, OperationDefinition docref.
+Source: HL7 US Core 6.1.0 and International Patient Access 1.0, OperationDefinition docref.
 """
 
 from __future__ import annotations
@@ -10,50 +10,61 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import codes, parts
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.ingest.validation.periods import Interval, data_period
 
 LOINC: Final = "http://loinc.org"
 SUMMARY_TYPE: Final = "60591-5"
+SUMMARY_PREFIX: Final = "summary-"
+"""The id of the summary's DocumentReference is this prefix and the patient's id."""
+_CATEGORIES: Final = "http://hl7.org/fhir/us/core/CodeSystem/us-core-documentreference-category"
 
 
 def documents(
     chart: OpenChart, types: Sequence[str], start: Interval | None, end: Interval | None
 ) -> list[Entry]:
-    """Return the documents that overlap the period and have one of the `types` (`system|code` or `code`; empty for
-    all).
+    """Return the documents that overlap the period and have one of the `types`, newest first.
+
+    A type is `system|code` or `code`, and no types means all. Documents that were entered in error are omitted.
     """
-    return [
+    found = [
         one
         for one in chart.of_types(["DocumentReference"])
-        if _is_of(one.resource.get("type"), types) and _covers(one, start, end)
+        if one.resource.get("status") != "entered-in-error"
+        and _is_of(one.resource.get("type"), types)
+        and _covers(one, start, end)
     ]
+    return sorted(found, key=_start_ms, reverse=True)
 
 
-def has_summary(types: Sequence[str], on_demand: bool | None) -> bool:
-    """Return whether the request's filters include the on-demand patient summary."""
-    return on_demand is not False and _is_of({"coding": [{"system": LOINC, "code": SUMMARY_TYPE}]}, types)
+def has_summary(types: Sequence[str]) -> bool:
+    """Return whether the requested types include the on-demand patient summary."""
+    return _is_of(coded(LOINC, SUMMARY_TYPE), types)
 
 
-def summary_reference(chart: OpenChart, base: str, made: str) -> dict[str, Any]:
+def summary_reference(chart: OpenChart, base: str, made: str) -> Entry:
     """Return a DocumentReference for the patient's `$summary`. `made` is a FHIR instant."""
-    coding = {"system": LOINC, "code": SUMMARY_TYPE, "display": "Patient summary Document"}
+    identifier = f"{SUMMARY_PREFIX}{chart.patient.hex()}"
     patient = f"Patient/{chart.patient.hex()}"
     attachment = {
         "contentType": "application/fhir+json",
         "url": f"{base}/{patient}/$summary",
         "title": "Patient summary",
     }
-    return {
+    resource = {
         "resourceType": "DocumentReference",
+        "id": identifier,
         "status": "current",
-        "type": {"coding": [coding]},
+        "type": coded(LOINC, SUMMARY_TYPE, display="Patient summary Document"),
+        "category": [coded(_CATEGORIES, "clinical-note")],
         "subject": {"reference": patient},
         "date": made,
         "description": "Generated on demand from the records that the reader may access",
         "content": [{"attachment": attachment}],
     }
+    return Entry("DocumentReference", identifier, "1", resource, b"", b"", b"", 0, patient=chart.patient)
 
 
 def _is_of(concept: Any, types: Sequence[str]) -> bool:
@@ -65,13 +76,20 @@ def _is_of(concept: Any, types: Sequence[str]) -> bool:
     return not types
 
 
-def _covers(entry: Entry, start: Interval | None, end: Interval | None) -> bool:
-    """Return whether a document's care period, or else its date, overlaps the range.
-
-    Undated documents always match.
-    """
+def _period(entry: Entry) -> Interval | None:
+    """Return a document's care period, or else its date."""
     context = next(iter(parts(entry.resource.get("context"))), {})
-    found = data_period(context) or data_period(entry.resource)
+    return data_period(context) or data_period(entry.resource)
+
+
+def _start_ms(entry: Entry) -> int:
+    period = _period(entry)
+    return entry.recorded_ms if period is None or period.start_ms is None else period.start_ms
+
+
+def _covers(entry: Entry, start: Interval | None, end: Interval | None) -> bool:
+    """Return whether a document's period overlaps the range. Undated documents always match."""
+    found = _period(entry)
     if found is None:
         return True
     is_over = start is not None and _before(found.end_ms, start.start_ms)

@@ -55,6 +55,8 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "review.not_a_reviewer": ErrorStatus(403, "forbidden"),
     "review.unknown_item": ErrorStatus(404, "not-found"),
     "review.wrong_action": ErrorStatus(409, "conflict"),
+    "search.unknown_parameter": ErrorStatus(400, "not-supported"),
+    "search.unsupported": ErrorStatus(400, "not-supported"),
     "smart.suspended": AWAY,
     "staffroom.changed_elsewhere": ErrorStatus(409, "conflict"),
     "staffroom.unknown_code": ErrorStatus(404, "not-found"),

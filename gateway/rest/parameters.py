@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from aiohttp import hdrs, web
 
+from consilium.formats.fhir.values import parts
 from consilium.gateway.rest.responses import read_resource
 from consilium.ingest.validation.periods import Interval, moment
 from consilium.ledger.errors import Refused
@@ -125,6 +126,18 @@ def _take(body: Any, found: OperationParameters, known: Collection[str]) -> None
             value = str(value).lower()
         if isinstance(value, dict) and isinstance(value.get("reference"), str):
             value = value["reference"]
+        if isinstance(value, dict) and (tokens := _tokens(value)):
+            found.texts.setdefault(name, []).extend(tokens)
+            continue
         if not isinstance(value, str | int):
             raise Refused("gateway.bad_request", f"{name[:100]} has no value of a supported type")
         found.texts.setdefault(name, []).append(str(value))
+
+
+def _tokens(value: dict[str, Any]) -> list[str]:
+    """Return the codes of a Coding or CodeableConcept as `system|code`, or as `code` if there is no system."""
+    return [
+        f"{one['system']}|{one['code']}" if "system" in one else one["code"]
+        for one in parts(value.get("coding", value))
+        if isinstance(one.get("code"), str)
+    ]

@@ -1,6 +1,7 @@
 """Routes for read, vread, history, `Patient/[id]/$everything` and original records.
 
 `Binary/[record]` returns any record's original bytes, wrapped in a Binary if the client accepts only FHIR.
+`Provenance/[id]/$receipt` returns the proof of a record's ledger entry.
 
 Source: FHIR R4 http.html#read, #vread, #history; operation-patient-everything.html; binary.html.
 """
@@ -10,15 +11,17 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 from urllib.parse import urlencode
 
 from aiohttp import hdrs, web
 
-from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
-from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.contracts.records.records import RECORDS
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.provenance import NO_INSTITUTIONS, PREFIX, PROVENANCE, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
@@ -45,6 +48,7 @@ SERVED: Final = DeclaredCapabilities(
     interactions=dict.fromkeys(sorted(definitions.resource_types()), ("read", "vread", "history-instance")),
     operations={
         "Patient": {"everything": "http://hl7.org/fhir/OperationDefinition/Patient-everything"},
+        PROVENANCE: {"receipt": "urn:consilium:operation:receipt"},
     },
 )
 EVERYTHING: Final = ("_count", "_from", "_since", "_sort", "_type", "end", "start")
@@ -52,13 +56,16 @@ EVERYTHING: Final = ("_count", "_from", "_since", "_sort", "_type", "end", "star
 NEWEST_FIRST: Final = "-_lastUpdated"
 
 
-def routes(askers: TokenResolver, charts: Charts, names: Names = NO_NAMES) -> list[web.RouteDef]:
-    """Return the read routes. `names` are institution names, which are served as Organization resources."""
-    reader = _Reader(askers, charts, names)
+def routes(
+    askers: TokenResolver, charts: Charts, institutions: Institutions = NO_INSTITUTIONS
+) -> list[web.RouteDef]:
+    """Return the read routes. The `institutions` are served as Organization resources."""
+    reader = _Reader(askers, charts, institutions)
     everything = f"{ROOT}/Patient/{ID}/$everything"
     return [
         web.get(everything, reader.everything),
         web.post(everything, reader.everything),
+        web.get(f"{ROOT}/{PROVENANCE}/{ID}/$receipt", reader.receipt),
         web.get(f"{ROOT}/Binary/{ID}", reader.original),
         web.get(f"{ROOT}/{TYPE}/{ID}", reader.read),
         web.get(f"{ROOT}/{TYPE}/{ID}/_history", reader.history),
@@ -67,10 +74,11 @@ def routes(askers: TokenResolver, charts: Charts, names: Names = NO_NAMES) -> li
 
 
 class _Reader:
-    def __init__(self, askers: TokenResolver, charts: Charts, names: Names) -> None:
+    def __init__(self, askers: TokenResolver, charts: Charts, institutions: Institutions) -> None:
         self._askers = askers
         self._charts = charts
-        self._institutions = {identity.hex(): name for identity, name in names.items()}
+        self._institutions = institutions
+        self._organizations = {one.id: one for one in institutions.organizations()}
 
     async def read(self, request: web.Request) -> web.StreamResponse:
         asker = await authenticate_request(request, self._askers)
@@ -78,8 +86,6 @@ class _Reader:
         if (kind, identifier) == ("Practitioner", asker.session.identity.hex()):
             return await fhir_response(request, requester_practitioner(asker))
         require_scope(asker, "r", kind)
-        if kind == "Organization" and identifier in self._institutions:
-            return await fhir_response(request, _institution(identifier, self._institutions[identifier]))
         queued = await _queued(request, asker, kind)
         return await _one(request, queued or (await self._versions(request, asker))[0])
 
@@ -167,9 +173,44 @@ class _Reader:
                     return await fhir_response(request, made)
         raise _missing("Binary", identifier)
 
+    async def receipt(self, request: web.Request) -> web.StreamResponse:
+        """Serve a state receipt. A transaction receipt could reveal other records, which the requester may not read."""
+        asker = await authenticate_request(request, self._askers)
+        require_scope(asker, "r", PROVENANCE)
+        provenance = (await self._provenance(request, asker))[0]
+        declare_entry(provenance)
+        if await asker.session.state(RECORDS, provenance.record) is None:
+            raise Refused("gateway.not_found", "the record is not on the ledger yet, so it has no receipt")
+        receipt = await asker.session.rpc.state_receipt(RECORDS.key(provenance.record))
+        return attachment(receipt, "application/octet-stream", f"{provenance.record.hex()}.receipt")
+
+    async def _provenance(self, request: web.Request, asker: FhirRequester) -> list[Entry]:
+        """Return the versions of the requested derived Provenance, newest first. There is at least one."""
+        identifier, senders = request.match_info["id"], request.app.get(SENDERS)
+        provenances = Provenances(self._institutions, base_of(request), partial(may_read, asker))
+
+        def has_record(chart: OpenChart) -> bool:
+            return bool(provenances.versions(chart, identifier))
+
+        patient = asker.patient
+        if patient is None:
+            opened = await opened_anywhere(self._charts, asker, has_record)
+            patient = next((one.patient for one in opened if has_record(one)), None)
+        if patient is None and senders is not None:
+            patient = await senders.writes.patient_of(asker, PROVENANCE, identifier.removeprefix(PREFIX))
+        if patient is not None:
+            chart = await charts_of(request, self._charts).open(asker, patient)
+            if found := provenances.versions(chart, identifier):
+                return found
+        raise _missing(PROVENANCE, identifier)
+
     async def _versions(self, request: web.Request, asker: FhirRequester) -> list[Entry]:
         """Return all readable versions of the requested resource, newest first. There is at least one."""
         kind, identifier = request.match_info["type"], request.match_info["id"]
+        if kind == PROVENANCE and identifier.startswith(PREFIX):
+            return await self._provenance(request, asker)
+        if kind == "Organization" and identifier in self._organizations:
+            return [self._organizations[identifier]]
         senders = request.app.get(SENDERS)
         if senders is not None and (found := await senders.writes.versions(asker, kind, identifier)):
             return found
@@ -247,18 +288,6 @@ def _wanted(chart: OpenChart, asked: OperationParameters) -> Iterator[Entry]:
 
 def _all(chart: OpenChart) -> list[Entry]:
     return [*chart, *(one for versions in chart.older.values() for one in versions)]
-
-
-def _institution(identifier: str, name: str) -> dict[str, Any]:
-    """Return a member institution as an Organization resource."""
-    known = [{"system": IDENTITY_SYSTEM, "value": identifier}]
-    return {
-        "resourceType": "Organization",
-        "id": identifier,
-        "identifier": known,
-        "active": True,
-        "name": name,
-    }
 
 
 def _missing(kind: str, identifier: str) -> Refused:

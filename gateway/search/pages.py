@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.provenance import Provenances
+from consilium.gateway.search import derived
 from consilium.gateway.search.cursors import Place
 from consilium.gateway.search.includes import included
 from consilium.gateway.search.index import TypeIndex, index_of
@@ -34,11 +36,15 @@ def search(
     *,
     after: Place | None = None,
     may: Callable[[str], bool] = lambda _: True,
+    provenances: Provenances | None = None,
 ) -> Page:
     """Return the page after position `after`, or the first page. Includes are limited to types that `may` allows.
 
-    The first search indexes a chart, so run this off the event loop. Raises Refused `search.over_limit`.
+    With `provenances`, the search also finds derived Provenances and member institutions. The first search indexes a
+    chart, so run this off the event loop. Raises Refused `search.over_limit`.
     """
+    if provenances is not None:
+        charts = derived.for_matching(charts, query, provenances)
     indexes = [index_of(chart, query.type) for chart in charts]
     found: list[int] = []  # Use plain integers: 10,000 small objects would trigger garbage collection.
     before = 0
@@ -50,14 +56,16 @@ def search(
     ordered = in_order(indexes, found, query.sort)
     start = 0 if after is None else _start(indexes, ordered, after)
     matched = [_entry(indexes, place) for place in ordered[start : start + query.count]]
-    along = [
-        one
-        for chart in (charts if query.including else ())
-        for one in included(chart, _of_chart(chart, matched), query.including, may)
-    ]
+    along: dict[tuple[bytes, str, str], Entry] = {}
+    for chart in charts if query.including else ():
+        if own := _of_chart(chart, matched):
+            source = chart if provenances is None else derived.for_including(chart, own, query, provenances)
+            along |= {
+                (one.patient, one.type, one.id): one for one in included(source, own, query.including, may)
+            }
     end = start + len(matched)
     further = Place(query.type, query.given, matched[-1].id, end) if matched and end < len(ordered) else None
-    return Page(query, matched, along, len(ordered), further)
+    return Page(query, matched, list(along.values()), len(ordered), further)
 
 
 def _entry(indexes: Sequence[TypeIndex], place: int) -> Entry:

@@ -1,6 +1,7 @@
 """The FHIR R4 search parameters and the elements that each one covers.
 
 `scripts/derive_search_r4.py` derives `parameters_r4.json` from HL7's definitions and documents its format.
+`us_core_parameters` adds those of US Core.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from consilium.formats.fhir import definitions
+from consilium.gateway.search import us_core_parameters
 
 COMMON: Final = "Resource"
 _STEP: Final = re.compile(r"(?P<name>\w+)(?:\[(?P<member>\w+)=(?P<value>[^\]]+)\])?(?P<exists>!)?")
@@ -51,7 +53,7 @@ class Parameter:
     """A search parameter of a resource type.
 
     `targets`, if not empty, restricts the reference types that match. `leads_to` lists the possible target types,
-    and `components` are the parts of a composite.
+    and `components` are the parts of a composite. `definition` is the canonical URL of one that R4 does not define.
     """
 
     name: str
@@ -60,6 +62,7 @@ class Parameter:
     targets: frozenset[str] = frozenset()
     leads_to: frozenset[str] = frozenset()
     components: tuple[Parameter, ...] = ()
+    definition: str = ""
 
 
 def parameters(resource_type: str) -> Mapping[str, Parameter]:
@@ -91,6 +94,8 @@ def _walk(value: Any, steps: tuple[Step, ...]) -> Iterator[Any]:
 @cache
 def _table() -> Mapping[str, Mapping[str, Parameter]]:
     rows = json.loads((files(__package__) / "parameters_r4.json").read_text(encoding="utf-8"))
+    for kind, added in us_core_parameters.ROWS.items():
+        rows[kind] |= added
     return MappingProxyType(
         {
             kind: MappingProxyType(
@@ -114,6 +119,7 @@ def _parameter(name: str, row: Mapping[str, Any], kind: str) -> Parameter:
         targets,
         targets or _leads_to(paths, kind),
         tuple(_parameter(name, one, kind) for one in row.get("components", ())),
+        row.get("definition", ""),
     )
 
 

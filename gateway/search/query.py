@@ -1,7 +1,7 @@
 """Parse FHIR search parameters into a query.
 
-Invalid values are rejected, because ignoring them would give misleading results. So are unknown parameters and
-modifiers, unless the client requests lenient handling.
+Invalid values are rejected, because ignoring them would give misleading results. So are unsupported modifiers, as FHIR
+requires. Unknown parameters are rejected unless the client requests lenient handling.
 
 Source: FHIR R4 search.html.
 """
@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from consilium.formats.fhir.definitions import resource_types
 from consilium.gateway.search import dates, index, quantities, references, texts, tokens
 from consilium.gateway.search.parameters import Parameter, parameters, types
 from consilium.gateway.search.predicates import ValuePredicate, bad_value, split
@@ -113,7 +114,7 @@ class Query:
 
 
 class UnsupportedParameter(Refused):
-    """An unknown parameter or modifier, which lenient handling ignores."""
+    """An unknown parameter, which lenient handling ignores."""
 
 
 def parse(
@@ -158,13 +159,17 @@ def _unknown(detail: str) -> Refused:
     return UnsupportedParameter("search.unknown_parameter", detail)
 
 
+def _unsupported_modifier(name: str, modifier: str) -> Refused:
+    return Refused("search.unsupported", f"{name} does not support the modifier :{modifier[:40]}")
+
+
 def _read(reader: _Reader, query: Query, name: str, value: str) -> None:
     plain_name = name.partition(":")[0]
     shape = _SHAPES.get(plain_name)
     if shape is None:
         query.criteria.append(reader.criterion(query.type, name, value))
     elif name != plain_name and plain_name not in ("_include", "_revinclude"):
-        raise _unknown(f"{name}: {plain_name} has no modifiers")
+        raise _unsupported_modifier(plain_name, name.partition(":")[2])
     else:
         shape(query, name, value)
 
@@ -209,7 +214,13 @@ class _Reader:
             try:
                 there[target] = self.criterion(target, rest, value, chained=True)
             except UnsupportedParameter as unknown:
-                refusal = unknown
+                refusal = refusal or unknown
+            except Refused as other:
+                if other.code != "search.unsupported":
+                    raise
+                refusal = (
+                    other  # Another target type may have a parameter of this name that takes the modifier.
+                )
         if not there:
             raise refusal or _unknown(f"{parameter.name} cannot refer to {kind}")
         return Chained(parameter, there)
@@ -232,9 +243,7 @@ class _Reader:
             )
         known = _MODIFIERS.get((parameter.type, modifier))
         if known is None:
-            raise UnsupportedParameter(
-                "search.unsupported", f"{parameter.name} does not support the modifier :{modifier[:40]}"
-            )
+            raise _unsupported_modifier(parameter.name, modifier)
         wanted = tuple(self._wanted(parameter, known.wanted, one) for one in values)
         return Comparison(parameter, wanted, known.aspect, known.negated)
 
@@ -345,18 +354,23 @@ def _elements(query: Query, name: str, value: str) -> None:
 def _including(query: Query, name: str, value: str) -> None:
     plain_name, _, modifier = name.partition(":")
     if modifier not in ("", "iterate", "recurse"):
-        raise _unknown(f"{name[:60]}: write {plain_name}:iterate")
+        raise _unsupported_modifier(plain_name, modifier)
     reverse, again = plain_name == "_revinclude", bool(modifier)
     kind, _, rest = value.partition(":")
     parameter, _, target = rest.partition(":")
     if kind == "*" and not rest and not reverse:
         kind, parameter = query.type, "*"
+    for named in filter(None, (kind, target)):
+        if named not in resource_types():
+            raise _unknown(f"{plain_name}={value[:80]}: {named[:40]} is not a resource type")
     if parameter == "*":
         found = tuple(one for one in parameters(kind).values() if one.type == "reference")
     else:
         found = (parameter_of(kind, parameter),)
     if any(one.type != "reference" for one in found):
         raise bad_value(value, "is not a reference parameter")
+    if target and not any(target in one.leads_to for one in found):
+        raise bad_value(value, f"cannot refer to {target}")
     query.including.append(IncludeRule(kind, found, target, reverse, again))
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -18,6 +19,7 @@ from aiohttp import hdrs, web
 
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
@@ -33,7 +35,7 @@ from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
 from consilium.gateway.search.cursors import Cursors, Place
 from consilium.gateway.search.pages import search
-from consilium.gateway.search.parameters import parameters, types
+from consilium.gateway.search.parameters import Parameter, parameters, types
 from consilium.gateway.search.query import IGNORED, PARAMETERS_MAX, Query, parse, patients_of, types_of
 from consilium.ledger.errors import Refused
 
@@ -52,11 +54,14 @@ def _referring(name: str) -> list[str]:
     ]
 
 
+def _declared(parameter: Parameter) -> dict[str, str]:
+    definition = {"definition": parameter.definition} if parameter.definition else {}
+    return {"name": parameter.name, **definition, "type": parameter.type}
+
+
 SERVED: Final = DeclaredCapabilities(
     interactions=dict.fromkeys(types(), ("search-type",)),
-    parameters={
-        name: [{"name": one.name, "type": one.type} for one in parameters(name).values()] for name in types()
-    },
+    parameters={name: [_declared(one) for one in parameters(name).values()] for name in types()},
     details={
         name: {
             "searchInclude": [f"{name}:{one.name}" for one in parameters(name).values() if one.leads_to],
@@ -72,9 +77,10 @@ def routes(
     charts: Charts,
     *,
     only: str | None = None,
+    institutions: Institutions = NO_INSTITUTIONS,
 ) -> list[web.RouteDef]:
     """Return the search routes, restricted to one resource type if `only` is given."""
-    searcher = _Searcher(askers, charts, has_records=only is None)
+    searcher = _Searcher(askers, charts, institutions, has_records=only is None)
     kind = TYPE if only is None else f"{{type:{only}}}"
     return [
         web.get(f"{ROOT}/{kind}", searcher.search),
@@ -84,7 +90,10 @@ def routes(
 
 
 class _Searcher:
-    def __init__(self, askers: TokenResolver, charts: Charts, *, has_records: bool) -> None:
+    def __init__(
+        self, askers: TokenResolver, charts: Charts, institutions: Institutions, *, has_records: bool
+    ) -> None:
+        self._institutions = institutions
         self._has_records = has_records
         self._askers = askers
         self._charts = charts
@@ -119,9 +128,9 @@ class _Searcher:
             require_scope(asker, "s", searched)
         patient = request.match_info.get("patient")
         charts = await self._charts_for(asker, query, patient, asked, senders.writes if senders else None)
-        page = await asyncio.to_thread(
-            search, charts, query, after=after, may=lambda one: may_read(asker, one)
-        )
+        may = partial(may_read, asker)
+        provenances = Provenances(self._institutions, base, lambda one: one == kind or may(one))
+        page = await asyncio.to_thread(search, charts, query, after=after, may=may, provenances=provenances)
         cursor = None if page.further is None else cursors.write(page.further, mark)
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
         is_incomplete = any(chart.is_incomplete for chart in charts)

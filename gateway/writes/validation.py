@@ -15,7 +15,7 @@ from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.incoming import HEAVY_BYTES
 from consilium.gateway.writes.requests import SCOPE_LETTERS, WriteRequest
 from consilium.ingest.readers.reader import Resource
-from consilium.ingest.readers.resource_checks import check
+from consilium.ingest.readers.resource_checks import ValidatedResource, check
 from consilium.ingest.validation.problems import PROBLEMS_MAX, Problem, refuse
 from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION
 from consilium.ledger.errors import Refused
@@ -52,17 +52,22 @@ async def require_valid(requests: Sequence[WriteRequest]) -> None:
         raise as_http_error(refusal) from None
 
 
+def reserved_meta_problems(checked: ValidatedResource) -> list[Problem]:
+    """Return a problem if an otherwise valid resource has metadata that only the endpoint may set."""
+    meta = checked.value.get("meta", {})
+    is_tagged = any(DELETED.items() <= one.items() for one in parts(meta.get("tag")))
+    if is_tagged or any(one.get("url") == FIRST_VERSION for one in parts(meta.get("extension"))):
+        reason = "has a tag or extension that only the endpoint may set"
+        return [checked.problem("bundle.invalid_resource", f"{checked.kind}.meta", reason)]
+    return []
+
+
 def _problems(requests: Sequence[WriteRequest]) -> list[Problem]:
     problems: list[Problem] = []
     for request in (one for one in requests if one.raw):
         place = "" if request.index is None else f"entry[{request.index}]"
         checked = check(Resource(request.raw, place, value=request.value))
-        problems += checked.faults
-        meta = {} if checked.faults else request.value.get("meta", {})
-        is_tagged = any(DELETED.items() <= one.items() for one in parts(meta.get("tag")))
-        if is_tagged or any(one.get("url") == FIRST_VERSION for one in parts(meta.get("extension"))):
-            reason = "has a tag or extension that only the endpoint may set"
-            problems.append(checked.problem("bundle.invalid_resource", f"{request.kind}.meta", reason))
+        problems += checked.faults or reserved_meta_problems(checked)
         if len(problems) >= PROBLEMS_MAX:
             break
     return problems

@@ -838,7 +838,7 @@ export default {
   "search.no_patient": ["The search does not specify a patient, and you have no chart open.", "Specify the patient, as in `Observation?patient=[id]`. `Patient/$match` finds the id. Searches cover individual charts, never the whole network."],
   "search.over_limit": ["The search has too many parameters, values or chained steps, or would include too many resources.", "Split it into several searches. The message shows the limit."],
   "search.unknown_parameter": ["This resource type does not have that search parameter.", "`GET [base]/metadata` lists the parameters. To ignore unknown ones, send the header `Prefer: handling=lenient`."],
-  "search.unsupported": ["This modifier is not supported for the search parameter.", "Remove the modifier and filter the results in your client. To ignore such parameters, send the header `Prefer: handling=lenient`."],
+  "search.unsupported": ["This modifier is not supported for the search parameter.", "Remove the modifier and filter the results in your client."],
   "session.bad_period": ["The session's end time is in the past or more than twelve hours ahead.", "Choose an end within twelve hours."],
   "session.too_many": ["The practitioner has reached the limit of concurrent sessions.", "End one of the sessions."],
   "session.unknown": ["The key does not belong to an active session of this practitioner.", "Nothing to do: it has ended."],

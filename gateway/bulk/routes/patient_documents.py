@@ -1,26 +1,28 @@
 """Routes for operations on one patient: `Patient/[id]/$summary` and `DocumentReference/$docref`.
 
-Source: HL7 IPS 2.0.0, OperationDefinition summary; IPA 1.0, OperationDefinition docref.
+Source: HL7 IPS 2.0.0, OperationDefinition summary; US Core 6.1.0 and IPA 1.0, OperationDefinition docref.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import Final
 
 from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import instant
-from consilium.gateway.bulk.docref import documents, has_summary, summary_reference
+from consilium.gateway.bulk.docref import SUMMARY_PREFIX, documents, has_summary, summary_reference
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.summary.document import PROFILES, summarize
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.gate.token_limits import (
     may_read,
+    require_scope,
 )
 from consilium.gateway.rest.addresses import ID, ROOT, base_of, patient_of, self_of
-from consilium.gateway.rest.bundles import bundle_entry, declare_entry, searchset
-from consilium.gateway.rest.parameters import read_parameters
+from consilium.gateway.rest.bundles import bundle_entry, declare_entry, raw, searchset
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
+from consilium.gateway.rest.parameters import OperationParameters, read_parameters
 from consilium.gateway.rest.responses import fhir_response
 from consilium.gateway.rest.senders import SENDER, SENDERS, charts_of
 from consilium.ledger.errors import Refused
@@ -28,10 +30,12 @@ from consilium.ledger.errors import Refused
 SERVED: Final = DeclaredCapabilities(
     operations={
         "Patient": {"summary": "http://hl7.org/fhir/uv/ips/OperationDefinition/summary"},
-        "DocumentReference": {"docref": "http://hl7.org/fhir/uv/ipa/OperationDefinition/docref"},
+        "DocumentReference": {"docref": "http://hl7.org/fhir/us/core/OperationDefinition/docref"},
     }
 )
-_SUMMARY_PROFILES: Final = frozenset({f"{PROFILES}Bundle-uv-ips", f"{PROFILES}Bundle-uv-ips|2.0.0"})
+_SUMMARY_PROFILES: Final = frozenset(
+    f"{PROFILES}{name}-uv-ips{version}" for name in ("Bundle", "Composition") for version in ("", "|2.0.0")
+)
 
 
 def routes(parts: RouteDependencies) -> list[web.RouteDef]:
@@ -40,8 +44,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
     async def summary(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", "Patient")
         asked = await read_parameters(request, {"profile"})
-        if asked.one("profile") not in (None, *_SUMMARY_PROFILES):
-            raise Refused("gateway.bad_request", f"the only supported profile is {PROFILES}Bundle-uv-ips")
+        _require_supported_profile(asked)
         chart = await charts_of(request, parts.charts).open(asker, patient_of(request.match_info["id"]))
         for entry in chart:  # The narrative may quote any readable resource.
             if may_read(asker, entry.type):
@@ -59,6 +62,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
     async def docref(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", "DocumentReference")
         asked = await read_parameters(request, {"patient", "start", "end", "type", "on-demand", "profile"})
+        _require_supported_profile(asked)
         patient = (asked.one("patient") or "").removeprefix("Patient/")
         if not patient:
             raise Refused("gateway.bad_request", "`patient` is missing: give the id of a Patient")
@@ -67,15 +71,23 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         types, on_demand, base = asked.listed("type"), asked.flag("on-demand"), base_of(request)
         start, end = asked.time("start"), asked.time("end")
         chart = await charts_of(request, parts.charts).open(asker, patient_of(patient))
-        found = [] if on_demand else documents(chart, types, start, end)
-        entries: list[dict[str, Any]] = [bundle_entry(one, base) for one in found]
-        if has_summary(types, on_demand) and may_read(asker, "Patient"):
-            made = summary_reference(chart, base, instant(parts.clock_ms()))
-            entries.append({"resource": made, "search": {"mode": "match"}})
+        found = [] if on_demand or asked.listed("profile") else documents(chart, types, start, end)
+        if has_summary(types) and may_read(asker, "Patient"):
+            found.append(summary_reference(chart, base, instant(parts.clock_ms())))
+        entries = [bundle_entry(one, base) for one in found]
         bundle = searchset(entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)
 
-    return [
+    async def read_reference(request: web.Request) -> web.StreamResponse:
+        patient = patient_of(request.match_info["id"].removeprefix(SUMMARY_PREFIX))
+        asker = await parts.asker(request, "r", "DocumentReference")
+        require_scope(asker, "r", "Patient")
+        chart = await charts_of(request, parts.charts).open(asker, patient)
+        return await fhir_response(
+            request, raw(summary_reference(chart, base_of(request), instant(parts.clock_ms())))
+        )
+
+    operations = [
         method(path, handler)
         for path, handler in (
             (f"{ROOT}/Patient/{ID}/$summary", summary),
@@ -83,3 +95,17 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         )
         for method in (web.get, web.post)
     ]
+    reference = f"{ROOT}/DocumentReference/{{id:{SUMMARY_PREFIX}[0-9a-f]{{32}}}}"
+    return [*operations, web.get(reference, read_reference)]
+
+
+def _require_supported_profile(asked: OperationParameters) -> None:
+    """Check that a `profile` parameter includes the International Patient Summary. Raises Refused."""
+    profiles = asked.listed("profile")
+    if profiles and _SUMMARY_PROFILES.isdisjoint(profiles):
+        raise HttpError(
+            "gateway.bad_request",
+            f"the profile {profiles[0][:200]} is not supported",
+            ErrorStatus(400, "not-supported"),
+            remedy=f"Omit `profile`, or request {PROFILES}Composition-uv-ips.",
+        )

@@ -22,6 +22,7 @@ from consilium.client.session import Session
 from consilium.gateway.app.server import routes_of
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.senders import SENDERS, SenderView
@@ -142,7 +143,10 @@ Parts = Callable[[FakeAskers, FakeCharts], Iterable[web.RouteDef]]
 
 @asynccontextmanager
 async def served(
-    charts: FakeCharts, parts: Parts = lambda askers, charts: (), senders: SenderView | None = None
+    charts: FakeCharts,
+    parts: Parts = lambda askers, charts: (),
+    senders: SenderView | None = None,
+    institutions: Institutions = NO_INSTITUTIONS,
 ) -> AsyncIterator[FhirEndpoint]:
     """The endpoint on a port of this machine."""
     askers = FakeAskers()
@@ -150,7 +154,7 @@ async def served(
     async def health() -> dict[str, Any]:
         return {"healthy": True}
 
-    routes = [*parts(askers, charts), *routes_of(askers, charts, health)]
+    routes = [*parts(askers, charts), *routes_of(askers, charts, health, institutions=institutions)]
     app = application(routes, origins=["https://app.example"])
     if senders is not None:
         app[SENDERS] = senders

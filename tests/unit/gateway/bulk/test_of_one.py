@@ -71,7 +71,7 @@ async def test_a_denial_says_the_same_of_everybody(serve):
         ({"end": "2024-04-19"}, 1),
         ({"end": "2024-04"}, 2),
         ({"on-demand": "true"}, 1),
-        ({"on-demand": "false"}, 1),
+        ({"on-demand": "false"}, 2),
     ],
 )
 async def test_documents_are_found_by_type_and_time(serve, asked, found):

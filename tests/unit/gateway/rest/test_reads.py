@@ -8,6 +8,7 @@ import json
 import pytest
 
 from consilium.gateway.charts.assembly import ChartRecord
+from consilium.gateway.charts.provenance import Institutions
 from consilium.gateway.rest import reads
 from consilium.ingest.validation.structure import check_resource
 from tests.unit.gateway.endpoints import (
@@ -97,7 +98,7 @@ async def test_a_file_is_read_as_it_is_and_shown_by_no_browser() -> None:
 
 async def test_who_wrote_a_record_has_a_name() -> None:
     def parts(askers, charts):
-        return reads.routes(askers, charts, {HOSPITAL: "St. Anna"})
+        return reads.routes(askers, charts, Institutions({HOSPITAL: "St. Anna"}))
 
     async with served(FakeCharts([]), parts) as endpoint:
         found = await endpoint.get(f"Organization/{HOSPITAL.hex()}")

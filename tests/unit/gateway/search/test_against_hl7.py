@@ -35,6 +35,8 @@ def differences(chart):
     differing, fruitful = [], 0
     for kind, entries in by_type.items():
         for name, parameter in parameters(kind).items():
+            if parameter.definition:  # R4 does not define it.
+                continue
             has = {one.id: twin.elements(one.resource, name) for one in entries}
             for text, expected in expectations(parameter, has):
                 got = found(chart, kind, name, text)

@@ -33,7 +33,8 @@ def elements_of(kind, name):
 def tries(kind):
     """Each parameter of a type that some entry has, with values to search for."""
     found = {}
-    for name, parameter in parameters(kind).items():
+    of_r4 = {name: one for name, one in parameters(kind).items() if not one.definition}
+    for name, parameter in of_r4.items():
         if parameter.type == "composite":
             continue
         values = {

@@ -22,9 +22,9 @@ PERSON = "0" * 32
         ("_has:Observation:patient", "x", "search.unknown_parameter"),
         ("_has:Patient:link:name", "x", "search.unknown_parameter"),
         ("_include", "Observation:colour", "search.unknown_parameter"),
-        ("_include:again", "Observation:subject", "search.unknown_parameter"),
+        ("_include:again", "Observation:subject", "search.unsupported"),
         ("_sort", "colour", "search.unknown_parameter"),
-        ("_count:exact", "1", "search.unknown_parameter"),
+        ("_count:exact", "1", "search.unsupported"),
         ("code:in", "http://example.org/codes", "search.unsupported"),
         ("code:below", "1", "search.unsupported"),
         ("subject:Organization", "1", "search.unsupported"),
@@ -57,8 +57,8 @@ def test_too_many_parameters_are_refused_by_their_limit():
 
 
 def test_who_is_lenient_has_what_is_unknown_ignored_and_nothing_else():
-    read = parse("Observation", [("colour", "red"), ("code:in", "x"), ("code", "y")], lenient=True)
-    assert read.ignored == ["colour", "code:in"]
+    read = parse("Observation", [("colour", "red"), ("code", "y")], lenient=True)
+    assert read.ignored == ["colour"]
     assert read.given == [("code", "y")]
     with pytest.raises(Refused, match=r"search\.bad_value"):
         parse("Observation", [("date", "yesterday")], lenient=True)

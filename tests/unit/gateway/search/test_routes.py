@@ -197,7 +197,7 @@ async def test_what_is_said_to_be_served_is_served(fhir_endpoint):
     for kind in ("Observation", "Condition", "Patient", "Practitioner"):
         for parameter in by_type[kind]["searchParam"]:
             await fhir_endpoint.get(f"{kind}?{parameter['name']}:missing=true")
-        for included in by_type[kind]["searchInclude"]:
+        for included in by_type[kind].get("searchInclude", ()):
             await fhir_endpoint.get(f"{kind}?_include={included}")
     assert {"_id", "patient", "status"} < {one["name"] for one in by_type["Consent"]["searchParam"]}
 

@@ -1,0 +1,135 @@
+"""Derive a Provenance for each record from its ledger metadata, and an Organization for each member institution.
+
+These resources are not stored. They come from an open chart, so they describe only records that the requester may read.
+
+Source: FHIR R4 provenance.html; US Core 6.1.0, Provenance profile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from consilium.client.operations.charts.accounting_export import Names, instant
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.formats.fhir.builders import coded
+from consilium.gateway.charts.chart import Entry, OpenChart
+
+PROVENANCE: Final = "Provenance"
+ORGANIZATION: Final = "Organization"
+PREFIX: Final = "ledger-"
+"""A derived Provenance's id is this prefix and the record's ledger id."""
+RECEIPT: Final = "urn:consilium:receipt"
+"""The extension with the URL of the record's receipt."""
+RECORD_SYSTEM: Final = "urn:consilium:record"
+_AUTHOR: Final = coded("http://terminology.hl7.org/CodeSystem/provenance-participant-type", "author")
+_TRANSMITTER: Final = coded(
+    "http://hl7.org/fhir/us/core/CodeSystem/us-core-provenance-participant-type", "transmitter"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Institutions:
+    """The names of the member institutions, and the ledger id of the one that runs this gateway, if it is known."""
+
+    names: Names = field(default_factory=dict)
+    own: bytes = b""
+
+    def organization(self, identity: bytes) -> Entry:
+        """Return a named institution as an Organization, which belongs to no patient."""
+        resource = {
+            "resourceType": ORGANIZATION,
+            "id": identity.hex(),
+            "identifier": [{"system": IDENTITY_SYSTEM, "value": identity.hex()}],
+            "active": True,
+            "name": self.names[identity],
+        }
+        return Entry(ORGANIZATION, identity.hex(), "1", resource, b"", b"", b"", 0)
+
+    def organizations(self) -> list[Entry]:
+        """Return all named institutions."""
+        return [self.organization(identity) for identity in self.names]
+
+    def reference(self, identity: bytes) -> dict[str, Any]:
+        """Return a Reference to an institution. If its name is unknown, the Reference has only its ledger id."""
+        logical = {"type": ORGANIZATION, "identifier": {"system": IDENTITY_SYSTEM, "value": identity.hex()}}
+        if identity not in self.names:
+            return logical
+        return {"reference": f"{ORGANIZATION}/{identity.hex()}", **logical, "display": self.names[identity]}
+
+
+NO_INSTITUTIONS: Final = Institutions()
+
+
+@dataclass(frozen=True, slots=True)
+class Provenances:
+    """Derives the Provenances for one request.
+
+    `base` is the endpoint's URL. A Provenance reveals that its target exists, so there is none for a resource type
+    that `may_read` rejects.
+    """
+
+    institutions: Institutions
+    base: str
+    may_read: Callable[[str], bool]
+
+    def of_entries(self, entries: Iterable[Entry]) -> list[Entry]:
+        """Return the Provenances of current resources."""
+        return [self._derived(one, is_superseded=False) for one in entries if self._has_provenance(one)]
+
+    def versions(self, chart: OpenChart, identifier: str) -> list[Entry]:
+        """Return the versions of a derived Provenance, newest first, or an empty list if the chart lacks its record.
+
+        After a correction, version 2 refers to the superseded version of the target.
+        """
+        target = find_record(chart, identifier)
+        if target is None or not self._has_provenance(target):
+            return []
+        is_current = chart.find(target.type, target.id) is target
+        states = (False,) if is_current else (True, False)
+        return [self._derived(target, is_superseded=one) for one in states]
+
+    def _has_provenance(self, entry: Entry) -> bool:
+        is_described = bool(entry.record) and not entry.deleted and entry.type != PROVENANCE
+        return is_described and self.may_read(entry.type)
+
+    def _derived(self, target: Entry, *, is_superseded: bool) -> Entry:
+        identifier, version = f"{PREFIX}{target.record.hex()}", "2" if is_superseded else "1"
+        history = f"/_history/{target.version}" if is_superseded else ""
+        agents = [{"type": _AUTHOR, "who": self.institutions.reference(target.author)}]
+        if self.institutions.own:
+            gateway = {"type": "Device", "display": "Consilium FHIR endpoint"}
+            operator = self.institutions.reference(self.institutions.own)
+            agents.append({"type": _TRANSMITTER, "who": gateway, "onBehalfOf": operator})
+        original = {"identifier": {"system": RECORD_SYSTEM, "value": target.record.hex()}}
+        resource = {
+            "resourceType": PROVENANCE,
+            "id": identifier,
+            "meta": {"versionId": version, "lastUpdated": instant(target.recorded_ms)},
+            "extension": [{"url": RECEIPT, "valueUrl": f"{self.base}/{PROVENANCE}/{identifier}/$receipt"}],
+            "target": [{"reference": f"{target.type}/{target.id}{history}"}],
+            "recorded": instant(target.recorded_ms),
+            "agent": agents,
+            "entity": [{"role": "source", "what": original}],
+        }
+        return Entry(
+            type=PROVENANCE,
+            id=identifier,
+            version=version,
+            resource=resource,
+            original=b"",
+            record=target.record,
+            author=target.author,
+            recorded_ms=target.recorded_ms,
+            patient=target.patient,
+        )
+
+
+def find_record(chart: OpenChart, identifier: str) -> Entry | None:
+    """Return the version of a resource that the derived Provenance with this id describes, or None."""
+    by_id: dict[str, Entry] | None = chart.index.get(PREFIX)
+    if by_id is None:
+        older = (one for versions in chart.older.values() for one in versions)
+        by_id = chart.index[PREFIX] = {f"{PREFIX}{one.record.hex()}": one for one in (*older, *chart)}
+    return by_id.get(identifier)

@@ -1,0 +1,156 @@
+"""Routes for `[type]/$validate` and `[type]/[id]/$validate`, which check a resource without storing it.
+
+The status is 200 if the check ran, whatever it found. The endpoint has only R4's own definitions, so it rejects a
+request for any other profile, as FHIR requires.
+
+Source: FHIR R4 resource-operation-validate.html.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from consilium.formats.fhir import definitions
+from consilium.formats.fhir.values import parts, text
+from consilium.gateway.core.capability import FHIR_VERSION, DeclaredCapabilities
+from consilium.gateway.gate.token_limits import require_scope
+from consilium.gateway.rest.addresses import ID, ROOT, TYPE
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
+from consilium.gateway.rest.parameters import ABOUT_THE_ANSWER
+from consilium.gateway.rest.responses import fhir_response, format_of
+from consilium.gateway.writes import incoming
+from consilium.gateway.writes.errors import as_http_error
+from consilium.gateway.writes.validation import reserved_meta_problems
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import check
+from consilium.ingest.validation.problems import LISTED_MAX
+from consilium.ledger.errors import Refused
+
+SERVED: Final = DeclaredCapabilities(
+    operations={
+        name: {"validate": "http://hl7.org/fhir/OperationDefinition/Resource-validate"}
+        for name in sorted(definitions.resource_types())
+    }
+)
+_MODES: Final = ("create", "profile", "update")
+_PARAMETERS: Final = ("mode", "profile", "resource")
+_NOT_SUPPORTED: Final = ErrorStatus(400, "not-supported")
+_LIMITS: Final = (
+    "The check covers FHIR R4's elements, cardinalities, data types, required bindings and reference types. It does "
+    "not cover profiles, most invariants, or whether the patient and other referenced resources exist."
+)
+
+
+def routes(tokens: TokenResolver) -> list[web.RouteDef]:
+    """Return the `$validate` routes."""
+
+    async def validate(request: web.Request) -> web.StreamResponse:
+        identifier = request.match_info.get("id")  # Authentication replaces a sender's own id.
+        requester, kind = await authenticate_request(request, tokens), request.match_info["type"]
+        if kind not in definitions.resource_types():
+            raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
+        if not any(requester.scopes.may(letter, kind) for letter in "cu"):
+            require_scope(requester, "r", kind)
+        format_of(request)
+        try:
+            raw, body = await incoming.resource(request)
+        except Refused as refusal:
+            raise as_http_error(refusal) from None
+        given = _parameters(request, kind, body)
+        _require_supported(given, kind, identifier)
+        updated = identifier if given.get("mode") == "update" else None
+        issues = await asyncio.to_thread(lambda: list(_issues(raw, given["resource"], kind, updated)))
+        return await fhir_response(request, _outcome(issues))
+
+    return [
+        web.post(f"{ROOT}/{TYPE}/$validate", validate),
+        web.post(f"{ROOT}/{TYPE}/{ID}/$validate", validate),
+    ]
+
+
+def _parameters(request: web.Request, kind: str, body: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the operation's parameters. The body is either the resource or a Parameters that contains it."""
+    given: list[tuple[str, Any]] = [one for one in request.query.items() if one[0] not in ABOUT_THE_ANSWER]
+    items = parts(body.get("parameter")) if body.get("resourceType") == "Parameters" else None
+    if items is None or (kind == "Parameters" and all(one.get("name") != "resource" for one in items)):
+        given.append(("resource", body))
+    else:
+        for item in items:
+            values = (value for key, value in item.items() if key == "resource" or key.startswith("value"))
+            given.append((text(item.get("name")), next(values, None)))
+    found: dict[str, Any] = {}
+    for name, value in given:
+        if name not in _PARAMETERS:
+            supported = ", ".join(_PARAMETERS)
+            raise Refused("gateway.bad_request", f"{name[:100]}: unknown parameter; supported: {supported}")
+        if name in found:
+            raise Refused("gateway.bad_request", f"{name} is given more than once")
+        if not isinstance(value, dict if name == "resource" else str):
+            raise Refused("gateway.bad_request", f"{name} has no value of a supported type")
+        found[name] = value
+    return found
+
+
+def _require_supported(given: Mapping[str, Any], kind: str, identifier: str | None) -> None:
+    mode, profile = given.get("mode"), given.get("profile")
+    if mode not in (None, *_MODES):
+        detail = f"mode={mode[:40]} is not supported"
+        raise HttpError(
+            "gateway.bad_request", detail, _NOT_SUPPORTED, remedy="Use create or update, or no mode."
+        )
+    if profile is not None and not _is_base(profile, kind):
+        remedy = (
+            "Omit `profile` to check the resource against FHIR R4, or use HL7's validator for the profile."
+        )
+        detail = f"the profile {profile[:200]} is not available"
+        raise HttpError("gateway.bad_request", detail, _NOT_SUPPORTED, remedy=remedy)
+    if "resource" not in given:
+        raise Refused("gateway.bad_request", "`resource` is missing: send the resource to validate")
+    if mode == "update" and identifier is None:
+        raise Refused("gateway.bad_request", f"mode=update needs the URL {kind}/[id]/$validate")
+
+
+def _is_base(profile: str, kind: str) -> bool:
+    return profile.removesuffix(f"|{FHIR_VERSION}") == f"http://hl7.org/fhir/StructureDefinition/{kind}"
+
+
+def _issues(raw: bytes, value: Mapping[str, Any], kind: str, updated: str | None) -> Iterator[dict[str, Any]]:
+    """Yield a resource's errors and warnings. `updated` is the id of the resource that it is meant to replace."""
+    if value.get("resourceType") != kind:
+        yield _issue("error", "invalid", f"The resource must be of type {kind}, as in the URL.")
+        return
+    if updated is not None and value.get("id") != updated:
+        yield _issue("error", "invalid", f"must match the id in the URL, {updated}", f"{kind}.id")
+    try:
+        checked = check(Resource(raw, "", value=value))
+    except Refused as refusal:
+        yield _issue("error", "structure", refusal.words)
+        return
+    for problem in checked.faults or reserved_meta_problems(checked):
+        yield _issue("error", "invalid", problem.reason, problem.path)
+    for problem in checked.remarks:
+        yield _issue("warning", "invalid", problem.reason, problem.path)
+    for meta in parts(value.get("meta")):
+        claimed = meta.get("profile")
+        for number, profile in enumerate(claimed if isinstance(claimed, list) else ()):
+            if not _is_base(text(profile), kind):
+                reason = f"the profile {text(profile)[:200]} is not available, so it was not checked"
+                yield _issue("warning", "not-supported", reason, f"{kind}.meta.profile[{number}]")
+
+
+def _outcome(issues: list[dict[str, Any]]) -> dict[str, Any]:
+    errors = sum(one["severity"] == "error" for one in issues)
+    summary = f"Errors: {errors}. Warnings: {len(issues) - errors}. {_LIMITS}"
+    listed = [*issues[:LISTED_MAX], _issue("information", "informational", summary)]
+    return {"resourceType": "OperationOutcome", "issue": listed}
+
+
+def _issue(severity: str, code: str, reason: str, path: str = "") -> dict[str, Any]:
+    message = (f"{path}: {reason}" if path else reason).encode(errors="replace").decode()
+    issue = {"severity": severity, "code": code, "details": {"text": message}}
+    return {**issue, "expression": [path.encode(errors="replace").decode()]} if path else issue

@@ -1,0 +1,149 @@
+"""The single-patient requirements of US Core 6.1.0 and IPA 1.0, checked over HTTP."""
+
+from itertools import product
+
+import pytest
+
+from consilium.formats.fhir.values import references
+from tests.unit.gateway.endpoints import PATIENT
+from tests.unit.gateway.us_core.requirements import (
+    BETWEEN,
+    PATIENT_SEARCHES,
+    PATIENT_VALUES,
+    REQUIREMENTS,
+    US_CORE,
+    resources,
+)
+
+pytestmark = pytest.mark.integration
+
+PERSON = PATIENT.hex()
+
+
+def addresses(found):
+    return sorted(f"{one['resourceType']}/{one['id']}" for one in found)
+
+
+def cases(client, kind, names):
+    """Yield each form of a search, and the author's ids of the resources that it must find."""
+    parameters = REQUIREMENTS[kind].parameters
+    if names == ["_id"]:
+        yield {"_id": client.ids[f"{kind}/example"].partition("/")[2]}, {"example"}
+        return
+    own = {name: parameters[name] for name in names if name != "patient"}
+    query = {name: client.ids.get(one.text, one.text) for name, one in own.items()}
+    matching = {"example", *parameters} - set(own)
+    if "patient" in names:
+        query["patient"] = PERSON
+        yield query | {"patient": f"Patient/{PERSON}"}, matching
+        yield query | {"patient": f"{client.endpoint.url}/Patient/{PERSON}"}, matching
+    yield query, matching
+    yield query | {"_count": "2"}, matching
+    for name, parameter in own.items():
+        if parameter.system:
+            yield query | {name: f"{parameter.system}|{parameter.text}"}, matching
+            yield query | {name: f"urn:oid:2.999.9|{parameter.text}"}, set()
+        if parameter.other_text:
+            yield query | {name: f"{parameter.text},{parameter.other_text}"}, matching | {name}
+        if parameter.is_date:
+            for prefix, expected in {"gt": matching, "ge": matching, "lt": {name}, "le": {name}}.items():
+                yield query | {name: f"{prefix}{BETWEEN}"}, expected
+            yield [*(query | {name: f"lt{BETWEEN}"}).items(), (name, "ge2011")], set()
+
+
+@pytest.mark.parametrize("kind", [kind for kind, one in REQUIREMENTS.items() if one.searches])
+async def test_each_search_finds_exactly_its_matches_by_get_and_post(client, kind):
+    for combination in REQUIREMENTS[kind].searches.split():
+        names = combination.split("+")
+        if "patient" in names:
+            client.log_in("user/*.rs", patient=None)
+        else:
+            client.log_in("patient/*.rs")
+        for (query, expected), method in product(cases(client, kind, names), ("GET", "POST")):
+            found = await client.search(kind, query, method=method)
+            assert addresses(found) == sorted(client.ids[f"{kind}/{one}"] for one in expected), (
+                method,
+                query,
+            )
+
+
+async def test_patient_searches(client):
+    client.log_in("patient/Patient.rs")
+    assert addresses(await client.search("Patient", {"_id": PERSON})) == [f"Patient/{PERSON}"]
+    for combination, method in product(PATIENT_SEARCHES.split(), ("GET", "POST")):
+        query = {name: PATIENT_VALUES[name][0] for name in combination.split("+")}
+        assert addresses(await client.search("Patient", query, method=method)) == [f"Patient/{PERSON}"], query
+        for name in query:
+            assert (
+                await client.search("Patient", query | {name: PATIENT_VALUES[name][1]}, method=method) == []
+            )
+
+
+async def test_includes_and_chains(client):
+    client.log_in("patient/*.rs")
+    for kind, requirement in REQUIREMENTS.items():
+        for include in requirement.includes:
+            query = {"_id": client.ids[f"{kind}/example"].partition("/")[2], "_include": f"{kind}:{include}"}
+            target = include.rpartition(":")[2]
+            expected = client.ids[f"{target[0].upper()}{target[1:]}/example"]
+            assert addresses(await client.search(kind, query, "include")) == [expected], query
+    by_name = await client.search("PractitionerRole", {"practitioner.name": "Lind"})
+    assert addresses(by_name) == [client.ids["PractitionerRole/practitioner"]]
+    for npi, count in (("1234567893", 3), ("1245319599", 0)):
+        query = {"practitioner.identifier": f"http://hl7.org/fhir/sid/us-npi|{npi}"}
+        assert len(await client.search("PractitionerRole", query)) == count
+
+
+async def test_each_resource_is_read_whole_and_its_references_resolve(client):
+    client.log_in("patient/*.rs")
+    for written in resources():
+        address = client.ids[f"{written['resourceType']}/{written['id']}"]
+        served = await client.endpoint.get(address)
+        assert set(served) == {*written, "meta"}
+        assert "profile" not in served["meta"]
+        expected = [client.ids["/".join(one)] for one in references(written)]
+        assert sorted("/".join(one) for one in references(served)) == sorted(expected)
+        if written["id"] == "example":
+            assert await client.endpoint.get(f"{address}/_history/1") == served
+            assert (await client.endpoint.get(f"{address}/_history"))["entry"][0]["resource"] == served
+
+
+@pytest.mark.parametrize("prefer", ["handling=strict", "handling=lenient"])
+async def test_an_unsupported_modifier_or_prefix_is_named_and_never_ignored(client, prefer):
+    for query, named in (
+        ("code:in=http://example.org/ValueSet/a", ":in"),
+        ("code:below=2339", ":below"),
+        ("date:exact=2020", ":exact"),
+        ("subject:Medication=1", ":Medication"),
+        ("encounter.status:above=finished", ":above"),
+        ("_count:exact=1", ":exact"),
+        ("_include:deep=Observation:subject", ":deep"),
+        ("_include=Observation:subject:Medication", "Medication"),
+        ("date=zz2020", "zz2020"),
+    ):
+        outcome = await client.endpoint.get(f"Observation?patient={PERSON}&{query}", 400, Prefer=prefer)
+        assert named in outcome["issue"][0]["details"]["text"], query
+
+
+async def test_an_unknown_parameter_is_named(client):
+    for query, named in (
+        ("colour=red", "colour"),
+        ("_filter=code eq 1", "_filter"),
+        ("_revinclude=Provenance:subject", "subject"),
+        ("_revinclude=Provenence:*", "Provenence"),
+    ):
+        (issue,) = (await client.endpoint.get(f"Observation?patient={PERSON}&{query}", 400))["issue"]
+        assert (issue["code"], named in issue["details"]["text"]) == ("not-supported", True), query
+
+
+async def test_the_capability_statement_declares_the_guides(client):
+    statement = await client.endpoint.get("metadata")
+    assert f"{US_CORE}/CapabilityStatement/us-core-server" in statement["instantiates"]
+    declared = {one["type"]: one for one in statement["rest"][0]["resource"]}
+    assert f"{US_CORE}/StructureDefinition/us-core-patient" in declared["Patient"]["supportedProfile"]
+    for kind, requirement in REQUIREMENTS.items():
+        assert kind == "Endpoint" or declared[kind]["supportedProfile"]
+        assert set(requirement.parameters) <= {one["name"] for one in declared[kind]["searchParam"]}
+        assert "Provenance:target" in declared[kind]["searchRevInclude"]
+    role = next(one for one in declared["CareTeam"]["searchParam"] if one["name"] == "role")
+    assert role["definition"] == f"{US_CORE}/SearchParameter/us-core-careteam-role"
