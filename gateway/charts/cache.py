@@ -17,6 +17,7 @@ from consilium.client.rpc import RpcClient
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.polling import PollingDetector
 from consilium.gateway.charts.records import ChartReader, ReadChart
+from consilium.gateway.charts.scoped_views import scoped, scoped_view
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import (
@@ -101,11 +102,14 @@ class OpenCharts:
     # --- opening ----------------------------------------------------------------------------------------------------
 
     async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
-        """Open a patient's chart, using the cache if possible. Concurrent requests share one access decision.
+        """Open a patient's chart within the token's granular scopes. Concurrent requests share one access decision.
 
         Raises:
             Refused: `gateway.ended`, or the errors of `Charts.open`.
         """
+        return await scoped(await self._whole_chart(asker, patient), asker.scopes)
+
+    async def _whole_chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         request_facts.report(requester=asker, patients=[patient])
         require_patient(asker, patient)
         key = (asker.whose, patient)
@@ -166,7 +170,7 @@ class OpenCharts:
         """Return the requester's cached charts, most recently used first, without contacting the network."""
         mine = [key for key in reversed(self._kept) if key[0] == asker.whose]
         found = [self._cached(key) for key in mine if covers_patient(asker, key[1])]
-        return [kept.read.chart for kept in found if kept is not None]
+        return [scoped_view(kept.read.chart, asker.scopes) for kept in found if kept is not None]
 
     def _done(self, key: _Key) -> None:
         del self._opening[key]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from consilium.client.session import Session
 
@@ -14,6 +14,19 @@ TREATMENT: Final = "TREAT"
 class Scopes(Protocol):
     """The SMART v2 scopes granted to an application."""
 
+    @property
+    def restrictions(self) -> tuple[str, ...]:
+        """A description of the granular scopes, which is equal for equal limits and empty if there are none."""
+        ...
+
+    def restricts(self, resource_type: str) -> bool:
+        """Return whether granular scopes limit reading or searching to some resources of a type."""
+        ...
+
+    def covers(self, entry: Any) -> bool:
+        """Return whether the granular scopes allow a chart's entry."""
+        ...
+
     def may(self, interaction: str, resource_type: str) -> bool:
         """Return whether the scopes allow an interaction (`c`, `r`, `u`, `d` or `s`) on a resource type."""
         ...
@@ -21,6 +34,16 @@ class Scopes(Protocol):
 
 class UnrestrictedScopes:
     """`Scopes` that allow every interaction."""
+
+    restrictions: tuple[str, ...] = ()
+
+    def restricts(self, resource_type: str) -> bool:
+        """Return False."""
+        return False
+
+    def covers(self, entry: Any) -> bool:
+        """Return True."""
+        return True
 
     def may(self, interaction: str, resource_type: str) -> bool:
         """Return True."""

@@ -11,12 +11,16 @@ from consilium.gateway.core.requester import FhirRequester
 
 
 class Subscriber(msgspec.Struct, frozen=True):
-    """A subscribing practitioner (16 bytes) and application, optionally restricted to one patient."""
+    """A subscribing practitioner (16 bytes) and application, optionally restricted to one patient.
+
+    `scope` is that of the token that created the subscription, if it was granular. It limits every notification.
+    """
 
     practitioner: bytes
     client: str = ""
     patient: bytes | None = None
     purpose: str = ""
+    scope: str = ""
 
     @property
     def owner(self) -> tuple[bytes, str, bytes | None]:

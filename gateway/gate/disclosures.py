@@ -10,11 +10,15 @@ from typing import NamedTuple
 
 
 class Disclosure(NamedTuple):
-    """A resource that is about to leave the gateway. `patient` and `record` are ledger ids, or empty if it has none."""
+    """A resource that is about to leave the gateway. `patient` and `record` are ledger ids, or empty if it has none.
+
+    `entry` is the chart's entry, if there is one, so that the gate can apply granular scopes to its content.
+    """
 
     type: str
     patient: bytes = b""
     record: bytes = b""
+    entry: object | None = None
 
 
 @dataclass(slots=True)
@@ -38,7 +42,9 @@ def collecting() -> Iterator[set[Disclosure]]:
         _current.reset(token)
 
 
-def declare(resource_type: str, patient: bytes = b"", record: bytes = b"") -> None:
+def declare(
+    resource_type: str, patient: bytes = b"", record: bytes = b"", entry: object | None = None
+) -> None:
     """Declare that the current response contains a resource, or data derived from it."""
     if (collector := _current.get()) is not None and collector.is_open:
-        collector.disclosures.add(Disclosure(resource_type, patient, record))
+        collector.disclosures.add(Disclosure(resource_type, patient, record, entry))

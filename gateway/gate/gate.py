@@ -78,6 +78,8 @@ class Gate:
             for one in disclosures
             if one.type not in types or (one.patient and not covers_patient(requester, one.patient))
         }
+        if requester.scopes.restrictions:
+            withheld |= {one for one in disclosures if one.entry and not requester.scopes.covers(one.entry)}
         in_charts = [one for one in disclosures if one.patient and one.type not in LEDGER_TYPES]
         limits = await self._limits(requester, {one.patient for one in in_charts}, may_be_unknown=is_write)
         for patient, limit in limits.items():

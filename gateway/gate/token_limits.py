@@ -17,6 +17,18 @@ def may_read(requester: FhirRequester, resource_type: str) -> bool:
     return requester.scopes.may("r", resource_type)
 
 
+def may_read_all(requester: FhirRequester, resource_type: str) -> bool:
+    """Return whether the scopes allow reading a resource type without a granular restriction."""
+    return may_read(requester, resource_type) and not requester.scopes.restricts(resource_type)
+
+
+def require_unrestricted(requester: FhirRequester, interaction: str, resource_type: str) -> None:
+    """Check for a scope that has no granular restriction. Raises Refused `gateway.out_of_scope`."""
+    require_scope(requester, interaction, resource_type)
+    if requester.scopes.restricts(resource_type):
+        raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction} without search parameters")
+
+
 def require_scope(requester: FhirRequester, interaction: str, resource_type: str) -> None:
     """Check that the scopes allow a SMART interaction, such as `r` or `s`. Raises Refused `gateway.out_of_scope`."""
     if not requester.scopes.may(interaction, resource_type):

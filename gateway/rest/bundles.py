@@ -19,7 +19,7 @@ from consilium.gateway.rest.responses import encode
 
 def declare_entry(entry: Entry) -> None:
     """Tell the gate that the response contains a resource, or data derived from it."""
-    declare(entry.type, entry.patient, entry.record)
+    declare(entry.type, entry.patient, entry.record, entry)
 
 
 def raw(entry: Entry) -> msgspec.Raw:

@@ -1,7 +1,7 @@
-"""Parse and grant SMART v2 scopes such as `patient/Observation.rs`.
+"""Parse and grant SMART scopes such as `patient/Observation.rs?category=laboratory` or `patient/*.read`.
 
-Requested scopes are narrowed to the client's registration and the endpoint's capabilities. A scope that could only
-be granted more widely than requested, such as one with a search restriction, is rejected.
+Requested scopes are narrowed to the client's registration and the endpoint's capabilities. A scope that the endpoint
+cannot enforce is left out of the grant, and is never granted more widely than requested.
 
 Source: SMART App Launch 2.2.0, scopes-and-launch-context.html.
 """
@@ -10,22 +10,26 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from consilium.contracts.kernel.purposes import PURPOSES
+from consilium.formats.fhir.definitions import resource_types
+from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core.requester import TREATMENT
+from consilium.gateway.smart.restrictions import Restriction, criteria, matches
 
 SCOPE_CHARS_MAX: Final = 8_192
 WORDS_MAX: Final = 256
 
 LAUNCH: Final = "launch"
 LAUNCH_PATIENT: Final = "launch/patient"
+LAUNCH_ENCOUNTER: Final = "launch/encounter"
 OPENID: Final = "openid"
 FHIR_USER: Final = "fhirUser"
 ONLINE: Final = "online_access"
 OFFLINE: Final = "offline_access"
-PLAIN: Final = (LAUNCH, LAUNCH_PATIENT, OPENID, FHIR_USER, ONLINE)
+PLAIN: Final = (LAUNCH, LAUNCH_PATIENT, LAUNCH_ENCOUNTER, OPENID, FHIR_USER, ONLINE, OFFLINE)
 """The supported scopes that do not name a resource."""
 PURPOSE: Final = "purpose_of_use="
 """The prefix of a Consilium-specific scope, followed by an HL7 PurposeOfUse code."""
@@ -35,15 +39,17 @@ PATIENT: Final = "patient"
 USER: Final = "user"
 SYSTEM: Final = "system"
 RECORDS: Final = "cruds"
+READS: Final = "rs"
 SERVED: Final[Mapping[str, str]] = {"AuditEvent": "rs", "Consent": "crds", "Patient": "crus"}
 """The supported interactions by type. Other types support RECORDS."""
 SERVED_TO_SYSTEMS: Final[Mapping[str, str]] = {**SERVED, "Group": "ruds", "List": "ruds"}
 """The supported interactions for `system` scopes, which can also maintain patient lists."""
 
-_RESOURCE: Final = re.compile(r"(patient|user|system)/(\*|[A-Z][A-Za-z]{1,63})\.([^?]*)(\?.*)?")
+_RESOURCE: Final = re.compile(r"(patient|user|system)/(\*|[A-Z][A-Za-z]{1,63})\.([^?]*)(?:\?(.*))?")
 _LETTERS: Final = re.compile(r"c?r?u?d?s?")
 _VERSION_1: Final[Mapping[str, str]] = {"read": "rs", "write": "cud", "*": "cruds"}
-"""Maps SMART v1 permissions to v2. Granted scopes are always reported in v2 form."""
+"""Maps SMART v1 permissions to v2."""
+_VERSION_1_NAMES: Final = {letters: name for name, letters in _VERSION_1.items()}
 
 
 class BadScope(ValueError):
@@ -52,23 +58,73 @@ class BadScope(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class ResourceScope:
-    """A resource scope: its context (`patient`, `user` or `system`), resource type and `cruds` letters."""
+    """A resource scope: its context (`patient`, `user` or `system`), resource type, `cruds` letters and restriction.
+
+    A scope that was requested in v1 syntax is reported in that syntax, if it can express the granted letters.
+    """
 
     whose: str
     type: str
     letters: str
+    restriction: Restriction = ()
+    is_version_1: bool = field(default=False, compare=False)
+
+    def includes(self, other: ResourceScope) -> bool:
+        """Return whether this scope allows everything that the other allows."""
+        return (
+            self.whose == other.whose
+            and self.type in (ALL, other.type)
+            and set(other.letters) <= set(self.letters)
+            and set(self.restriction) <= set(other.restriction)
+        )
 
     def __str__(self) -> str:
-        return f"{self.whose}/{self.type}.{self.letters}"
+        text = f"{self.whose}/{self.type}."
+        if self.restriction:
+            return f"{text}{self.letters}?{'&'.join(self.restriction)}"
+        return text + (
+            _VERSION_1_NAMES.get(self.letters, self.letters) if self.is_version_1 else self.letters
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class ScopeSet:
-    """A parsed set of scopes, which implements `Scopes`. `plain` holds those that name no resource."""
+    """A parsed set of scopes, which implements `Scopes`.
+
+    `plain` holds those that name no resource, and `dropped` says why each unsupported scope was left out.
+    """
 
     plain: tuple[str, ...] = ()
     rights: tuple[ResourceScope, ...] = ()
     purpose: str | None = None
+    dropped: tuple[str, ...] = ()
+
+    @property
+    def restrictions(self) -> tuple[str, ...]:
+        """The scopes for each resource type that has a granular scope, in a fixed order."""
+        restricted = {one.type for one in self.rights if one.restriction}
+        if not restricted:
+            return ()
+        return tuple(sorted(str(one) for one in self.rights if one.type in (ALL, *restricted)))
+
+    def restricts(self, resource_type: str) -> bool:
+        """Return whether granular scopes limit reading or searching to some resources of a type."""
+        return any(one and all(one) for one in self._alternatives(resource_type))
+
+    def covers(self, entry: Entry) -> bool:
+        """Return whether the granular scopes allow a resource.
+
+        Reads and searches share one view of a chart. If their restrictions differ, a resource must match both.
+        """
+        return all(
+            not alternatives or any(matches(entry, one) for one in alternatives)
+            for alternatives in self._alternatives(entry.type)
+        )
+
+    def _alternatives(self, resource_type: str) -> set[frozenset[Restriction]]:
+        """Return the restrictions of a type's read scopes, and those of its search scopes."""
+        rights = [one for one in self.rights if one.type in (ALL, resource_type)]
+        return {frozenset(one.restriction for one in rights if letter in one.letters) for letter in READS}
 
     def may(self, interaction: str, resource_type: str) -> bool:
         """Return whether an interaction is both supported for the type and covered by a scope."""
@@ -94,76 +150,105 @@ class ScopeSet:
 
 
 def read(text: str) -> ScopeSet:
-    """Parse a scope string, ignoring unknown non-resource scopes. Raises BadScope."""
+    """Parse a scope string, and leave out the unsupported scopes.
+
+    Raises:
+        BadScope: If the text is too long or has an invalid purpose. Dropping a purpose would select another one.
+    """
     if len(text) > SCOPE_CHARS_MAX or len(words := text.split()) > WORDS_MAX:
         raise BadScope(f"The limit is {WORDS_MAX} scopes and {SCOPE_CHARS_MAX} characters.")
     plain: dict[str, None] = {}
     rights: dict[ResourceScope, None] = {}
+    dropped: list[str] = []
     purpose: str | None = None
     for word in words:
-        if word == OFFLINE:
-            # Access must end when the user's session ends, so offline access is downgraded.
-            plain[ONLINE] = None
-        elif word in PLAIN:
+        if word in PLAIN:
             plain[word] = None
         elif word.startswith(PURPOSE):
             if purpose is not None:
                 raise BadScope(f"{word}: a token can have only one purpose.")
             purpose = _purpose(word)
         elif "/" in word and word.partition("/")[0] in (PATIENT, USER, SYSTEM):
-            rights[_right(word)] = None
-    return ScopeSet(tuple(plain), tuple(rights), purpose)
+            try:
+                rights[_right(word)] = None
+            except ValueError as error:
+                dropped.append(f"{word}: {error}.")
+    return ScopeSet(tuple(plain), tuple(rights), purpose, tuple(dropped))
 
 
 def grant(asked: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATMENT,)) -> ScopeSet:
-    """Narrow the requested scopes to the allowed ones. The first of `purposes` is the default. Raises BadScope."""
+    """Narrow the requested scopes to the allowed ones. The first of `purposes` is the default. Raises BadScope.
+
+    If offline access is requested and not allowed, online access takes its place.
+    """
     usual, *others = purposes
     purpose = asked.purpose or usual
     if purpose not in (usual, *others):
         raise BadScope(f"{PURPOSE}{purpose}: the application is not registered for this purpose.")
-    rights = {
-        right: None
-        for one in asked.rights
-        for given in allowed.rights
-        if one.whose == given.whose
-        for right in _common(one, given)
-    }
-    plain = tuple(one for one in asked.plain if one in allowed.plain)
-    return ScopeSet(plain, tuple(one for one in rights if not _is_covered(one, rights)), purpose)
+    wanted = (ONLINE if one == OFFLINE and one not in allowed.plain else one for one in asked.plain)
+    plain = tuple(one for one in dict.fromkeys(wanted) if one in allowed.plain)
+    return ScopeSet(plain, intersection(asked, allowed), purpose)
 
 
-def _is_covered(right: ResourceScope, rights: Iterable[ResourceScope]) -> bool:
-    """Return whether another scope on the same resources is strictly broader."""
-    return any(
-        (one.whose, one.type) == (right.whose, right.type) and set(right.letters) < set(one.letters)
-        for one in rights
+def intersection(asked: ScopeSet, allowed: ScopeSet) -> tuple[ResourceScope, ...]:
+    """Return the resource scopes that both sets include. Raises BadScope if there are too many."""
+    return _without_redundant(
+        right for one in asked.rights for given in allowed.rights for right in _common(one, given)
     )
+
+
+def beyond(asked: ScopeSet, granted: ScopeSet) -> list[str]:
+    """Return the requested scopes that an earlier grant does not include."""
+    plain = {*granted.plain, *((OFFLINE,) if ONLINE in granted.plain else ())}
+    return [
+        *(one for one in asked.plain if one not in plain),
+        *(str(one) for one in asked.rights if not any(given.includes(one) for given in granted.rights)),
+        *([f"{PURPOSE}{asked.purpose}"] if asked.purpose not in (None, granted.purpose) else []),
+    ]
+
+
+def _without_redundant(rights: Iterable[ResourceScope]) -> tuple[ResourceScope, ...]:
+    """Leave out each scope that another scope for the same type includes. Raises BadScope if too many remain."""
+    kept: list[ResourceScope] = []
+    for right in rights:
+        if not any(one.type == right.type and one.includes(right) for one in kept):
+            kept = [*(one for one in kept if not (one.type == right.type and right.includes(one))), right]
+        if len(kept) > WORDS_MAX:
+            raise BadScope(f"The request would be granted as more than {WORDS_MAX} scopes.")
+    return tuple(kept)
 
 
 def _common(one: ResourceScope, other: ResourceScope) -> list[ResourceScope]:
     """Return the intersection of two scopes, limited to supported interactions."""
-    if ALL not in (one.type, other.type) and one.type != other.type:
+    if one.whose != other.whose or (ALL not in (one.type, other.type) and one.type != other.type):
         return []
     kind = other.type if one.type == ALL else one.type
-    letters = [letter for letter in one.letters if letter in other.letters]
-    special = SERVED_TO_SYSTEMS if one.whose == SYSTEM else SERVED
-    kept = "".join(letter for letter in letters if letter in special.get(kind, RECORDS))
-    return [ResourceScope(one.whose, kind, kept)] if kept else []
+    restriction = tuple(dict.fromkeys((*one.restriction, *other.restriction)))
+    served = (
+        READS if restriction else (SERVED_TO_SYSTEMS if one.whose == SYSTEM else SERVED).get(kind, RECORDS)
+    )
+    kept = "".join(letter for letter in one.letters if letter in other.letters and letter in served)
+    return [ResourceScope(one.whose, kind, kept, restriction, one.is_version_1)] if kept else []
 
 
 def _right(word: str) -> ResourceScope:
+    """Parse a resource scope. A granular scope keeps only `r` and `s`. Raises ValueError."""
     found = _RESOURCE.fullmatch(word)
     if found is None:
-        raise BadScope(f"{word}: expected a scope such as patient/Observation.rs")
-    whose, kind, letters, restriction = found.groups()
-    letters = _VERSION_1.get(letters, letters)
+        raise ValueError("expected a scope such as patient/Observation.rs")
+    whose, kind, permissions, query = found.groups()
+    if kind != ALL and kind not in resource_types():
+        raise ValueError(f"FHIR R4 has no resource type {kind}")
+    letters = _VERSION_1.get(permissions, permissions)
     if not letters or not _LETTERS.fullmatch(letters):
-        raise BadScope(f"{word}: the permissions after the dot must be letters of cruds, in that order.")
-    if restriction:
-        raise BadScope(
-            f"{word}: the restriction {restriction} is not supported. Request {whose}/{kind}.{letters}"
-        )
-    return ResourceScope(whose, kind, letters)
+        raise ValueError("the permissions after the dot must be letters of cruds, in that order")
+    if query is None:
+        return ResourceScope(whose, kind, letters, is_version_1=permissions in _VERSION_1)
+    restriction = tuple(query.split("&"))
+    criteria(kind, restriction)
+    if not (reads := "".join(letter for letter in letters if letter in READS)):
+        raise ValueError("search parameters can restrict only reading and searching")
+    return ResourceScope(whose, kind, reads, restriction)
 
 
 def _purpose(word: str) -> str:

@@ -6,6 +6,7 @@ authorised while it is registered for the same practitioner.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from consilium.gateway.core.requester import TREATMENT, FhirRequester
@@ -52,6 +53,8 @@ class SubscriberAccess:
                 raise
             return None
         granted = scopes.read(scope)
+        if who.scope:
+            granted = replace(granted, rights=scopes.intersection(scopes.read(who.scope), granted))
         return FhirRequester(
             session=session,
             purpose=granted.purpose or TREATMENT,

@@ -269,7 +269,8 @@ class SubscriptionHandler:
         asker = await authenticate_request(request, self._askers)
         token = request.headers[hdrs.AUTHORIZATION].partition(" ")[2].strip()
         client = await self._subscribers.client_of(token)
-        return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose)
+        scope = str(asker.scopes) if asker.scopes.restrictions else ""
+        return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose, scope)
 
     async def _owned_by(self, who: Subscriber) -> list[Subscription]:
         found = await self._database.query(self._store.of, who.practitioner)

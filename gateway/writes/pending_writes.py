@@ -14,8 +14,9 @@ from typing import Final, cast
 
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.core import request_facts
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
 from consilium.gateway.gate.token_limits import covered_patients, covers_patient, require_patient
 from consilium.gateway.writes.store import (
     OWN_ID,
@@ -117,7 +118,7 @@ class PendingWrites:
         if known is None or known[0] != missing:
             known = chart.index[key] = (missing, await asyncio.to_thread(self._combined, chart, missing))
         combined: OpenChart = known[1]
-        return combined
+        return await scoped(combined, requester.scopes)
 
     def _combined(self, chart: OpenChart, missing: Sequence[AcceptedVersion]) -> OpenChart:
         current = {(one.type, one.id): one for one in chart}
@@ -181,7 +182,8 @@ class PendingWrites:
             return queued
         accepted = await self._database.query_grouped(self.store.versions_of, kind, identifier)
         try:
-            chart = await self.charts.open(requester, patient)
+            # A write must find its target even if a granular scope hides it from reads.
+            chart = await self.charts.open(replace(requester, scopes=UnrestrictedScopes()), patient)
         except Refused as refusal:
             if refusal.code not in _NOT_OPENED or not accepted:
                 raise

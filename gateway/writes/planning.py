@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from consilium.client.session import new_id
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.gate.token_limits import covers_patient, may_read
+from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode, encode
 from consilium.gateway.writes import incoming
@@ -303,7 +303,7 @@ class WritePlanner:
         if before is None:
             return
         if reads_content(request.patch) and not (
-            may_read(requester, step.kind) and before.is_visible_to(requester)
+            may_read_all(requester, step.kind) and before.is_visible_to(requester)
         ):
             raise Refused("gateway.out_of_scope", f"{step.kind}.r, which `test`, `copy` and `move` need")
         target = dict(

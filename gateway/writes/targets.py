@@ -24,7 +24,7 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import (
     covered_patients,
     covers_patient,
-    require_scope,
+    require_unrestricted,
 )
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
@@ -152,7 +152,7 @@ class TargetFinder:
             raise Refused("gateway.bad_request", told)
         if any(name not in _BY_NAME for name, _ in given):
             for searched in types_of(query):
-                require_scope(requester, "s", searched)
+                require_unrestricted(requester, "s", searched)
         tokens = [
             remove_escapes(one) for name, value in given if name == "identifier" for one in split(value, ",")
         ]

@@ -113,7 +113,8 @@ class Exports:
         await self._save_evictions()
         await self._database.run(self._store.expire)
         found = await self._database.query(self._store.find, identifier)
-        is_too_narrow = found is not None and asker.patient is not None and found.reach != self._reach(asker)
+        is_limited = asker.patient is not None or bool(asker.scopes.restrictions)
+        is_too_narrow = found is not None and is_limited and found.reach != self._reach(asker)
         if found is None or found.requester != asker.whose or is_too_narrow:
             raise Refused("gateway.not_found", "the export does not exist or has expired")
         patients = await self._database.query(self._store.patients_of, identifier)
@@ -221,7 +222,9 @@ class Exports:
 
     def _reach(self, asker: FhirRequester) -> bytes:
         readable = [one for one in sorted(definitions.resource_types()) if may_read(asker, one)]
-        return self._database.lookup("exports.reach", asker.patient or b"", *readable)
+        return self._database.lookup(
+            "exports.reach", asker.patient or b"", *readable, *asker.scopes.restrictions
+        )
 
     def _start(self, run: _Run) -> None:
         task = self._runs[run] = asyncio.create_task(self._run(run), name="gateway.export")

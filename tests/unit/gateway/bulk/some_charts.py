@@ -8,7 +8,7 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
 from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
@@ -67,7 +67,7 @@ class FakeCharts:
         return [self.charts[one] for one in dict.fromkeys(self.asked) if one in self.charts]
 
 
-class Only:
+class Only(UnrestrictedScopes):
     """Implements `Scopes`: lets read and search these types."""
 
     def __init__(self, *types: str) -> None:

@@ -9,6 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.smart import scopes
 from tests.unit.gateway.endpoints import PATIENT, FakeSession
 
 pytestmark = pytest.mark.integration
@@ -113,11 +114,7 @@ async def test_a_patients_compartment_is_searched_by_its_address(fhir_endpoint):
 
 
 async def test_a_chain_needs_the_scope_of_what_it_looks_at(fhir_endpoint):
-    class Observations:
-        def may(self, interaction, resource_type):
-            return resource_type == "Observation"
-
-    fhir_endpoint.askers.one = replace(fhir_endpoint.askers.one, scopes=Observations())
+    fhir_endpoint.askers.one = replace(fhir_endpoint.askers.one, scopes=scopes.read("user/Observation.rs"))
     assert matched(await fhir_endpoint.get(f"{OF_PATIENT}&_include=Observation:subject"))
     chained = f"{OF_PATIENT}&{quote('subject:Patient.gender')}=female"
     assert code_of(await fhir_endpoint.get(chained, 403)) == "gateway.out_of_scope"

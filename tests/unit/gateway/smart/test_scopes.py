@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given, strategies as st
 
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import STANDARD_SCOPE
 
+LAB = "patient/Observation.rs?category=laboratory"
 TYPES = ("*", "Observation", "Condition", "Consent")
 
 
@@ -28,14 +31,26 @@ def granted(asked: str, allowed: str = STANDARD_SCOPE, purposes=("TREAT",)) -> s
         ("patient/Observation.s", "patient/Observation.r", ""),
         ("openid profile fhirUser need-patient-banner", "openid fhirUser", "openid fhirUser"),
         ("offline_access", "online_access", "online_access"),
-        ("patient/*.read", "patient/*.rs", "patient/*.rs"),
-        ("user/*.*", "user/*.rs", "user/*.rs"),
+        ("offline_access", "online_access offline_access", "offline_access"),
+        ("patient/*.read", "patient/*.rs", "patient/*.read"),
+        ("patient/*.read", "patient/*.r", "patient/*.r"),
+        ("patient/*.rs", "patient/*.read", "patient/*.rs"),
+        (f"{LAB} patient/Observation.sr", "patient/*.rs", LAB),
+        ("patient/*.rs", LAB, LAB),
+        (f"{LAB} patient/Observation.rs", "patient/*.rs", "patient/Observation.rs"),
+        (
+            "patient/Observation.rs?status=final",
+            LAB,
+            "patient/Observation.rs?status=final&category=laboratory",
+        ),
+        ("patient/Observation.cruds?category=laboratory", "patient/*.cruds", LAB),
+        ("user/*.*", "user/*.rs", "user/*.read"),
         (
             "user/*.* patient/*.read openid profile",
             "openid user/*.rs patient/*.rs",
-            "openid user/*.rs patient/*.rs",
+            "openid user/*.read patient/*.read",
         ),
-        ("patient/Observation.write", "patient/*.cruds", "patient/Observation.cud"),
+        ("patient/Observation.write", "patient/*.cruds", "patient/Observation.write"),
     ],
 )
 def test_scopes_are_cut(asked: str, allowed: str, given_: str) -> None:
@@ -49,7 +64,32 @@ def test_scopes_are_cut(asked: str, allowed: str, given_: str) -> None:
         ("patient/Observation.sr", "in that order"),
         ("patient/Observation.", "in that order"),
         ("patient/observation.rs", "expected a scope such as"),
-        ("patient/Observation.rs?category=laboratory", "?category=laboratory is not supported"),
+        ("patient/MedicationOrder.rs", "no resource type MedicationOrder"),
+        ("patient/Observation.rs?colour=red", "no search parameter colour"),
+        ("patient/Observation.rs?", "only token parameters"),
+        ("patient/Observation.rs?category=", "only token parameters"),
+        ("patient/Observation.rs?category:not=laboratory", "only token parameters"),
+        ("patient/Observation.rs?category%3Anot=laboratory", "only token parameters"),
+        ("patient/Observation.rs?date=2024", "only token parameters"),
+        ("patient/Observation.rs?_count=1", "only token parameters"),
+        ("patient/Observation.rs?patient.gender=male", "only token parameters"),
+        ("patient/Observation.rs?category=a|b|c", "is not a token"),
+        ("patient/Observation.c?category=laboratory", "only reading and searching"),
+        ("patient/*.rs?_tag=a", "cannot have search parameters"),
+        ("patient/AuditEvent.rs?type=rest", "cannot have search parameters"),
+    ],
+)
+def test_an_unsupported_scope_is_dropped_with_its_reason(asked: str, told: str) -> None:
+    found = scopes.read(f"openid {asked}")
+    assert str(found) == "openid"
+    (reason,) = found.dropped
+    assert reason.startswith(f"{asked}: ")
+    assert told in reason
+
+
+@pytest.mark.parametrize(
+    ("asked", "told"),
+    [
         ("purpose_of_use=FUN", "not an HL7 PurposeOfUse code"),
         ("purpose_of_use=TREAT purpose_of_use=BTG", "one purpose"),
         ("openid " * 257, "The limit is 256"),
@@ -69,10 +109,13 @@ def test_a_purpose_is_one_of_those_that_are_registered() -> None:
 
 
 RIGHTS = st.builds(
-    lambda whose, kind, letters: f"{whose}/{kind}.{''.join(one for one in 'cruds' if one in letters)}",
+    lambda whose, kind, letters, query: (
+        f"{whose}/{kind}.{''.join(one for one in 'cruds' if one in letters)}{query}"
+    ),
     st.sampled_from(["patient", "user"]),
     st.sampled_from(TYPES),
     st.sets(st.sampled_from("cruds"), min_size=1),
+    st.sampled_from(["", "", "?category=a", "?category=b", "?category=a&code=c"]),
 )
 ANY = st.lists(RIGHTS, max_size=4).map(" ".join)
 
@@ -87,5 +130,7 @@ def test_nothing_is_granted_that_was_not_both_asked_for_and_registered(asked: st
                 assert is_served
                 assert wanted.may(letter, kind)
                 assert known.may(letter, kind)
+    assert scopes.beyond(replace(found, purpose=None), wanted) == []
+    assert scopes.beyond(replace(found, purpose=None), known) == []
     again = granted(str(found), allowed)
     assert {*again.split()} == {*str(found).split()}, "a granted scope is granted again as it is"

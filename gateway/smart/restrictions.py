@@ -1,0 +1,53 @@
+"""The search parameters of a granular scope, such as `category=laboratory` in `patient/Observation.rs?category=…`.
+
+A restriction selects the same resources as the search with these parameters. It may use token parameters without
+modifiers.
+
+Source: SMART App Launch 2.2.0, scopes-and-launch-context.html#finer-grained-resource-constraints-using-search-parameters.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Final
+from urllib.parse import unquote
+
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.search.index import values_of
+from consilium.gateway.search.query import Comparison, parse
+from consilium.ledger.errors import Refused
+
+Restriction = tuple[str, ...]
+"""The `name=value` terms of a scope, all of which a resource must match. An empty tuple restricts nothing."""
+
+UNSUPPORTED_TYPES: Final = frozenset(
+    ["*", "AuditEvent", "Binary", "Consent", "Group", "List", "Organization", "Patient", "Practitioner", "Provenance", "Subscription"]
+)
+"""The gateway generates resources of these types outside of charts, where no restriction would apply."""
+CACHED_MAX: Final = 1_024
+
+
+@lru_cache(maxsize=CACHED_MAX)
+def criteria(resource_type: str, restriction: Restriction) -> tuple[Comparison, ...]:
+    """Parse a restriction. Raises ValueError if the gateway cannot enforce it."""
+    if resource_type in UNSUPPORTED_TYPES:
+        raise ValueError(f"a scope for {resource_type} cannot have search parameters")
+    given = [
+        (unquote(name), unquote(value)) for name, _, value in (one.partition("=") for one in restriction)
+    ]
+    try:
+        parsed = parse(resource_type, given).criteria
+    except Refused as refusal:
+        raise ValueError(refusal.detail) from None
+    found = tuple(one for one in parsed if isinstance(one, Comparison) and one.parameter.type == "token")
+    if len(found) != len(given) or any(":" in name for name, _ in given):
+        raise ValueError("a scope may use only token parameters with a value and without a modifier")
+    return found
+
+
+def matches(entry: Entry, restriction: Restriction) -> bool:
+    """Return whether a resource matches all terms of a valid restriction."""
+    return not restriction or all(
+        any(wanted.holds(value) for value in values_of(entry, one.parameter) for wanted in one.wanted)
+        for one in criteria(entry.type, restriction)
+    )
