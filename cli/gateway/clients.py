@@ -22,10 +22,11 @@ from consilium.gateway.smart.clients import (
     SERVICE_SCOPE,
     STANDARD_SCOPE,
     Client,
+    digest_secret,
 )
 from consilium.gateway.smart.keysets import JSON_BYTES_MAX, key_set
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_bounded
+from consilium.runtime.files import read_bounded, read_secret
 
 if TYPE_CHECKING:
     from consilium.gateway.smart.client_registry import Clients
@@ -104,6 +105,22 @@ def add(
     for_patients: Annotated[
         bool, option("--for-patients", "Let patients, and not staff, authorise it to read their own records.")
     ] = False,
+    secret_file: Annotated[
+        Path | None,
+        option(
+            "--secret-file FILE", "A file of mode 0600 with its client secret, for a server app without keys."
+        ),
+    ] = None,
+    offline: Annotated[
+        bool, option("--offline", "Allow it offline access, which continues after the staff member logs out.")
+    ] = False,
+    outcome_as_tag: Annotated[
+        bool,
+        option(
+            "--outcome-as-tag",
+            "Put the notice in its search results into Bundle.meta.tag instead of an entry.",
+        ),
+    ] = False,
 ) -> Answer:
     """Register a client application with a node's FHIR gateway. The change takes effect without a restart."""
     is_address = keys.startswith(("http://", "https://"))
@@ -121,6 +138,9 @@ def add(
         starts=opens,
         checks=checks,
         for_patients=for_patients,
+        secret_digest=digest_secret(read_secret(secret_file)) if secret_file else "",
+        offline=offline,
+        outcome_as_tag=outcome_as_tag,
     )
     with _clients(node) as clients:
         clients.add(client)
@@ -163,8 +183,9 @@ def _public_keys(path: Path) -> dict[str, Any]:
 def _kind(client: Client) -> str:
     if client.is_service:
         return "service"
-    return "public" if client.is_public else "with a key"
+    return "public" if client.is_public else "with a key" if client.has_keys else "with a secret"
 
 
 def _client_json(client: Client) -> dict[str, Any]:
-    return {**msgspec.to_builtins(client), "id": client.id, "kind": _kind(client)}
+    shown = msgspec.to_builtins(msgspec.structs.replace(client, secret_digest=""))
+    return {**shown, "id": client.id, "kind": _kind(client)}

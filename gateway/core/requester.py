@@ -63,6 +63,7 @@ class FhirRequester:
         purposes: The purposes that a request may state instead of `purpose`.
         client: The application's SMART client id, or empty for a development token.
         is_patient_app: Whether the patient authorised the application. `session` then signs as the patient's guest.
+        outcome_as_tag: Whether search results carry the outcome in `Bundle.meta.tag` instead of an entry.
     """
 
     session: Session
@@ -75,6 +76,7 @@ class FhirRequester:
     purposes: tuple[str, ...] = ()
     client: str = ""
     is_patient_app: bool = False
+    outcome_as_tag: bool = False
 
     @property
     def sender(self) -> bytes:

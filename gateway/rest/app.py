@@ -39,6 +39,16 @@ ANSWERED_S: Final = 60.0
 WRITTEN_S: Final = 60.0
 PREFLIGHT_AGE_S: Final = 600
 EXPOSED: Final = "ETag, Last-Modified, Location, Content-Location, Retry-After, WWW-Authenticate"
+DISCOVERY: Final = frozenset(
+    {
+        "/fhir/metadata",
+        "/fhir/.well-known/smart-configuration",
+        "/smart/.well-known/openid-configuration",
+        "/smart/keys",
+        "/smart/style",
+    }
+)
+"""The public documents that every origin may read, as SMART requires."""
 
 MOVING: Final = frozenset({"_count", "_format", "_lastUpdated", "_since"})
 """Parameters that vary between repeats of the same polling request."""
@@ -205,7 +215,7 @@ def _plain(status: int, told: object, headers: dict[str, str] | None = None) -> 
 @web.middleware
 async def _cors_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
     origin = request.headers.get(hdrs.ORIGIN)
-    if origin is None or not await request.app[_ALLOWS_ORIGIN](origin):
+    if origin is None or not (route_of(request) in DISCOVERY or await request.app[_ALLOWS_ORIGIN](origin)):
         return await handler(request)
     if request.method == hdrs.METH_OPTIONS:
         asked = request.headers.get(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, "authorization, content-type")

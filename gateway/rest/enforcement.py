@@ -29,6 +29,7 @@ OPEN_ROUTES: Final[Mapping[str, str]] = {
     "/fhir/.well-known/smart-configuration": _NO_DATA,
     "/smart/.well-known/openid-configuration": _NO_DATA,
     "/smart/keys": _NO_DATA,
+    "/smart/style": _NO_DATA,
     "/health": _NO_DATA,
     "/healthz": _NO_DATA,
     "/livez": _NO_DATA,

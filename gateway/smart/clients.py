@@ -1,12 +1,15 @@
 """A SMART application's registration: its id, redirect URIs, keys and allowed scopes.
 
-A client is either public (a browser or phone app) or authenticates with its own key. A backend service has no user,
-and reads in the name of a responsible practitioner.
+A client is either public (a browser or phone app) or authenticates with a secret or its own key. A backend service
+has no user, and reads in the name of a responsible practitioner.
 """
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 import re
+from dataclasses import replace
 from typing import Annotated, Any, Final
 from urllib.parse import urlsplit
 
@@ -25,6 +28,8 @@ from consilium.runtime.net.listener import is_loopback
 ADDRESSES_MAX: Final = 16
 ADDRESS_CHARS_MAX: Final = 2_048
 KEYS_MAX: Final = 16
+SECRET_CHARS_MIN: Final = 16
+SECRET_CHARS_MAX: Final = 1_024
 STANDARD_SCOPE: Final = (
     "launch launch/patient openid fhirUser online_access "
     "patient/*.rs patient/Consent.c user/*.rs user/Consent.c"
@@ -40,7 +45,12 @@ PORTAL: Final = "consilium-portal"
 PORTAL_PURPOSES: Final = (TREATMENT, "HPAYMT", "HRESCH")
 
 KEY_METHOD: Final = "private_key_jwt"
+BASIC_METHOD: Final = "client_secret_basic"
+POST_METHOD: Final = "client_secret_post"
 PUBLIC_METHOD: Final = "none"
+BEARER_METHOD: Final = "bearer"
+"""An access token of the client, which only the introspection endpoint accepts."""
+CONFIDENTIAL_METHODS: Final = (KEY_METHOD, BASIC_METHOD, POST_METHOD)
 
 _ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
@@ -53,12 +63,15 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
 
     Attributes:
         redirects: The redirect URIs, which must match exactly.
-        jwks: The public keys, unless `jwks_url` is given. A client with neither is public.
+        jwks: The public keys, unless `jwks_url` is given.
+        secret_digest: The result of `digest_secret`. A client without keys and without a secret is public.
         answers: For a backend service, the hexadecimal id of the responsible practitioner.
         application: The application's ledger identity, if it has one.
         starts: Whether it may launch other applications for a patient, as an EHR does.
         checks: Whether it may introspect other clients' tokens.
         for_patients: Whether patients authorise it in their portal. Staff cannot log in to such an application.
+        offline: Whether it may have offline access in a staff member's name.
+        outcome_as_tag: Whether its search results carry the outcome in `Bundle.meta.tag` instead of an entry.
     """
 
     id: Annotated[str, Meta(pattern=f"^{_ID.pattern}$")]
@@ -74,16 +87,35 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     starts: bool = False
     checks: bool = False
     for_patients: bool = False
+    secret_digest: str = ""
+    offline: bool = False
+    outcome_as_tag: bool = False
+
+    @property
+    def has_keys(self) -> bool:
+        """Whether the client authenticates with a signed assertion."""
+        return self.jwks is not None or bool(self.jwks_url)
 
     @property
     def is_public(self) -> bool:
-        """Whether the client has no key."""
-        return self.jwks is None and not self.jwks_url
+        """Whether the client has neither a key nor a secret."""
+        return not self.has_keys and not self.secret_digest
 
     @property
     def is_service(self) -> bool:
         """Whether the client is a backend service without a user."""
         return bool(self.answers)
+
+
+def digest_secret(secret: str) -> str:
+    """Return the digest under which a new client secret is stored. Raises Refused `smart.bad_client`."""
+    if not SECRET_CHARS_MIN <= len(secret) <= SECRET_CHARS_MAX or not secret.isprintable():
+        raise _bad(f"a client secret must have {SECRET_CHARS_MIN} to {SECRET_CHARS_MAX} printable characters")
+    return _digest(secret)
+
+
+def _digest(secret: str) -> str:
+    return hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
 
 
 def validate_client(client: Client) -> None:
@@ -102,22 +134,32 @@ def validate_client(client: Client) -> None:
     for identity in (client.answers, client.application):
         if identity and not re.fullmatch(rf"[0-9a-f]{{{2 * ID_BYTES}}}", identity):
             raise _bad(f"{identity}: expected an id of {2 * ID_BYTES} hexadecimal digits")
-    if client.jwks is not None and client.jwks_url:
-        raise _bad("give its keys as a file or as a URL, not both")
-    if client.is_service and client.is_public:
-        raise _bad("a backend service must authenticate with a key: give its JWKS")
+    _validate_credentials(client)
     if client.is_service == bool(client.redirects):
         raise _bad(
             "an application needs either a redirect URI or, for a backend service, a responsible practitioner"
         )
-    if (client.starts or client.checks) and client.is_public:
-        raise _bad("an application that launches others or introspects tokens must authenticate with a key")
+    if client.offline and client.is_service:
+        raise _bad("a backend service needs no offline access, because it has no user")
     try:
-        scopes.read(client.scope)
+        dropped = scopes.read(client.scope).dropped
     except scopes.BadScope as error:
         raise _bad(str(error)) from None
+    if dropped:
+        raise _bad(dropped[0])
     if client.for_patients:
         _validate_patient_app(client)
+
+
+def _validate_credentials(client: Client) -> None:
+    if client.jwks is not None and client.jwks_url:
+        raise _bad("give its keys as a file or as a URL, not both")
+    if client.has_keys and client.secret_digest:
+        raise _bad("give it keys or a secret, not both")
+    if client.is_service and not client.has_keys:
+        raise _bad("a backend service must authenticate with a key: give its JWKS")
+    if (client.starts or client.checks) and client.is_public:
+        raise _bad("an application that launches others or introspects tokens needs a key or a secret")
 
 
 def _validate_patient_app(client: Client) -> None:
@@ -146,13 +188,26 @@ def _bad(why: str) -> Refused:
     return Refused("smart.bad_client", why)
 
 
+def _allowed_scopes(client: Client) -> scopes.ScopeSet:
+    """Return the scopes that a registration allows. Offline access for staff depends on `offline` alone."""
+    registered = scopes.read(client.scope)
+    plain = [one for one in registered.plain if one != scopes.OFFLINE or client.for_patients]
+    if client.offline or scopes.OFFLINE in registered.plain:
+        plain.append(scopes.ONLINE)
+    if client.offline:
+        plain.append(scopes.OFFLINE)
+    if scopes.LAUNCH in plain:
+        plain.append(scopes.LAUNCH_ENCOUNTER)
+    return replace(registered, plain=tuple(plain)).asked_by(is_service=client.is_service)
+
+
 class AuthlibClient(ClientMixin):
     """Adapts a `Client` to Authlib's client interface."""
 
     def __init__(self, client: Client) -> None:
         self.client: Final = client
         self.client_id: Final = client.id
-        self._allowed = scopes.read(client.scope).asked_by(is_service=client.is_service)
+        self._allowed = _allowed_scopes(client)
 
     def get_client_id(self) -> str:
         """Return the client id."""
@@ -167,12 +222,12 @@ class AuthlibClient(ClientMixin):
         try:
             asked = scopes.read(scope or self.client.scope)
             granted = scopes.grant(asked, self._allowed, self.client.purposes)
+            scopes.read(str(granted))  # Restrictions can make the result longer than the limit.
         except scopes.BadScope as error:
             raise InvalidScopeError(sanitise_description(str(error))) from None
         if not granted.rights and not granted.plain:
-            raise InvalidScopeError(
-                sanitise_description(f"The application is not registered for any of these scopes: {scope}")
-            )
+            unregistered = f"The application is not registered for any of these scopes: {scope}"
+            raise InvalidScopeError(sanitise_description(" ".join(asked.dropped) or unregistered))
         return str(granted)
 
     def check_redirect_uri(self, redirect_uri: str) -> bool:
@@ -180,12 +235,16 @@ class AuthlibClient(ClientMixin):
         return redirect_uri in self.client.redirects
 
     def check_client_secret(self, client_secret: str) -> bool:
-        """Return False, because client secrets are not supported."""
-        return False
+        """Return whether the client has this secret."""
+        return hmac.compare_digest(_digest(client_secret), self.client.secret_digest)
 
     def check_endpoint_auth_method(self, method: str, endpoint: str) -> bool:
-        """Require `private_key_jwt` if the client has keys, and otherwise `none`."""
-        return method == (PUBLIC_METHOD if self.client.is_public else KEY_METHOD)
+        """Require the client's key or secret if it has one."""
+        if method == BEARER_METHOD:
+            return endpoint == "introspection"
+        if self.client.secret_digest:
+            return method in (BASIC_METHOD, POST_METHOD)
+        return method == (KEY_METHOD if self.client.has_keys else PUBLIC_METHOD)
 
     def check_response_type(self, response_type: str) -> bool:
         """Allow only the `code` response type, and not for backend services."""

@@ -9,13 +9,16 @@ from typing import Any, Final
 
 from authlib.oauth2.rfc6749 import (
     InvalidRequestError,
+    InvalidScopeError,
 )
 from authlib.oauth2.rfc6749.grants import AuthorizationCodeGrant, ClientCredentialsGrant, RefreshTokenGrant
 from authlib.oauth2.rfc7636 import CodeChallenge
 from authlib.oidc.core.grants import OpenIDCode
 from joserfc.jwk import RSAKey
 
-from consilium.gateway.smart.clients import KEY_METHOD, PUBLIC_METHOD, AuthlibClient
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.clients import CONFIDENTIAL_METHODS, KEY_METHOD, PUBLIC_METHOD, AuthlibClient
+from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.oauth import AuthlibToken, Code, EndpointUrls, Login, Request
 from consilium.gateway.smart.store import REFRESH
 from consilium.runtime.clock import wall_s
@@ -23,7 +26,7 @@ from consilium.runtime.clock import wall_s
 ACCESS_S: Final = 3_600
 CODE_S: Final = 60
 ID_TOKEN_ALGORITHM: Final = "RS256"
-METHODS: Final = (KEY_METHOD, PUBLIC_METHOD)
+METHODS: Final = (*CONFIDENTIAL_METHODS, PUBLIC_METHOD)
 
 
 class Pkce(CodeChallenge):
@@ -41,12 +44,13 @@ class CodeGrant(AuthorizationCodeGrant):
 
     def save_authorization_code(self, code: str, request: Request) -> None:
         data, client = request.payload.data, request.client
+        unmet = () if request.user.encounter else (scopes.LAUNCH_ENCOUNTER,)
         self.server.codes.add(
             code,
             Code(
                 client=client.client_id,
                 redirect=data.get("redirect_uri") or client.get_default_redirect_uri(),
-                scope=request.scope,
+                scope=" ".join(one for one in request.scope.split() if one not in unmet),
                 challenge=data["code_challenge"],
                 nonce=data.get("nonce"),
                 login=request.user,
@@ -87,6 +91,29 @@ class RefreshGrant(RefreshTokenGrant):
             self.server.store.end(found.grant)
             return None
         return AuthlibToken(found)
+
+    def _validate_token_scope(self, token: AuthlibToken) -> None:
+        """Compare the scopes by meaning, so that `patient/*.rs` can be narrowed to one type or category."""
+        try:
+            asked = scopes.read(self.request.payload.scope or "")
+        except scopes.BadScope as error:
+            raise InvalidScopeError(sanitise_description(str(error))) from None
+        if asked.dropped:
+            raise InvalidScopeError(sanitise_description(" ".join(asked.dropped)))
+        if wider := scopes.beyond(asked, scopes.read(token.get_scope())):
+            raise InvalidScopeError(
+                sanitise_description(f"The original grant does not include {' '.join(wider)}")
+            )
+
+    def issue_token(self, user: Login, refresh_token: AuthlibToken) -> dict[str, Any]:
+        """Issue a token with the original purpose and kind of access, which a narrower request need not repeat."""
+        original = scopes.read(refresh_token.get_scope())
+        asked = scopes.read(self.request.payload.scope) if self.request.payload.scope else original
+        lasting = (scopes.ONLINE, scopes.OFFLINE)
+        plain = tuple(one for one in original.plain if one in asked.plain or one in lasting)
+        narrowed = scopes.ScopeSet(plain, asked.rights, original.purpose)
+        token: dict[str, Any] = self.generate_token(user=user, scope=str(narrowed))
+        return token
 
     def authenticate_user(self, refresh_token: AuthlibToken) -> Login:
         grant = refresh_token.token.grant

@@ -1,7 +1,7 @@
 """Fetch and cache the JWK sets of applications and the identity provider.
 
 An unknown key id triggers a refresh, which allows key rotation. Refreshes are limited to one per REFRESH_MIN_S,
-because any caller can send an unknown key id.
+because any caller can send an unknown key id. A set is never reused for longer than its Cache-Control header allows.
 
 Source: RFC 7517.
 """
@@ -9,6 +9,7 @@ Source: RFC 7517.
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import Any, Final
 
 import aiohttp
@@ -32,11 +33,16 @@ class Fetcher:
 
     def __init__(self, session: aiohttp.ClientSession) -> None:
         self.session: Final = session
-        self._sets: dict[str, tuple[float, KeySet]] = {}
+        self._sets: dict[str, tuple[float, float, KeySet]] = {}
+        """The fetch time, lifetime in seconds and keys of each URL."""
         self._turns: dict[str, asyncio.Lock] = {}
 
     async def json(self, url: str) -> dict[str, Any]:
         """Fetch a JSON object. Raises Refused `smart.unreachable`."""
+        return (await self._fetch(url))[0]
+
+    async def _fetch(self, url: str) -> tuple[dict[str, Any], float]:
+        """Return a JSON object, and the seconds for which it may be reused."""
         if not is_safe(url):
             raise Refused("smart.unreachable", f"{url}: neither HTTPS nor on this computer")
         try:
@@ -46,7 +52,7 @@ class Fetcher:
                 headers={"Accept": "application/json"},
                 timeout=aiohttp.ClientTimeout(total=FETCH_TIMEOUT_S),
             ) as answer:
-                return await read_object(answer, url)
+                return await read_object(answer, url), _lifetime_s(answer.headers.get("Cache-Control", ""))
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
@@ -60,15 +66,24 @@ class Fetcher:
             now_s = monotonic_s()
             known = self._sets.get(url)
             if known is not None:
-                age_s = now_s - known[0]
-                is_there = lacking is None or lacking in kids_of(known[1])
-                if age_s < (KEPT_S if is_there else REFRESH_MIN_S):
-                    return known[1]
-            found = key_set(await self.json(url), url)
+                fetched_s, lifetime_s, found = known
+                is_there = lacking is None or lacking in kids_of(found)
+                if now_s - fetched_s < min(lifetime_s, KEPT_S if is_there else REFRESH_MIN_S):
+                    return found
+            document, lifetime_s = await self._fetch(url)
+            found = key_set(document, url)
             if len(self._sets) >= ADDRESSES_KEPT_MAX:
                 self._sets.clear()
-            self._sets[url] = (now_s, found)
+            self._sets[url] = (now_s, lifetime_s, found)
             return found
+
+
+def _lifetime_s(cache_control: str) -> float:
+    directives = cache_control.lower()
+    if "no-store" in directives or "no-cache" in directives:
+        return 0.0
+    age = re.search(r"\bmax-age=([0-9]{1,9})", directives)
+    return KEPT_S if age is None else float(age[1])
 
 
 async def read_object(answer: aiohttp.ClientResponse, url: str) -> dict[str, Any]:

@@ -7,6 +7,7 @@ Source: SMART App Launch 2.2.0, app-launch.html#launch-app-ehr-launch, which doe
 
 from __future__ import annotations
 
+import re
 import secrets
 from typing import Final, NamedTuple
 
@@ -14,26 +15,31 @@ from authlib.common.urls import add_params_to_uri
 from authlib.consts import default_json_headers
 from authlib.oauth2.rfc6749 import InvalidRequestError, TokenEndpoint, UnauthorizedClientError
 
-from consilium.gateway.smart.clients import KEY_METHOD
+from consilium.gateway.smart.clients import CONFIDENTIAL_METHODS
 
 LAUNCH_S: Final = 600
 LAUNCHES_MAX: Final = 10_000
 LAUNCH_BYTES: Final = 24
 ENDPOINT: Final = "launch"
+_ENCOUNTER_ID: Final = re.compile(r"[0-9a-f]{32}")
 
 
 class Launch(NamedTuple):
-    """A launch context: the client and the patient (16 bytes). It is reusable, because users reload pages."""
+    """A launch context: the client, the patient (16 bytes) and any encounter's id.
+
+    It is reusable, because users reload pages.
+    """
 
     client: str
     patient: bytes
+    encounter: str = ""
 
 
 class LaunchEndpoint(TokenEndpoint):
-    """The endpoint at which an authenticated EHR creates a launch for a `patient` and an `app`."""
+    """The endpoint at which an authenticated EHR creates a launch for an `app`, a `patient` and an `encounter`."""
 
     ENDPOINT_NAME: Final = ENDPOINT
-    CLIENT_AUTH_METHODS: Final = (KEY_METHOD,)
+    CLIENT_AUTH_METHODS: Final = CONFIDENTIAL_METHODS
 
     def create_endpoint_response(self, request):  # type: ignore[no-untyped-def]
         """Create a launch, and return its token and the application's launch URL."""
@@ -49,8 +55,15 @@ class LaunchEndpoint(TokenEndpoint):
             raise InvalidRequestError(
                 "The parameter patient must be a known record number (system|value) or patient id."
             )
+        encounter = request.form.get("encounter", "").removeprefix("Encounter/")
+        if "encounter" in request.form and not _ENCOUNTER_ID.fullmatch(encounter):
+            raise InvalidRequestError(
+                "The parameter encounter must be the id of an Encounter at this endpoint."
+            )
         word = secrets.token_urlsafe(LAUNCH_BYTES)
         until_ms = self.server.clock_ms() + LAUNCH_S * 1_000
-        self.server.launches.add(word, Launch(opened.client_id, request.patient), until_ms, request.patient)
+        self.server.launches.add(
+            word, Launch(opened.client_id, request.patient, encounter), until_ms, request.patient
+        )
         url = add_params_to_uri(opened.client.launch, [("iss", self.server.place.fhir), ("launch", word)])
         return 200, {"launch": word, "url": url, "expires_in": LAUNCH_S}, default_json_headers

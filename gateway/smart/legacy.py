@@ -77,7 +77,8 @@ def _copy_logins(transaction: DatabaseTransaction, file: sqlite3.Connection) -> 
     tokens = defaultdict(list)
     for row in file.execute("SELECT granted, digest, kind, scope, since_ms, until_ms, used FROM token"):
         tokens[row["granted"]].append(row)
-    for row in file.execute(f"SELECT {', '.join(store.Grant._fields)} FROM granted ORDER BY rowid"):
+    columns = "id, client, practitioner, scope, patient, until_ms, subject, name, login, browser"
+    for row in file.execute(f"SELECT {columns} FROM granted ORDER BY rowid"):
         grant = store.Grant(*row)
         own = [
             store.Token(digest, grant, kind, scope, since_ms, until_ms, bool(used))

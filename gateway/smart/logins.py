@@ -64,6 +64,7 @@ class _Pending:
     asks_patient: bool
     patient: bytes | None = None
     login: Login | None = None
+    encounter: str = ""
 
 
 class Logins:
@@ -128,6 +129,7 @@ class Logins:
             name=person.name or who.name,
             login=who.login,
             browser=who.browser,
+            encounter=pending.encounter,
         )
         if not pending.asks_patient:
             return await self._done(pending, login)
@@ -177,18 +179,26 @@ class Logins:
     def _sound(self, request: Request, browser: str) -> _Pending:
         grant = self._server.get_consent_grant(request)
         data = request.payload.data
-        aud = data.get("aud", "")
+        if (unsupported := _unsupported(data)) is not None:
+            code, description = unsupported
+            raise OAuth2Error(
+                sanitise_description(description),
+                state=request.payload.state,
+                redirect_uri=grant.redirect_uri,
+                error=code,
+            )
+        aud = data.get("aud") or data.get("resource", "")
         if not is_same(aud, self._server.place.fhir):
             raise self._told(request, grant, f"aud is {aud or 'missing'}; expected {self._server.place.fhir}")
         granted = scopes.read(request.scope)
-        patient, word = None, data.get("launch")
+        patient, encounter, word = None, "", data.get("launch")
         if word is not None:
             launch = self._server.launches.find(word)
             if launch is None or launch.client != request.client.client_id:
                 raise self._told(
                     request, grant, "The launch is unknown or has expired: open the application again."
                 )
-            patient = launch.patient
+            patient, encounter = launch.patient, launch.encounter
         is_wanted = scopes.LAUNCH_PATIENT in granted.plain or granted.concerns(scopes.PATIENT)
         return _Pending(
             parameters=request.form,
@@ -197,6 +207,7 @@ class Logins:
             until_ms=self._server.clock_ms() + LOGIN_S * 1_000,
             asks_patient=patient is None and is_wanted,
             patient=patient,
+            encounter=encounter,
         )
 
     def _told(self, request: Request, grant: Any, sentence: str) -> OAuth2Error:
@@ -242,16 +253,30 @@ class Logins:
         return found
 
 
+def _unsupported(data: Mapping[str, str]) -> tuple[str, str] | None:
+    """Return the error code and description that OpenID Connect prescribes for an unsupported parameter, if any."""
+    for name in ("request", "request_uri", "registration"):
+        if name in data:
+            return f"{name}_not_supported", f"The parameter {name} is not supported."
+    if data.get("response_mode", "query") != "query":
+        return "invalid_request", f"The response_mode {data['response_mode']} is not supported. Use query."
+    if "none" in data.get("prompt", "").split():
+        return "login_required", "The parameter prompt=none is not supported: the user must log in."
+    return None
+
+
 def require_plain(data: Mapping[str, str]) -> None:
     """Raise InvalidRequestError for overlong values or invalid characters.
 
-    `state` may contain quotes and backslashes.
+    `state` may contain quotes and backslashes, and `client_secret` any character.
     """
     for name, value in data.items():
         if len(value) > PARAMETER_CHARS_MAX:
             raise InvalidRequestError(
                 sanitise_description(f"{name} has more than {PARAMETER_CHARS_MAX} characters.")
             )
+        if name == "client_secret":
+            continue
         is_printed = value.isascii() and value.isprintable()
         if not is_printed or (name != "state" and _FORBIDDEN & set(value)):
             raise InvalidRequestError(

@@ -27,6 +27,7 @@ class Login:
     login: str = ""
     browser: str = ""
     guest_key: bytes = b""
+    encounter: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +151,17 @@ class EndpointUrls:
         use.
         """
         return [f"{self.issuer}/token", self.issuer]
+
+    def launch_context(self, grant: Grant) -> dict[str, str | bool]:
+        """Return the launch context parameters, which token responses and introspection both report."""
+        if grant.patient is None:
+            return {}
+        return {
+            "patient": grant.patient.hex(),
+            **({"encounter": grant.encounter} if grant.encounter else {}),
+            "need_patient_banner": True,
+            "smart_style_url": f"{self.issuer}/style",
+        }
 
     def user_claims(self, user: Login | Grant, scope: str) -> dict[str, str]:
         """Return the `sub` claim, and `fhirUser` if the scope has it. The user of a patient's app is the patient."""

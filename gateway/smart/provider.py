@@ -2,8 +2,8 @@
 
 Authlib builds the requests and validates the tokens. This module sends the requests with aiohttp.
 
-Source: OpenID Connect Core 1.0, section 3.1; Discovery 1.0, section 4; Back-Channel Logout 1.0, section 2; RFC
-7636.
+Source: OpenID Connect Core 1.0, sections 3.1 and 5.3; Discovery 1.0, section 4; Back-Channel Logout 1.0, section
+2; RFC 6749, section 2.3.1; RFC 7636; RFC 9207.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
+from urllib.parse import quote
 
 import aiohttp
 from authlib.oauth2.auth import ClientAuth
@@ -23,7 +24,7 @@ from joserfc import jws, jwt
 from joserfc.errors import JoseError
 from joserfc.jwt import JWTClaimsRegistry
 
-from consilium.gateway.smart.clients import is_safe
+from consilium.gateway.smart.clients import BASIC_METHOD, POST_METHOD, is_safe
 from consilium.gateway.smart.keysets import FETCH_TIMEOUT_S, Fetcher, read_object
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
@@ -31,6 +32,8 @@ from consilium.runtime.clock import wall_s
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
 """The accepted ID token algorithms. Symmetric algorithms and `none` are excluded."""
 SCOPE: Final = "openid profile"
+CLAIM_SCOPES: Final = {"email": "email", "phone_number": "phone"}
+"""The standard claims that need another scope than `profile`."""
 LEEWAY_S: Final = 60
 SECRET_BYTES: Final = 48
 LOGOUT: Final = "http://schemas.openid.net/event/backchannel-logout"
@@ -97,7 +100,7 @@ class OpenIdProvider:
         self._fetcher = fetcher
         self._issuer = issuer
         self._client_id = client_id
-        self._auth = ClientAuth(client_id, client_secret, "client_secret_basic" if client_secret else "none")
+        self._client_secret = client_secret
         self._callback = callback
         self._claim = claim
         self._found: dict[str, Any] | None = None
@@ -111,7 +114,7 @@ class OpenIdProvider:
                 client_id=self._client_id,
                 response_type="code",
                 redirect_uri=self._callback,
-                scope=SCOPE,
+                scope=f"{SCOPE} {CLAIM_SCOPES.get(self._claim, '')}".strip(),
                 state=attempt.state,
                 nonce=attempt.nonce,
                 code_challenge=create_s256_code_challenge(attempt.verifier),
@@ -124,11 +127,15 @@ class OpenIdProvider:
         if "code" not in returned:
             told = returned.get("error_description") or returned.get("error") or "it sent no code"
             raise Refused("smart.login_failed", told[:200])
+        if returned.get("iss", self._issuer) != self._issuer:
+            raise Refused("smart.login_failed", "the response comes from another issuer")
         tokens = await self._exchange(returned["code"], attempt)
-        claims = await self._claims(tokens, attempt)
+        claims = await self._completed(await self._claims(tokens, attempt), tokens)
         subject = claims.get(self._claim)
         if not isinstance(subject, str) or not subject:
-            raise Refused("smart.login_failed", f"the id token has no claim {self._claim}")
+            raise Refused(
+                "smart.login_failed", f"neither the id token nor UserInfo has the claim {self._claim}"
+            )
         name = claims.get("name")
         return AuthenticatedUser(subject, _text(name), _text(claims.get("sub")), _text(claims.get("sid")))
 
@@ -179,9 +186,52 @@ class OpenIdProvider:
             "authorization_code", redirect_uri=self._callback, code=code, code_verifier=attempt.verifier
         )
         headers = {"Accept": "application/json", "Content-Type": "application/x-www-form-urlencoded"}
-        url, headers, body = self._auth.prepare("POST", about["token_endpoint"], headers, body)
+        url, headers, body = self._auth(about).prepare("POST", about["token_endpoint"], headers, body)
+        return await self._request("POST", url, headers, body)
+
+    def _auth(self, about: Mapping[str, Any]) -> ClientAuth:
+        """Return the client authentication. It is HTTP Basic unless the provider offers only form parameters."""
+        if not self._client_secret:
+            return ClientAuth(self._client_id, "", "none")
+        methods = about.get("token_endpoint_auth_methods_supported")
+        if isinstance(methods, list) and POST_METHOD in methods and BASIC_METHOD not in methods:
+            return ClientAuth(self._client_id, self._client_secret, POST_METHOD)
+        # OAuth requires form encoding inside the Basic credentials, and Authlib does not apply it.
+        return ClientAuth(quote(self._client_id, safe=""), quote(self._client_secret, safe=""), BASIC_METHOD)
+
+    async def _completed(self, claims: Mapping[str, Any], tokens: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Add the user's claim and name from UserInfo if the ID token lacks them, as is usual in the code flow."""
+        url = (await self._about()).get("userinfo_endpoint")
+        missing = [one for one in (self._claim, "name") if not claims.get(one)]
+        if not missing or not isinstance(url, str):
+            return claims
         try:
-            async with self._fetcher.session.post(
+            found = await self._user_info(url, _text(tokens.get("access_token")), claims["sub"])
+        except Refused:
+            if self._claim in missing:
+                raise
+            return claims  # A login does not need the name.
+        if self._claim in missing and found.get(f"{self._claim}_verified") is False:
+            raise Refused("smart.login_failed", f"the provider has not verified the claim {self._claim}")
+        return {**claims, **{one: found.get(one) for one in missing}}
+
+    async def _user_info(self, url: str, access_token: str, subject: str) -> dict[str, Any]:
+        if not is_safe(url):
+            raise Refused("smart.login_failed", f"{self._issuer}: userinfo_endpoint is not an HTTPS URL")
+        if not (access_token and access_token.isascii() and access_token.isprintable()):
+            raise Refused("smart.login_failed", "the provider sent no valid access token for UserInfo")
+        headers = {"Accept": "application/json", "Authorization": f"Bearer {access_token}"}
+        found = await self._request("GET", url, headers)
+        if found.get("sub") != subject:
+            raise Refused("smart.login_failed", "UserInfo describes another user than the id token")
+        return found
+
+    async def _request(
+        self, method: str, url: str, headers: Mapping[str, str], body: str | None = None
+    ) -> dict[str, Any]:
+        try:
+            async with self._fetcher.session.request(
+                method,
                 url,
                 data=body,
                 headers=headers,

@@ -68,6 +68,7 @@ class TokenAskers:
             name=grant.name,
             purposes=client.purposes,
             client=grant.client,
+            outcome_as_tag=client.outcome_as_tag,
             is_patient_app=bool(grant.guest_key),
         )
 

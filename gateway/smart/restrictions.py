@@ -3,7 +3,7 @@
 A restriction selects the same resources as the search with these parameters. It may use token parameters without
 modifiers.
 
-Source: SMART App Launch 2.2.0, scopes-and-launch-context.html#finer-grained-resource-constraints-using-search-parameters.
+Source: SMART App Launch 2.2.0, scopes-and-launch-context.html.
 """
 
 from __future__ import annotations
@@ -21,7 +21,19 @@ Restriction = tuple[str, ...]
 """The `name=value` terms of a scope, all of which a resource must match. An empty tuple restricts nothing."""
 
 UNSUPPORTED_TYPES: Final = frozenset(
-    ["*", "AuditEvent", "Binary", "Consent", "Group", "List", "Organization", "Patient", "Practitioner", "Provenance", "Subscription"]
+    {
+        "*",
+        "AuditEvent",
+        "Binary",
+        "Consent",
+        "Group",
+        "List",
+        "Organization",
+        "Patient",
+        "Practitioner",
+        "Provenance",
+        "Subscription",
+    }
 )
 """The gateway generates resources of these types outside of charts, where no restriction would apply."""
 CACHED_MAX: Final = 1_024

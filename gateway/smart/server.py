@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from authlib.oauth2 import OAuth2Error
@@ -17,14 +18,22 @@ from authlib.oauth2.rfc6749 import AuthorizationServer
 from joserfc.jwk import RSAKey
 
 from consilium.gateway.shared.expiring_map import ExpiringMap
-from consilium.gateway.smart import scopes
+from consilium.gateway.smart import client_authentication, scopes
 from consilium.gateway.smart.assertions import Assertion
 from consilium.gateway.smart.client_registry import Clients
-from consilium.gateway.smart.clients import KEY_METHOD, AuthlibClient
+from consilium.gateway.smart.clients import (
+    BASIC_METHOD,
+    BEARER_METHOD,
+    KEY_METHOD,
+    POST_METHOD,
+    PUBLIC_METHOD,
+    AuthlibClient,
+)
 from consilium.gateway.smart.error_descriptions import sentence_of
 from consilium.gateway.smart.grants import ACCESS_S, CodeGrant, IdToken, Pkce, RefreshGrant, ServiceGrant
 from consilium.gateway.smart.launches import LAUNCHES_MAX, Launch, LaunchEndpoint
 from consilium.gateway.smart.oauth import Code, EndpointUrls, Login, OAuthResponse, Request
+from consilium.gateway.smart.offline_access import OFFLINE_GRANT_MS, OFFLINE_REFRESH_MS
 from consilium.gateway.smart.store import ACCESS, REFRESH, Grant, Store, new_grant_id
 from consilium.gateway.smart.token_endpoints import Introspection, Revocation
 
@@ -54,6 +63,10 @@ class Server(AuthorizationServer):
         self.launches: Final = ExpiringMap(store.database, "launches", Launch, LAUNCHES_MAX, clock_ms)
         self._clients = clients
         self.register_client_auth_method(KEY_METHOD, Assertion(place, store))
+        self.register_client_auth_method(BASIC_METHOD, client_authentication.by_basic_secret)
+        self.register_client_auth_method(POST_METHOD, client_authentication.by_posted_secret)
+        self.register_client_auth_method(BEARER_METHOD, partial(client_authentication.by_bearer_token, store))
+        self.register_client_auth_method(PUBLIC_METHOD, partial(client_authentication.as_public, store))
         self.register_grant(CodeGrant, [Pkce(), IdToken(place, signing)])
         self.register_grant(RefreshGrant)
         self.register_grant(ServiceGrant)
@@ -87,7 +100,7 @@ class Server(AuthorizationServer):
         expires_in: int | None = None,
         include_refresh_token: bool = True,
     ) -> dict[str, Any]:
-        """Generate a random access token, and a refresh token if `online_access` was granted."""
+        """Generate a random access token, and a refresh token if online or offline access was granted."""
         granted = client.get_allowed_scope(scope)
         token: dict[str, Any] = {
             "access_token": secrets.token_urlsafe(TOKEN_BYTES),
@@ -95,12 +108,12 @@ class Server(AuthorizationServer):
             "expires_in": SERVICE_ACCESS_S if user is None else ACCESS_S,
             "scope": granted,
         }
-        if include_refresh_token and scopes.ONLINE in granted.split():
+        if include_refresh_token and {scopes.ONLINE, scopes.OFFLINE} & set(granted.split()):
             token["refresh_token"] = secrets.token_urlsafe(TOKEN_BYTES)
         return token
 
     def save_token(self, token: dict[str, Any], request: Request) -> None:
-        """Store the tokens, and add the patient context to the token response."""
+        """Store the tokens, and add the launch context to the token response."""
         now_ms = self.clock_ms()
         code, spent = request.authorization_code, request.refresh_token
         grant = spent.token.grant if spent is not None else _grant(request, token["scope"], now_ms)
@@ -111,11 +124,10 @@ class Server(AuthorizationServer):
         token["expires_in"] = max(0, until_ms - now_ms) // 1_000
         made = {ACCESS: (token["access_token"], token["scope"], until_ms)}
         if "refresh_token" in token:
-            made[REFRESH] = (token["refresh_token"], grant.scope, grant.until_ms)
+            lasts_ms = min(grant.until_ms, now_ms + OFFLINE_REFRESH_MS)
+            made[REFRESH] = (token["refresh_token"], grant.scope, lasts_ms)
         self.store.add_tokens(grant, made, None if spent is None else spent.token)
-        if grant.patient is not None:
-            token["patient"] = grant.patient.hex()
-            token["need_patient_banner"] = True
+        token.update(self.place.launch_context(grant))
 
     def create_oauth2_request(self, request: Request) -> Request:
         """Return the request unchanged, because the routes have already converted it."""
@@ -139,7 +151,7 @@ def _grant(request: Request, scope: str, now_ms: int) -> Grant:
     if login is None:
         until_ms = now_ms + SERVICE_ACCESS_S * 1_000
         return Grant(new_grant_id(), client.id, bytes.fromhex(client.answers), scope, None, until_ms)
-    return Grant(
+    grant = Grant(
         id=new_grant_id(),
         client=client.id,
         practitioner=login.practitioner,
@@ -151,4 +163,6 @@ def _grant(request: Request, scope: str, now_ms: int) -> Grant:
         login=login.login,
         browser=login.browser,
         guest_key=login.guest_key,
+        encounter=login.encounter,
     )
+    return grant._replace(until_ms=now_ms + OFFLINE_GRANT_MS) if grant.is_offline else grant

@@ -18,12 +18,16 @@ import sqlalchemy as sa
 from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.shared import rows
 from consilium.gateway.smart.schema import ASSERTIONS, GRANTS, SCHEMA, SESSION_KEYS, STAFF, TOKENS
+from consilium.gateway.smart.scopes import OFFLINE
 from consilium.ledger.errors import Refused
 
 GRANTS_MAX: Final = 20_000
-"""The maximum number of active grants."""
+"""The maximum number of active grants. Those that outlast a day are counted separately, here and per person."""
 GRANTS_PER_PERSON_MAX: Final = 64
 """At this limit, a new grant revokes the person's oldest."""
+DAY_MS: Final = 24 * 3_600_000
+SPENT_KEPT_MS: Final = 7 * DAY_MS
+"""How long a used refresh token is remembered at most, to detect its reuse."""
 STAFF_MAX: Final = 100_000
 SEEN_MAX: Final = 100_000
 """The maximum number of used, unexpired assertions. Further ones are rejected until some expire."""
@@ -85,6 +89,12 @@ class Grant(NamedTuple):
     login: str = ""
     browser: str = ""
     guest_key: bytes = b""
+    encounter: str = ""
+
+    @property
+    def is_offline(self) -> bool:
+        """Whether the grant gives offline access in a staff member's name."""
+        return bool(self.subject) and not self.guest_key and OFFLINE in self.scope.split()
 
 
 class Token(NamedTuple):
@@ -251,10 +261,11 @@ class Store:
         """
         with self.database.write() as transaction:
             if rows.first(transaction, GRANTS, GRANTS.c.id == grant.id) is None:
-                self._make_room(transaction, grant.practitioner)
-            if spent is not None:
-                transaction.execute(TOKENS.update().where(self._is_token(spent)).values(used=True))
+                self._make_room(transaction, grant)
             now_ms = self._clock_ms()
+            if spent is not None:
+                values = {"used": True, "until_ms": min(spent.until_ms, now_ms + SPENT_KEPT_MS)}
+                transaction.execute(TOKENS.update().where(self._is_token(spent)).values(values))
             new = [
                 Token(digest(token), grant, kind, scope, now_ms, until_ms, False)
                 for kind, (token, scope, until_ms) in tokens.items()
@@ -290,7 +301,8 @@ class Store:
     def leave(self, login: str, browser: str) -> set[bytes]:
         """Revoke the grants that match a logout's `sub` and `sid`, either of which may be empty.
 
-        Return their practitioners.
+        The end of one browser session spares offline grants, and a logout without `sid` does not. Return the
+        practitioners whose grants ended.
         """
         if not login and not browser:
             return set()
@@ -298,8 +310,8 @@ class Store:
         if login and browser:
             matches &= self._equals(GRANTS.c.browser, browser) | self._equals(GRANTS.c.browser, "")
         with self.database.write() as transaction:
-            ended = _grants(transaction, matches)
-            revoke_grants(transaction, matches)
+            ended = [one for one in _grants(transaction, matches) if not (browser and one.is_offline)]
+            revoke_grants(transaction, GRANTS.c.id.in_([one.id for one in ended]))
         return {one.practitioner for one in ended}
 
     # --- assertions ---
@@ -330,12 +342,16 @@ class Store:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    def _make_room(self, transaction: DatabaseTransaction, practitioner: bytes) -> None:
-        own = sa.select(GRANTS.c.id).where(self._equals(GRANTS.c.practitioner, practitioner))
+    def _make_room(self, transaction: DatabaseTransaction, grant: Grant) -> None:
+        """Limit the grants of the same kind, so that logins and offline grants do not evict each other."""
+        now_ms = self._clock_ms()
+        is_long = GRANTS.c.until_ms > now_ms + DAY_MS
+        is_alike = is_long if grant.until_ms > now_ms + DAY_MS else ~is_long
+        own = sa.select(GRANTS.c.id).where(self._equals(GRANTS.c.practitioner, grant.practitioner), is_alike)
         surplus = own.order_by(GRANTS.c.position.desc()).offset(GRANTS_PER_PERSON_MAX - 1)
         if oldest := transaction.execute(surplus).scalars().all():
             revoke_grants(transaction, GRANTS.c.id.in_(oldest))
-        if rows.count(transaction, GRANTS, GRANTS.c.until_ms > self._clock_ms()) >= GRANTS_MAX:
+        if rows.count(transaction, GRANTS, GRANTS.c.until_ms > now_ms, is_alike) >= GRANTS_MAX:
             raise Refused("smart.busy", f"at most {GRANTS_MAX} logins can be active at the same time")
 
     def _equals(self, column: sa.ColumnClause[bytes], value: bytes | str) -> sa.ColumnElement[bool]:

@@ -7,14 +7,14 @@ from typing import Any, Final
 from authlib.oauth2.rfc7009 import RevocationEndpoint
 from authlib.oauth2.rfc7662 import IntrospectionEndpoint
 
-from consilium.gateway.smart.clients import AuthlibClient
+from consilium.gateway.smart.clients import BEARER_METHOD, AuthlibClient
 from consilium.gateway.smart.grants import METHODS
 from consilium.gateway.smart.oauth import AuthlibToken, Request
 from consilium.gateway.smart.store import ACCESS
 
 
 class Introspection(IntrospectionEndpoint):
-    CLIENT_AUTH_METHODS: Final = METHODS
+    CLIENT_AUTH_METHODS: Final = (BEARER_METHOD, *METHODS)
 
     def query_token(self, token_string: str, token_type_hint: str | None) -> AuthlibToken | None:
         found = self.server.store.token(token_string)
@@ -26,7 +26,7 @@ class Introspection(IntrospectionEndpoint):
 
     def introspect_token(self, token: AuthlibToken) -> dict[str, Any]:
         known, grant = token.token, token.token.grant
-        told: dict[str, Any] = {
+        return {
             "active": True,
             "scope": known.scope,
             "client_id": grant.client,
@@ -35,10 +35,8 @@ class Introspection(IntrospectionEndpoint):
             "iat": known.since_ms // 1_000,
             "iss": self.server.place.issuer,
             **self.server.place.user_claims(grant, known.scope),
+            **self.server.place.launch_context(grant),
         }
-        if grant.patient is not None:
-            told["patient"] = grant.patient.hex()
-        return told
 
 
 class Revocation(RevocationEndpoint):

@@ -102,7 +102,7 @@ async def open_smart_server(
         staff = Staff(institution, store, settings.enrols_staff, named)
         patients = Patients(institution, hospital.known, hospital.systems)
         logins = Logins(server, provider, staff, shifts, patients, apps)
-        tokens = applications.Applications(server, clients, shifts, patients, fetcher, apps)
+        tokens = applications.Applications(server, clients, shifts, patients, fetcher, apps, institution)
         sweeping = asyncio.create_task(periodically(SWEPT_S, sweep), name="gateway.logins")
         try:
             yield Smart(

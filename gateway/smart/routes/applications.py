@@ -18,17 +18,21 @@ from joserfc import jws
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
+from consilium.client.session import Session
+from consilium.gateway.smart.client_authentication import basic_credentials, require_one_method
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.keysets import Fetcher, key_set
 from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
 from consilium.gateway.smart.logins import require_plain
 from consilium.gateway.smart.oauth import OAuthResponse, Request
+from consilium.gateway.smart.offline_access import has_left
 from consilium.gateway.smart.patient_apps import PatientApps
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response, unavailable
 from consilium.gateway.smart.server import Server
 from consilium.gateway.smart.session_keys import SessionKeyManager
+from consilium.gateway.smart.store import Token
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
@@ -50,7 +54,9 @@ class Applications:
         patients: Patients,
         fetcher: Fetcher,
         patient_apps: PatientApps,
+        institution: Session,
     ) -> None:
+        self._institution = institution
         self._server = server
         self._clients = clients
         self._shifts = shifts
@@ -83,7 +89,11 @@ class Applications:
     async def _answer(self, name: str, request: web.Request) -> OAuthResponse:
         data = parameters(await request.post())
         require_plain(data)
-        client, kid = _who(data)
+        require_one_method(request.headers, data)
+        client, header = _who(request.headers, data)
+        if not client and name == TOKEN:  # Otherwise all public clients that refresh would share one limit.
+            known = await self._known(data.get("refresh_token", ""))
+            client = "" if known is None else known.grant.client
         wait_s = math.ceil(self._tokens.take((request.remote, client)))
         if wait_s:
             told = f"The limit is {TOKENS_PER_MINUTE_MAX} requests a minute. Try again later."
@@ -97,12 +107,12 @@ class Applications:
             f"{self._server.place.issuer}/{name}",
             request.headers,
             data,
-            await self._keys_of(client, kid) if "client_assertion" in data else None,
+            await self._keys_of(client, header) if "client_assertion" in data else None,
             await self._patients.find(data.get("patient", "")) if name == LAUNCH else None,
         )
         ends = await self._whose(data.get("token", "")) if name == REVOCATION else None
         if name != REVOCATION:
-            await self._revoke_ended_guest(data.get("refresh_token" if name == TOKEN else "token", ""))
+            await self._revoke_if_ended(data.get("refresh_token" if name == TOKEN else "token", ""))
         if name == TOKEN:
             answer = await self._server.transact(partial(self._server.create_token_response, asked))
         else:
@@ -111,39 +121,53 @@ class Applications:
             await self._shifts.end(ends)
         return answer
 
-    async def _revoke_ended_guest(self, token: str) -> None:
-        """Revoke the grant of a patient's app if the ledger has ended its access."""
-        known = await self._database.query(self._server.store.token, token) if token else None
-        if known is not None and known.grant.guest_key:
-            await self._patient_apps.session(known.grant)
+    async def _revoke_if_ended(self, token: str) -> None:
+        """Revoke the grant of a patient's app, or a staff member's offline grant, if the ledger has ended its basis."""
+        if (known := await self._known(token)) is None:
+            return
+        grant = known.grant
+        if grant.guest_key:
+            await self._patient_apps.session(grant)
+        elif grant.is_offline and await has_left(self._institution, grant.practitioner):
+            await self._database.run(self._server.store.end, grant)
+            await self._shifts.end(grant.practitioner)
+
+    async def _known(self, token: str) -> Token | None:
+        return await self._database.query(self._server.store.token, token) if token else None
 
     async def _whose(self, token: str) -> bytes | None:
-        known = await self._database.query(self._server.store.token, token)
+        known = await self._known(token)
         return None if known is None else known.grant.practitioner
 
-    async def _keys_of(self, identifier: str, kid: str | None) -> KeySet | None:
+    async def _keys_of(self, identifier: str, header: Mapping[str, object]) -> KeySet | None:
         client = await self._database.query(self._clients.find, identifier)
-        if client is None or client.is_public:
+        if client is None or not client.has_keys:
             return None
+        if "jku" in header and (not client.jwks_url or header["jku"] != client.jwks_url):
+            raise InvalidClientError(
+                "The assertion's jku is not the registered URL of the application's keys."
+            )
+        kid = header.get("kid")
         try:
             if client.jwks is not None:
                 return key_set(client.jwks, client.id)
-            return await self._fetcher.keys(client.jwks_url, kid)
+            return await self._fetcher.keys(client.jwks_url, kid if isinstance(kid, str) else None)
         except Refused as refusal:
             raise InvalidClientError(
                 f"The application's keys: {sanitise_description(refusal.words)}"
             ) from None
 
 
-def _who(data: Mapping[str, str]) -> tuple[str, str | None]:
-    """Return the client id and key id that a request claims, without verifying them."""
+def _who(headers: Mapping[str, str], data: Mapping[str, str]) -> tuple[str, Mapping[str, object]]:
+    """Return the client id that a request claims and the header of its assertion, without verifying them."""
     raw = data.get("client_assertion")
     if raw is None:
-        return data.get("client_id", ""), None
+        basic = basic_credentials(headers)
+        return (data.get("client_id", "") if basic is None else basic[0]), {}
     try:
         found = jws.extract_compact(raw.encode())
         claims = msgspec.json.decode(found.payload)
-        named, kid = claims["sub"], found.headers().get("kid")
+        named, header = claims["sub"], found.headers()
     except (JoseError, ValueError, TypeError, KeyError, RecursionError):
         raise InvalidClientError("The client_assertion is not a signed JWT with a sub claim.") from None
-    return (named if isinstance(named, str) else ""), (kid if isinstance(kid, str) else None)
+    return (named if isinstance(named, str) else ""), header

@@ -21,16 +21,48 @@ CAPABILITIES: Final = (
     "launch-standalone",
     "authorize-post",
     "client-public",
+    "client-confidential-symmetric",
     "client-confidential-asymmetric",
     "sso-openid-connect",
     "context-banner",
+    "context-style",
     "context-ehr-patient",
+    "context-ehr-encounter",
     "context-standalone-patient",
+    "permission-offline",
     "permission-online",
     "permission-patient",
     "permission-user",
+    "permission-v1",
     "permission-v2",
 )
+_SYSTEMS: Final = "http://terminology.hl7.org/CodeSystem"
+_US_CORE_SYSTEMS: Final = "http://hl7.org/fhir/us/core/CodeSystem"
+GRANULAR_EXAMPLES: Final = (
+    f"Condition.rs?category={_SYSTEMS}/condition-category|encounter-diagnosis",
+    f"Condition.rs?category={_SYSTEMS}/condition-category|problem-list-item",
+    f"Condition.rs?category={_US_CORE_SYSTEMS}/condition-category|health-concern",
+    f"Observation.rs?category={_US_CORE_SYSTEMS}/us-core-category|sdoh",
+    *(
+        f"Observation.rs?category={_SYSTEMS}/observation-category|{code}"
+        for code in ("laboratory", "social-history", "survey", "vital-signs")
+    ),
+)
+"""The granular scopes that US Core names. Any other token parameter works too."""
+STYLE: Final = {
+    "color_background": "#ffffff",
+    "color_error": "#c2410c",
+    "color_highlight": "#0b6070",
+    "color_modal_backdrop": "#eef3f4",
+    "color_success": "#15803d",
+    "color_text": "#1a2b33",
+    "dim_border_radius": "6px",
+    "dim_font_size": "17px",
+    "dim_spacing_size": "20px",
+    "font_family_body": "system-ui, sans-serif",
+    "font_family_heading": "system-ui, sans-serif",
+}
+"""The document behind `smart_style_url`, which matches the login pages."""
 _FRESH: Final = {"Cache-Control": "no-cache"}
 
 
@@ -40,6 +72,7 @@ def routes(server: Server) -> list[web.RouteDef]:
     openid = {
         **{name: value for name, value in configuration.items() if name != "capabilities"},
         "subject_types_supported": ["public"],
+        "request_uri_parameter_supported": False,
         "id_token_signing_alg_values_supported": [ID_TOKEN_ALGORITHM],
     }
     public = server.signing.as_dict(private=False)
@@ -55,6 +88,7 @@ def routes(server: Server) -> list[web.RouteDef]:
         document("/fhir/.well-known/smart-configuration", configuration),
         document("/smart/.well-known/openid-configuration", openid),
         document("/smart/keys", keys),
+        document("/smart/style", STYLE),
     ]
 
 
@@ -82,6 +116,11 @@ def smart_configuration(issuer: str) -> dict[str, Any]:
                     (scopes.ALL, "crus"),
                     *scopes.SERVED.items(),
                 )
+            ),
+            *(
+                f"{whose}/{name}"
+                for whose in (scopes.PATIENT, scopes.USER, scopes.SYSTEM)
+                for name in ("*.rs", "*.read", *GRANULAR_EXAMPLES)
             ),
             f"{scopes.PURPOSE}TREAT",
         ],

@@ -1,0 +1,101 @@
+"""Authenticate clients by a secret or by a bearer token, and identify public clients.
+
+Source: RFC 6749, sections 2.3.1 and 6; SMART App Launch 2.2.0, client-confidential-symmetric.html and
+token-introspection.html.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Mapping
+from urllib.parse import unquote, unquote_plus
+
+from authlib.oauth2.rfc6749 import InvalidClientError, InvalidGrantError, InvalidRequestError
+from authlib.oauth2.rfc6749.authenticate_client import authenticate_none
+
+from consilium.gateway.smart.clients import AuthlibClient
+from consilium.gateway.smart.oauth import Request
+from consilium.gateway.smart.store import ACCESS, REFRESH, Store
+
+FindClient = Callable[[str], AuthlibClient | None]
+
+
+def basic_credentials(headers: Mapping[str, str]) -> tuple[str, list[str]] | None:
+    """Return the client id and the possible readings of the secret, or None without HTTP Basic authentication.
+
+    OAuth requires form encoding, but many clients send the secret as it is.
+
+    Raises:
+        InvalidClientError: If the credentials are malformed.
+    """
+    if (encoded := _authorization(headers, "basic")) is None:
+        return None
+    try:
+        raw = base64.b64decode(encoded, validate=True)
+    except ValueError:
+        raise InvalidClientError("The Basic credentials are not valid base64.", status_code=401) from None
+    try:
+        text = raw.decode()
+    except UnicodeDecodeError:
+        text = raw.decode("latin-1")  # A browser's `btoa` produces this encoding.
+    client, _, secret = text.partition(":")
+    return unquote(client), [secret, unquote(secret), unquote_plus(secret)]
+
+
+def require_one_method(headers: Mapping[str, str], data: Mapping[str, str]) -> None:
+    """Raise InvalidRequestError if a request has several credentials, or names two clients."""
+    client, secrets = basic_credentials(headers) or ("", [])
+    if sum(map(bool, (any(secrets), data.get("client_secret"), "client_assertion" in data))) > 1:
+        raise InvalidRequestError("Use only one of Basic authentication, client_secret and client_assertion.")
+    if client and data.get("client_id", client) != client:
+        raise InvalidRequestError("The client_id differs from the one in the Basic credentials.")
+
+
+def by_basic_secret(find: FindClient, request: Request) -> AuthlibClient | None:
+    """Implement `client_secret_basic`. Raises InvalidClientError."""
+    identifier, secrets = basic_credentials(request.headers) or ("", [])
+    return _with_secret(find(identifier), secrets) if any(secrets) else None
+
+
+def by_posted_secret(find: FindClient, request: Request) -> AuthlibClient | None:
+    """Implement `client_secret_post`. Raises InvalidClientError."""
+    secret = request.form.get("client_secret")
+    return _with_secret(find(request.form.get("client_id", "")), [secret]) if secret else None
+
+
+def by_bearer_token(store: Store, find: FindClient, request: Request) -> AuthlibClient | None:
+    """Return the client to which the request's access token was issued. Raises InvalidClientError."""
+    if (token := _authorization(request.headers, "bearer")) is None:
+        return None
+    if (known := store.token(token)) is None or known.kind != ACCESS:
+        raise InvalidClientError("The bearer token is unknown or has expired.", status_code=401)
+    return find(known.grant.client)
+
+
+def as_public(store: Store, find: FindClient, request: Request) -> AuthlibClient | None:
+    """Implement `none`. A public client need not name itself when it refreshes, because the token identifies it.
+
+    Authlib then rejects any client that has a key or a secret.
+    """
+    form = request.form
+    if form.get("client_id"):
+        named: AuthlibClient | None = authenticate_none(find, request)
+        return named
+    if (basic := basic_credentials(request.headers)) is not None:
+        return find(basic[0])
+    if form.get("grant_type") != "refresh_token":
+        return None
+    if (known := store.token(form.get("refresh_token", ""))) is None or known.kind != REFRESH:
+        raise InvalidGrantError
+    return find(known.grant.client)
+
+
+def _with_secret(client: AuthlibClient | None, secrets: list[str]) -> AuthlibClient:
+    if client is None or not any(client.check_client_secret(one) for one in secrets):
+        raise InvalidClientError("The client id or the client secret is wrong.", status_code=401)
+    return client
+
+
+def _authorization(headers: Mapping[str, str], scheme: str) -> str | None:
+    given, _, value = headers.get("Authorization", "").partition(" ")
+    return value.strip() if given.lower() == scheme else None
