@@ -6,12 +6,12 @@ An event names at most one patient, and is encrypted under that patient's key, s
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, StoreSchema, patient_column
+from consilium.formats import dates
 from consilium.gateway.audit.events import patient_in, user_in
 from consilium.gateway.shared import rows
 
@@ -61,7 +61,7 @@ class AuditLog:
         with database.write() as transaction:
             values = [
                 {
-                    "time_ms": round(datetime.fromisoformat(event["recorded"]).timestamp() * 1_000),
+                    "time_ms": dates.parse(event["recorded"]).span_us()[0] // 1_000,
                     "id": event["id"],
                     "patient": ref,
                     "requester": self._user_key(user_in(event) or b""),

@@ -58,7 +58,7 @@ class AuditLogRoutes:
         """Return the accounting's routes and the log's, which share the URL of the search."""
         return [
             *(
-                web.get(one.path, self._or_else(one.handler))  # type: ignore[arg-type]
+                web.get(one.path, self._or_else(one.handler))
                 if (one.method, one.path) == (hdrs.METH_GET, _SEARCH)
                 else one
                 for one in accounting
@@ -97,7 +97,7 @@ class AuditLogRoutes:
         query = parse_log_query(given, base, wall_ms())
         found = await self._log.database.query(search_log, self._log, query, after)
         query.total = query.total and after is None and found.further is None
-        bundle = bundle_of(Page(query, found.matches, (), found.count), base, f"{base}/{TYPE}", None)
+        bundle = bundle_of(Page(query, found.matches, (), found.total), base, f"{base}/{TYPE}", None)
         if found.further is not None:
             cursor = self._cursors.write(
                 Place(TYPE, query.given, found.further.id, found.further.time_ms), mark

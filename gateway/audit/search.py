@@ -38,7 +38,7 @@ class LogPage(NamedTuple):
     """Matches, their number, and the position after which the search continues, or None if it is complete."""
 
     matches: list[Entry]
-    count: int
+    total: int
     further: Position | None
 
 
