@@ -171,6 +171,11 @@ def _resource(element: _Element) -> dict[str, Any]:
     return {"resourceType": element.name, **_members(element, kind)}
 
 
+def _is_resource(type_name: str) -> bool:
+    """Return whether an element of this type holds a resource, which XML wraps in an element named after its type."""
+    return type_name == "Resource" or (type_name in types() and types()[type_name].is_resource)
+
+
 def _members(element: _Element, kind: TypeDefinition | None) -> dict[str, Any]:
     found: dict[str, Any] = {name: text for name, text in element.attributes.items() if "|" not in name}
     groups: dict[str, list[_Element]] = {}
@@ -183,7 +188,7 @@ def _members(element: _Element, kind: TypeDefinition | None) -> dict[str, Any]:
             many = definition.many if definition is not None else len(children) > 1
             found.update(_primitives(name, children, type_name, many))
             continue
-        if type_name == "Resource":
+        if _is_resource(type_name):
             values = [_resource(inner) for child in children for inner in child.children]
         else:
             values = [_members(child, types().get(type_name)) for child in children]
@@ -249,7 +254,7 @@ def _elements(value: dict[str, Any], kind: str) -> Iterator[str]:
 def _element(name: str, kind: str, item: Any, beside: dict[str, Any]) -> str:
     if kind == "xhtml":
         return str(item)
-    if kind == "Resource":
+    if _is_resource(kind):
         return f"<{name}>{_written(item)}</{name}>"
     if kind in primitives.REASON:
         said = "" if item is None else f" value={quoteattr(_text(item))}"

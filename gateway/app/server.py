@@ -41,9 +41,11 @@ from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.metrics import add_metrics
+from consilium.gateway.rest.responses import SUBSET
 from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.review.routes import ReviewRoutes
 from consilium.gateway.search import routes as searching
+from consilium.gateway.search.projection import subset_for_read
 from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
 from consilium.gateway.shared.upkeep import periodically
 from consilium.gateway.smart.wiring import Smart
@@ -225,6 +227,7 @@ async def serve(
         gate=gate,
     )
     app[searching.CURSORS] = stores.cursors
+    app[SUBSET] = subset_for_read
     app[SENDERS] = stores.senders
     add_metrics(app, health, BacklogMetrics(database), *([own.audit.metrics] if own.audit else []))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)

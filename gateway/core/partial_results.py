@@ -29,6 +29,8 @@ MISSING_REMEDY: Final = (
     "Try again in a few minutes. Another institution's record of more than 4 MiB is available only in the portal "
     "or with `consilium records read`. If there is none and the warning stays, tell your node operator."
 )
+TAG: Final = {"system": "urn:consilium:search-outcome", "code": "may-be-incomplete", "display": TEXT}
+"""The warning for clients that would mistake an outcome entry for a match."""
 NO_INFORMATION: Final[dict[str, Any]] = {
     "coding": [
         {
@@ -56,6 +58,21 @@ def outcome() -> dict[str, Any]:
 def entry() -> dict[str, Any]:
     """Return the warning as a Bundle entry. It is not a match and does not count towards `total`."""
     return {"resource": outcome(), "search": {"mode": "outcome"}}
+
+
+def as_tag(bundle: dict[str, Any]) -> dict[str, Any]:
+    """Return a Bundle with the warning as a tag instead of an entry. Other warnings remain entries."""
+    entries, warning = bundle.get("entry", []), outcome()
+    kept = [one for one in entries if one.get("resource") != warning]
+    if len(kept) == len(entries):
+        return bundle
+    meta = bundle.get("meta", {})
+    others = {name: value for name, value in bundle.items() if name != "entry"}
+    return {
+        **others,
+        "meta": {**meta, "tag": [*meta.get("tag", ()), TAG]},
+        **({"entry": kept} if kept else {}),
+    }
 
 
 def missing_outcome() -> dict[str, Any]:

@@ -29,7 +29,7 @@ from consilium.gateway.rest.outcomes import (
     outcome_of,
     public_refusal,
 )
-from consilium.gateway.rest.responses import BODY_BYTES_MAX, encode, fhir_response
+from consilium.gateway.rest.responses import BODY_BYTES_MAX, encode, fhir_response, require_readable_body
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.net.abort import abort_transport
@@ -164,9 +164,15 @@ async def _error_middleware(request: web.Request, handler: _Handler) -> web.Stre
     """Convert `Refused` errors and aiohttp's own errors to OperationOutcomes."""
     QUESTION.set(polling_key(request))
     try:
+        require_readable_body(request)
         return await handler(request)
     except Refused as refusal:
         return await _refused(request, refusal)
+    except web.RequestPayloadError:
+        reason = "the body does not match its Content-Encoding or Transfer-Encoding"
+        response = await _refused(request, Refused("gateway.bad_request", reason))
+        response.force_close()
+        return response
     except web.HTTPNotFound:
         return await _refused(
             request, Refused("gateway.not_found", f"nothing is served at {request.path[:200]}")

@@ -14,6 +14,7 @@ from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT
 from consilium.gateway.rest.enforcement import ADMITTED, GATE, is_read
+from consilium.gateway.rest.responses import OUTCOME_AS_TAG
 from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
@@ -38,6 +39,7 @@ async def authenticate_request(request: web.Request, askers: TokenResolver) -> F
     if ADMITTED not in request:
         await request.app[GATE].admit(requester, is_read=is_read(request))
     request[ADMITTED] = requester
+    request[OUTCOME_AS_TAG] = requester.outcome_as_tag
     senders = request.app.get(SENDERS)
     # A write may give the sender its first own id, so it needs no lookup.
     if senders is not None and (not is_read(request) or await senders.has_own_ids(requester)):

@@ -6,7 +6,7 @@ Source: FHIR R4 bundle.html#searchset, search.html#3.1.1.4.5.
 from __future__ import annotations
 
 import uuid
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -42,6 +42,19 @@ def with_full_url(entry: dict[str, Any]) -> dict[str, Any]:
     if "fullUrl" in entry:
         return entry
     return {"fullUrl": uuid.uuid5(uuid.NAMESPACE_URL, encode(entry["resource"]).decode()).urn, **entry}
+
+
+def ignored_entries(names: Sequence[str]) -> list[dict[str, Any]]:
+    """Return a warning entry that lists the ignored parameters, if there are any."""
+    if not names:
+        return []
+    issue = {
+        "severity": "warning",
+        "code": "not-supported",
+        "details": {"text": f"These parameters were ignored: {', '.join(names)}"},
+    }
+    outcome = {"resourceType": "OperationOutcome", "id": "ignored", "issue": [issue]}
+    return [{"resource": outcome, "search": {"mode": "outcome"}}]
 
 
 def searchset(

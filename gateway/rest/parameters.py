@@ -24,10 +24,11 @@ ABOUT_THE_ANSWER: Final = frozenset({"_format", "_pretty"})
 
 @dataclass(slots=True)
 class OperationParameters:
-    """An operation's text and resource parameters, by name."""
+    """An operation's text and resource parameters, by name. `ignored` names those that lenient handling dropped."""
 
     texts: dict[str, list[str]] = field(default_factory=dict)
     resources: dict[str, Mapping[str, Any]] = field(default_factory=dict)
+    ignored: Sequence[str] = ()
 
     def one(self, name: str) -> str | None:
         """Return a parameter's only value, or None. Raises Refused `gateway.bad_request` if it is repeated."""
@@ -90,6 +91,7 @@ async def read_parameters(request: web.Request, known: Collection[str]) -> Opera
     if unknown and "handling=lenient" not in prefer_values(request):
         told = f"{', '.join(sorted(unknown))[:200]}: unknown parameter"
         raise Refused("gateway.bad_request", f"{told}; supported: {', '.join(sorted(known)) or 'none'}")
+    found.ignored = sorted(unknown)
     return found
 
 

@@ -12,12 +12,10 @@ import asyncio
 import base64
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Any, Final
-from urllib.parse import urlencode
+from typing import Final
 
 from aiohttp import hdrs, web
 
-from consilium.client.operations.charts.accounting_export import instant
 from consilium.contracts.records.records import RECORDS
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
@@ -31,15 +29,17 @@ from consilium.gateway.gate.token_limits import (
     require_any_read_scope,
     require_scope,
 )
+from consilium.gateway.rest import history
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
 from consilium.gateway.rest.authentication import (
     TokenResolver,
     authenticate_request,
     requester_practitioner,
 )
-from consilium.gateway.rest.bundles import bundle_entry, declare_entry, raw, searchset
+from consilium.gateway.rest.bundles import bundle_entry, declare_entry, ignored_entries, raw, searchset
+from consilium.gateway.rest.paging import page_of
 from consilium.gateway.rest.parameters import OperationParameters, read_parameters
-from consilium.gateway.rest.responses import JSON, attachment, fhir_response, format_of, http_date
+from consilium.gateway.rest.responses import JSON, SUBSET, attachment, fhir_response, format_of, http_date
 from consilium.gateway.rest.senders import SENDERS, charts_of
 from consilium.ingest.validation.periods import data_period
 from consilium.ledger.errors import Refused
@@ -104,16 +104,10 @@ class _Reader:
     async def history(self, request: web.Request) -> web.StreamResponse:
         asker = await authenticate_request(request, self._askers)
         require_scope(asker, "r", request.match_info["type"])
-        versions, base = await self._versions(request, asker), base_of(request)
-        entries = [_history_entry(one, base) for one in versions]
-        bundle = {
-            "resourceType": "Bundle",
-            "type": "history",
-            "total": len(entries),
-            "link": [{"relation": "self", "url": self_of(request)}],
-            "entry": entries,
-        }
-        return await fhir_response(request, bundle)
+        asked = await read_parameters(request, history.PARAMETERS)
+        return await fhir_response(
+            request, history.bundle(request, asked, await self._versions(request, asker))
+        )
 
     async def everything(self, request: web.Request) -> web.StreamResponse:
         asker = await authenticate_request(request, self._askers)
@@ -129,19 +123,8 @@ class _Reader:
             found.reverse()
         elif order is not None:
             raise Refused("gateway.bad_request", f"_sort={order[:100]}: only {NEWEST_FIRST} is supported")
-        start, count = asked.number("_from") or 0, asked.number("_count")
-        page = found[start:] if count is None else found[start : start + count]
-        further = None
-        if count and start + count < len(found):
-            more = [
-                (name, text)
-                for name, texts in asked.texts.items()
-                for text in texts
-                if name not in ("_from", "_format")
-            ]
-            query = urlencode([*more, ("_from", start + count)])
-            further = f"{base}{request.path.removeprefix(ROOT)}?{query}"
-        entries = [bundle_entry(one, base) for one in page]
+        page, further = page_of(request, asked, found)
+        entries = [*(bundle_entry(one, base) for one in page), *ignored_entries(asked.ignored)]
         bundle = searchset(entries, self_of(request), len(found), further, is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)
 
@@ -252,27 +235,11 @@ async def _binary(request: web.Request, asker: FhirRequester, binary: Entry) -> 
     return attachment(_content(binary), str(binary.resource.get("contentType", "")))
 
 
-def _history_entry(version: Entry, base: str) -> dict[str, Any]:
-    declare_entry(version)
-    url = f"{version.type}/{version.id}"
-    method, status = (
-        ("DELETE", "204")
-        if version.deleted
-        else ("POST", "201")
-        if version.version == "1"
-        else ("PUT", "200")
-    )
-    return {
-        "fullUrl": f"{base}/{url}",
-        **({} if version.deleted else {"resource": raw(version)}),
-        "request": {"method": method, "url": version.type if method == "POST" else url},
-        "response": {"status": status, "etag": _etag(version), "lastModified": instant(version.recorded_ms)},
-    }
-
-
 def _wanted(chart: OpenChart, asked: OperationParameters) -> Iterator[Entry]:
     """Yield the entries that match `_type`, `_since`, `start` and `end`. Undated entries pass the care date filter."""
     types = set(asked.listed("_type"))
+    if unknown := types - definitions.resource_types():
+        raise Refused("gateway.bad_request", f"_type={min(unknown)[:100]}: FHIR R4 has no such type")
     since, start, end = (asked.time(name) for name in ("_since", "start", "end"))
     for entry in chart:
         if (types and entry.type not in types) or (since and entry.recorded_ms < (since.start_ms or 0)):
@@ -294,21 +261,18 @@ def _missing(kind: str, identifier: str) -> Refused:
     return Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
 
 
-def _etag(entry: Entry) -> str:
-    return f'W/"{entry.version}"'
-
-
 async def _one(request: web.Request, entry: Entry) -> web.StreamResponse:
     if entry.deleted:
         raise Refused("gateway.deleted", f"in version {entry.version}")
     declare_entry(entry)  # A 304 response also reveals the version.
-    headers: dict[str, str] = {hdrs.ETAG: _etag(entry)}
+    headers: dict[str, str] = {hdrs.ETAG: history.etag(entry)}
     if entry.recorded_ms:
         headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)
     known = [one.strip() for one in request.headers.get(hdrs.IF_NONE_MATCH, "").split(",")]
     if "*" in known or headers[hdrs.ETAG] in known or f'"{entry.version}"' in known:
         return web.Response(status=304, headers={**headers, hdrs.CACHE_CONTROL: "no-store"})
-    return await fhir_response(request, raw(entry), headers=headers)
+    subset = request.app[SUBSET](entry, request.query.items()) if SUBSET in request.app else None
+    return await fhir_response(request, subset or raw(entry), headers=headers)
 
 
 def _content(binary: Entry) -> bytes:

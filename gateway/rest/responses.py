@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import re
 from codecs import BOM_UTF8
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from email.utils import formatdate
 from typing import Any, Final
@@ -19,6 +19,8 @@ import msgspec
 from aiohttp import hdrs, web
 
 from consilium.formats.fhir import xml
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.core import partial_results
 from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
@@ -27,6 +29,7 @@ XML: Final = xml.MEDIA_TYPE
 JSON_TYPES: Final = (JSON, "application/json")
 XML_TYPES: Final = (XML, "application/xml", "text/xml")
 FHIR_VERSION: Final = "4.0"
+CONTENT_CODINGS: Final = ("", "identity", "gzip", "deflate")
 PACKED_FROM_BYTES: Final = 2_048
 HEAVY_BYTES: Final = 256 * 1024
 """Larger responses are compressed and pretty-printed in a worker thread."""
@@ -40,6 +43,11 @@ XML_BYTES_PER_ELEMENT_MIN: Final = 20
 
 PRIVATE: Final = {hdrs.CACHE_CONTROL: "no-store", "X-Content-Type-Options": "nosniff"}
 """Headers that forbid caching and MIME sniffing, for every response with patient data."""
+
+OUTCOME_AS_TAG: Final = web.RequestKey("outcome as tag", bool)
+"""Whether the client's registration moves the standard warning of search results to `Bundle.meta.tag`."""
+SUBSET: Final = web.AppKey[Callable[[Entry, Iterable[tuple[str, str]]], dict[str, Any] | None]]("subset")
+"""Applies the `_summary` and `_elements` of a read. The search package implements it."""
 
 _FORMATS: Final[Mapping[str, str]] = {
     "json": JSON,
@@ -128,6 +136,8 @@ async def fhir_response(
 ) -> web.Response:
     """Build a response from a resource or its `msgspec.Raw` JSON. Raises Refused `gateway.no_format`."""
     media_type = format_of(request)
+    if request.get(OUTCOME_AS_TAG) and isinstance(resource, dict) and resource.get("type") == "searchset":
+        resource = partial_results.as_tag(resource)
     body = encode(resource)
     if (sender := request.get(SENDER)) is not None and SENDERS in request.app:
         body = await request.app[SENDERS].with_own_ids(sender, body, request.path_qs)
@@ -182,6 +192,18 @@ def require_utf8(request: web.Request) -> None:
     """Raise Refused `gateway.unsupported_media` if a body declares another character set than FHIR's."""
     if (request.charset or "utf-8").lower() not in ("utf-8", "utf8", "us-ascii"):
         raise Refused("gateway.unsupported_media", "the character set must be UTF-8")
+
+
+def require_readable_body(request: web.Request) -> None:
+    """Raise Refused `gateway.unsupported_media` if a body declares an unsupported compression or FHIR version."""
+    if not request.body_exists:
+        return
+    coding = request.headers.get(hdrs.CONTENT_ENCODING, "identity")
+    if coding.lower() not in CONTENT_CODINGS:
+        raise Refused("gateway.unsupported_media", f"Content-Encoding: {coding[:100]}; expected gzip or none")
+    media_type = request.headers.get(hdrs.CONTENT_TYPE, "")
+    if request.content_type in (*JSON_TYPES, *XML_TYPES) and _format(media_type) is None:
+        raise Refused("gateway.unsupported_media", f"Content-Type: {media_type[:100]}; expected FHIR R4")
 
 
 async def json_of_xml(raw: bytes) -> bytes:

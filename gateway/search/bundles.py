@@ -5,13 +5,12 @@ Source: FHIR R4 bundle.html#searchset, search.html#3.1.1.4.5.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final
 from urllib.parse import urlencode
 
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import partial_results
-from consilium.gateway.rest.bundles import bundle_entry, searchset, with_full_url
+from consilium.gateway.rest.bundles import bundle_entry, ignored_entries, searchset, with_full_url
 from consilium.gateway.search.pages import Page
 from consilium.gateway.search.projection import is_whole, shown
 from consilium.gateway.search.query import Query
@@ -29,33 +28,24 @@ def bundle_of(
         [
             *(_entry(one, query, base, "match") for one in page.matches),
             *(_entry(one, query, base, "include") for one in page.included),
-            *_ignored(query.ignored),
+            *ignored_entries(query.ignored),
         ],
         f"{address}?{urlencode(query.given)}".rstrip("?"),
         page.total if query.total or is_count else None,
         None if cursor is None else f"{address}?{CURSOR}={cursor}",
         is_incomplete=is_incomplete,
     )
-    if is_count and is_incomplete:
-        bundle["entry"] = [with_full_url(partial_results.missing_entry())]
-    elif is_count:
+    if is_count:
+        warnings = [
+            *ignored_entries(query.ignored),
+            *([partial_results.missing_entry()] if is_incomplete else []),
+        ]
         del bundle["entry"]
+        if warnings:
+            bundle["entry"] = [with_full_url(one) for one in warnings]
     return bundle
 
 
 def _entry(entry: Entry, query: Query, base: str, mode: str) -> dict[str, Any]:
     found = bundle_entry(entry, base, mode)
     return found if is_whole(query, entry.type) else {**found, "resource": shown(entry.resource, query)}
-
-
-def _ignored(names: Sequence[str]) -> list[dict[str, Any]]:
-    """Return a warning entry that lists the ignored parameters, if there are any."""
-    if not names:
-        return []
-    issue = {
-        "severity": "warning",
-        "code": "not-supported",
-        "details": {"text": f"These parameters were ignored: {', '.join(names)}"},
-    }
-    outcome = {"resourceType": "OperationOutcome", "id": "ignored", "issue": [issue]}
-    return [{"resource": outcome, "search": {"mode": "outcome"}}]

@@ -6,13 +6,15 @@ Source: FHIR R4 search.html#_summary, search.html#_elements.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import cache
 from importlib.resources import files
 from typing import Any, Final
 
 from consilium.formats.fhir import definitions
-from consilium.gateway.search.query import Query
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.search.query import Query, parse
+from consilium.ledger.errors import Refused
 
 SUBSETTED: Final = {
     "system": "http://terminology.hl7.org/CodeSystem/v3-ObservationValue",
@@ -46,6 +48,14 @@ def shown(resource: Mapping[str, Any], query: Query) -> dict[str, Any]:
     meta = dict(resource.get("meta", {}))
     meta["tag"] = [*meta.get("tag", ()), SUBSETTED]
     return {"resourceType": kind, **part, "meta": meta}
+
+
+def subset_for_read(entry: Entry, given: Iterable[tuple[str, str]]) -> dict[str, Any] | None:
+    """Return the subset that a read requests, or None for the whole resource. Raises Refused for a bad value."""
+    query = parse(entry.type, [one for one in given if one[0] in ("_summary", "_elements")])
+    if query.summary == "count":
+        raise Refused("gateway.bad_request", "_summary=count applies only to searches")
+    return None if is_whole(query, entry.type) else shown(entry.resource, query)
 
 
 def _named(resource: Mapping[str, Any], kind: str, names: Collection[str]) -> dict[str, Any]:

@@ -60,7 +60,7 @@ def _declared(parameter: Parameter) -> dict[str, str]:
 
 
 SERVED: Final = DeclaredCapabilities(
-    interactions=dict.fromkeys(types(), ("search-type",)),
+    interactions=dict.fromkeys(sorted(definitions.resource_types()), ("search-type",)),
     parameters={name: [_declared(one) for one in parameters(name).values()] for name in types()},
     details={
         name: {

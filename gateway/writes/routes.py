@@ -197,11 +197,15 @@ async def _durability(requester: FhirRequester, record: bytes) -> list[dict[str,
 
 async def _parse(request: web.Request) -> WriteRequest:
     method, identifier = request.method, request.match_info.get("id", "")
+    criteria = [name for name in request.query if name == "_id" or not name.startswith("_")]
+    if identifier and criteria:
+        raise Refused(
+            "gateway.bad_request", f"{criteria[0][:100]}: a URL with an id cannot have search parameters"
+        )
     if method == hdrs.METH_POST:
         # Some clients put the condition of a create in the URL. Ignoring it would create duplicates.
-        is_search = any(name == "_id" or not name.startswith("_") for name in request.query)
         condition = request.headers.get("If-None-Exist") or (
-            request.rel_url.raw_query_string if is_search else None
+            request.rel_url.raw_query_string if criteria else None
         )
     else:
         condition = None if identifier else request.rel_url.raw_query_string or None

@@ -35,7 +35,10 @@ LIST_ID: Final = r"{id:(?![0-9a-f]{32}(?:/|$))[A-Za-z0-9.\-]{1,64}}"
 SERVED: Final = DeclaredCapabilities(
     interactions=dict.fromkeys(KINDS, ("read", "update", "delete")),
     details={kind: {"updateCreate": True} for kind in KINDS},
-    operations={"Group": {"everything": "http://hl7.org/fhir/OperationDefinition/Group-everything"}},
+    operations={
+        "Group": {"everything": "http://hl7.org/fhir/OperationDefinition/Group-everything"},
+        "List": {"everything": "urn:consilium:operation:everything"},
+    },
 )
 
 

@@ -130,7 +130,10 @@ def smart_configuration(issuer: str) -> dict[str, Any]:
 
 def security_section(issuer: str) -> DeclaredCapabilities:
     """Return the CapabilityStatement's security section, in which older applications look for the OAuth URLs."""
-    addresses = {"authorize": "authorize", "token": "token", "introspect": "introspect", "revoke": "revoke"}
+    addresses = {
+        "authorize": "authorize",
+        "token": "token",
+    }  # R4's extension defines no other OAuth URL that we have.
     return DeclaredCapabilities(
         security={
             "cors": True,

@@ -1,0 +1,27 @@
+"""Offset paging for `$everything` and histories, with the parameters `_count` and `_from`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from urllib.parse import urlencode
+
+from aiohttp import web
+
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.rest.addresses import ROOT, base_of
+from consilium.gateway.rest.parameters import OperationParameters
+
+
+def page_of(
+    request: web.Request, asked: OperationParameters, found: Sequence[Entry]
+) -> tuple[Sequence[Entry], str | None]:
+    """Return the requested page, and the URL of the next page if there is one. Raises Refused `gateway.bad_request`."""
+    start, count = asked.number("_from") or 0, asked.number("_count")
+    if count is None:
+        return found[start:], None
+    page = found[start : start + count]
+    if not count or start + count >= len(found):
+        return page, None
+    kept = [(name, text) for name, texts in asked.texts.items() for text in texts if name != "_from"]
+    query = urlencode([*kept, ("_from", start + count)])
+    return page, f"{base_of(request)}{request.path.removeprefix(ROOT)}?{query}"
