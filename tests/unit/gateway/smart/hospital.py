@@ -64,6 +64,7 @@ class Provider:
     alg: str = "RS256"
     key: Any = field(default_factory=lambda: RSA)
     issuer: str = ""
+    user_info: dict[str, Any] = field(default_factory=dict)
     asked: dict[str, dict[str, str]] = field(default_factory=dict)
     token_requests: list[dict[str, str]] = field(default_factory=list)
 
@@ -73,13 +74,22 @@ class Provider:
             web.get("/keys", self._keys),
             web.get("/authorize", self._authorize),
             web.post("/token", self._token),
+            web.get("/me", self._user_info),
         ]
 
     async def _about(self, request: web.Request) -> web.Response:
-        names = {"authorization_endpoint": "authorize", "token_endpoint": "token", "jwks_uri": "keys"}
+        names = {
+            "authorization_endpoint": "authorize",
+            "token_endpoint": "token",
+            "jwks_uri": "keys",
+            "userinfo_endpoint": "me",
+        }
         return web.json_response(
             {"issuer": self.issuer, **{name: f"{self.issuer}/{path}" for name, path in names.items()}}
         )
+
+    async def _user_info(self, request: web.Request) -> web.Response:
+        return web.json_response(self.user_info)
 
     async def _keys(self, request: web.Request) -> web.Response:
         return web.json_response({"keys": [RSA.as_dict(private=False)]})
@@ -133,6 +143,7 @@ class Hospital:
     database: Database
     named: list[tuple[bytes, str]]
     """What the endpoint told of people whom it enrolled."""
+    bound: socket.socket
 
     @property
     def fhir(self) -> str:
@@ -174,8 +185,9 @@ class Hospital:
     async def token(self, **data: str) -> tuple[int, dict[str, Any]]:
         return await self.post("token", **data)
 
-    async def post(self, path: str, **data: str) -> tuple[int, dict[str, Any]]:
-        async with self.http.post(f"{self.url}/smart/{path}", data=data) as answer:
+    async def post(self, path: str, authorization: str = "", **data: str) -> tuple[int, dict[str, Any]]:
+        headers = {"Authorization": authorization} if authorization else {}
+        async with self.http.post(f"{self.url}/smart/{path}", data=data, headers=headers) as answer:
             return answer.status, await answer.json()
 
     async def exchange(self, found: Any, **changed: str) -> tuple[int, dict[str, Any]]:
@@ -261,8 +273,8 @@ def settings(provider: Provider, **changed: Any) -> Any:
 
 
 @asynccontextmanager
-async def hospital(database: Database, **changed: Any) -> AsyncIterator[Hospital]:
-    """An application `app` is registered, public."""
+async def hospital(database: Database, *, serves: bool = True, **changed: Any) -> AsyncIterator[Hospital]:
+    """An application `app` is registered, public. Without `serves`, the caller serves the socket `bound`."""
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         care = await enter(empty_network(EVERY_ROLE))
@@ -287,7 +299,8 @@ async def hospital(database: Database, **changed: Any) -> AsyncIterator[Hospital
                 named=lambda who, name: named.append((who, name)),
             )
         )
-        await enter(serving(smart.routes, bound))
+        if serves:
+            await enter(serving(smart.routes, bound))
         http = await enter(aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)))
         clients.add(Client("app", "A growth chart", (BACK,), launch="http://127.0.0.1/launch"))
-        yield Hospital(url, care, provider, clients, smart, http, database, named)
+        yield Hospital(url, care, provider, clients, smart, http, database, named, bound)

@@ -109,3 +109,16 @@ def test_addresses_are_safe_by_https_or_here(address: str, safe: bool) -> None:
 )
 def test_keys_are_public_ones(found) -> None:
     assert code_of(key_set, found, "here") == "smart.bad_keys"
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"scope": "user/Observation.rs?date=1999"},
+        {"secret_digest": "a", "jwks_url": "https://app.example/keys"},
+        {"secret_digest": "a", "redirects": (), "answers": "a" * 32},
+    ],
+)
+def test_unenforceable_scopes_and_unsuitable_secrets_are_not_registered(database, changed) -> None:
+    client = Client(**{"id": "app", "name": "App", "redirects": ("https://app.example/back",), **changed})
+    assert code_of(Clients(database).add, client) == "smart.bad_client"

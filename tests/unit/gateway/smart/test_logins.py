@@ -281,3 +281,20 @@ async def test_the_demo_asks_for_no_password_and_is_for_this_computer_alone(data
         assert (await north.exchange(found))[0] == 200
         async with north.http.get(f"{north.url}/smart/demo", headers={"Host": "elsewhere.example"}) as answer:
             assert "elsewhere.example is not a loopback address" in await answer.text()
+
+
+async def test_user_info_must_describe_the_same_user_with_a_verified_claim(database) -> None:
+    async with hospital(database, person_claim="email") as north:
+        valid = {"sub": "grace", "email": "grace@north.example"}
+        for changed, reason in (
+            ({"sub": "mallory"}, "another user"),
+            ({"email": None}, "the claim email"),
+            ({"email_verified": False}, "not verified"),
+        ):
+            north.provider.user_info = valid | changed
+            found = await north.authorize()
+            assert found.error == "access_denied"
+            assert reason in found.error_description
+        north.provider.user_info = valid
+        tokens = await north.login()
+        assert (await north.smart.askers.known(tokens["access_token"])).grant.subject == valid["email"]

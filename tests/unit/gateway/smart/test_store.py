@@ -81,3 +81,13 @@ def test_all_gateways_sign_with_one_key_until_it_is_replaced(database):
     first = load_signing_key(database)
     assert load_signing_key(database).as_dict(private=True) == first.as_dict(private=True)
     assert replace_signing_key(database).kid == load_signing_key(database).kid != first.kid
+
+
+def test_offline_grants_and_logins_do_not_evict_each_other(database, monkeypatch) -> None:
+    monkeypatch.setattr("consilium.gateway.smart.store.GRANTS_PER_PERSON_MAX", 1)
+    store = Store(database, lambda: 0)
+    lifetimes_ms = {"old offline": 10**10, "old login": 1_000, "offline": 10**10, "login": 1_000}
+    for name, until_ms in lifetimes_ms.items():
+        grant = Grant(name.encode(), "app", bytes(16), "user/*.rs", None, until_ms)
+        store.add_tokens(grant, {ACCESS: (name, grant.scope, until_ms)}, None)
+    assert [name for name in lifetimes_ms if store.token(name)] == ["offline", "login"]

@@ -62,3 +62,12 @@ async def test_a_service_stands_while_it_is_registered(database) -> None:
     assert not await standing.stands(Subscriber(ADA, "night"))
     clients.remove("night")
     assert await standing.again(who) is None
+
+
+async def test_the_granular_scope_of_a_subscription_limits_a_wider_registration(database) -> None:
+    clients, store = Clients(database), Store(database, lambda: 0)
+    clients.add(Client("night", "Night", scope="system/*.rs", jwks=KEYS, answers=LEE.hex()))
+    standing = SubscriberAccess(clients, store, FakeShifts())  # type: ignore[arg-type]
+    scope = "system/Observation.rs?category=laboratory"
+    found = await standing.again(Subscriber(LEE, "night", scope=scope))
+    assert str(found.scopes) == scope

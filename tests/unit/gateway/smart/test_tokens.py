@@ -272,3 +272,31 @@ async def test_who_asks_too_often_waits(north) -> None:
     assert answers[0][0] == 400
     assert (answers[-1][0], answers[-1][1]["error"]) == (429, "temporarily_unavailable")
     assert (await north.token(grant_type="refresh_token", client_id="other"))[0] == 400
+
+
+async def test_a_narrower_refresh_keeps_the_purpose_and_the_refresh_token(north) -> None:
+    north.clients.remove("app")
+    north.clients.add(Client("app", "Billing", (BACK,), purposes=("TREAT", "HPAYMT")))
+    first = await north.login(scope="online_access user/*.rs purpose_of_use=HPAYMT")
+    assert (await refresh(north, first, scope="user/*.rs purpose_of_use=TREAT"))[1][
+        "error"
+    ] == "invalid_scope"
+    _, second = await refresh(north, first, scope="user/Claim.read")
+    assert second["scope"] == "online_access user/Claim.read purpose_of_use=HPAYMT"
+    assert (await refresh(north, second))[1]["scope"] == first["scope"]
+
+
+async def test_keys_are_not_cached_against_their_cache_control(north) -> None:
+    published = [EC]
+
+    async def keys(request):
+        return web.json_response(jwks(*published), headers={"Cache-Control": "no-store"})
+
+    async with serving([web.get("/jwks", keys)]) as url:
+        ada = await staff(north.care.north, "ada")
+        north.clients.add(
+            Client("robot", "Robot", answers=ada.identity.hex(), jwks_url=f"{url}/jwks", scope="system/*.rs")
+        )
+        assert (await ask(north, **north.assertion("robot")))[0] == 200
+        published[:] = [RSA]
+        assert (await ask(north, **north.assertion("robot")))[1]["error"] == "invalid_client"
