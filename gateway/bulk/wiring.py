@@ -55,7 +55,7 @@ class BulkOperations:
     def __init__(
         self, hospital: Hospital, charts: Charts, institution: bytes, clock_ms: Callable[[], int]
     ) -> None:
-        self.exports = Exports(hospital.database, charts, clock_ms, institution)
+        self.exports = Exports(hospital.database, charts, clock_ms, institution, hospital.names)
         self._lists = PatientListStore(hospital.database, hospital.known, hospital.systems)
         self._hospital = hospital
         self._clock_ms = clock_ms

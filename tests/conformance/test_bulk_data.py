@@ -20,7 +20,7 @@ from consilium.testkit.memory.network import staff
 from tests.unit.gateway.endpoints import CLINIC, RECORDED_MS, FakeCharts, chart_of, written_of
 from tests.unit.gateway.smart.hospital import EC, RSA, hospital
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)]
 
 BASE = "https://north.example/fhir"
 EXPORT = f"{BASE}/Group/ward/$export"
@@ -41,8 +41,14 @@ def chart(patient):
         for status in ("final", "amended", "preliminary")
     ]
     resources = [{"resourceType": "Patient", "id": "1", "gender": "female", "birthDate": "1970"}, *results]
-    bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in resources]}
-    return chart_of(written_of(json.dumps(bundle).encode(), CLINIC, RECORDED_MS + patient[0]), patient=patient)
+    bundle = {
+        "resourceType": "Bundle",
+        "type": "collection",
+        "entry": [{"resource": one} for one in resources],
+    }
+    return chart_of(
+        written_of(json.dumps(bundle).encode(), CLINIC, RECORDED_MS + patient[0]), patient=patient
+    )
 
 
 class BulkClient:
@@ -53,13 +59,17 @@ class BulkClient:
 
     async def authorize(self, key=EC, algorithm="ES384", claims=None, **changed):
         form = {"grant_type": "client_credentials", "scope": "system/*.read"}
-        return await self.north.token(**form | self.north.assertion("warehouse", key, algorithm, **claims or {}) | changed)
+        return await self.north.token(
+            **form | self.north.assertion("warehouse", key, algorithm, **claims or {}) | changed
+        )
 
     async def send(self, method, url, status, headers=None, **options):
         assert url.startswith(BASE)
         headers = {"Authorization": f"Bearer {self.token}", **(headers or {})}
         headers = {name: value for name, value in headers.items() if value}
-        response = await self.http.request(method, f"/fhir{url.removeprefix(BASE)}", headers=headers, **options)
+        response = await self.http.request(
+            method, f"/fhir{url.removeprefix(BASE)}", headers=headers, **options
+        )
         assert status in (None, response.status), await response.text()
         await response.read()
         return response
@@ -68,7 +78,9 @@ class BulkClient:
         return (await self.send("GET", EXPORT + query, 202, headers)).headers["Content-Location"]
 
     async def complete(self, location):
-        while (response := await self.send("GET", location, None, {"Accept": "application/json"})).status == 202:
+        while (
+            response := await self.send("GET", location, None, {"Accept": "application/json"})
+        ).status == 202:
             pass
         assert response.status == 200
         return response
@@ -103,7 +115,9 @@ async def warehouse(database):
         owner = (await staff(north.care.north, "ada")).identity.hex()
         keys = {"keys": [one.as_dict(private=False) for one in (EC, RSA)]}
         north.clients.add(Client("warehouse", "Warehouse", answers=owner, jwks=keys, scope="system/*.rs"))
-        bulk = BulkOperations(Hospital(database, {CLINIC: "North"}), charts, CLINIC, lambda: RECORDED_MS + 1_000)
+        bulk = BulkOperations(
+            Hospital(database, {CLINIC: "North"}), charts, CLINIC, lambda: RECORDED_MS + 1_000
+        )
         members = [{"entity": {"reference": f"Patient/{one.hex()}"}} for one in (ADA, BEN)]
         bulk._lists.write("Group", "ward", {"resourceType": "Group", "member": members})
         routes = routes_of(north.smart.askers, charts, None, bulk.routes(north.smart.askers, charts))
@@ -130,7 +144,11 @@ async def test_backend_services_authorization(client):
         assert (status, token["token_type"].lower(), token["expires_in"]) == (200, "bearer", 300)
         assert token["access_token"]
         assert token["scope"]
-    for wrong in ({"grant_type": "unknown"}, {"client_assertion_type": "unknown"}, {"claims": {"iss": "unknown"}}):
+    for wrong in (
+        {"grant_type": "unknown"},
+        {"client_assertion_type": "unknown"},
+        {"claims": {"iss": "unknown"}},
+    ):
         status, error = await client.authorize(**wrong)
         assert (status in (400, 401), "error" in error, "access_token" in error) == (True, True, False)
 
@@ -206,7 +224,9 @@ async def test_a_post_selects_patients_and_its_time_starts_the_next_export(clien
     }
     response = await client.send("POST", EXPORT, 202, KICK_OFF, json=body)
     manifest = await (await client.complete(response.headers["Content-Location"])).json()
-    assert [one["id"] for one in of_type(await client.resources(manifest["output"]), "Patient")] == [BEN.hex()]
+    assert [one["id"] for one in of_type(await client.resources(manifest["output"]), "Patient")] == [
+        BEN.hex()
+    ]
     body["parameter"].append({"name": "_since", "valueInstant": manifest["transactionTime"]})
     response = await client.send("POST", EXPORT, 202, KICK_OFF, json=body)
     assert (await (await client.complete(response.headers["Content-Location"])).json())["output"] == []
@@ -227,11 +247,15 @@ async def test_what_is_unsupported_is_named(client):
         ("_typeFilter=status%3Dfinal", "_typeFilter", False),
     ):
         for headers in (KICK_OFF,) if may_be_ignored else (KICK_OFF, LENIENT):
-            response = await client.send("GET", f"{EXPORT}?{query}", 406 if "Format" in query else 400, headers)
+            response = await client.send(
+                "GET", f"{EXPORT}?{query}", 406 if "Format" in query else 400, headers
+            )
             assert named in (await response.json())["issue"][0]["details"]["text"]
         if may_be_ignored:
             assert named in json.dumps(await client.export(f"?{query}", LENIENT, "error"))
     assert of_type(await client.export(f"?patient={STRANGER.hex()}", LENIENT), "Patient") == []
     assert "respond-async" in await (await client.send("GET", EXPORT, 400)).text()
     for url in (f"{BASE}/$export", f"{BASE}/Patient/$export", f"{BASE}/Group/unknown/$export"):
-        assert (await (await client.send("GET", url, 404, KICK_OFF)).json())["resourceType"] == "OperationOutcome"
+        assert (await (await client.send("GET", url, 404, KICK_OFF)).json())[
+            "resourceType"
+        ] == "OperationOutcome"

@@ -22,17 +22,18 @@ from typing import Final
 
 import structlog
 
+from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.database import Database, errors
 from consilium.formats.fhir import definitions
-from consilium.gateway.bulk.export.changes import ExportSeries, reference
-from consilium.gateway.bulk.export.copies import ExportableEntry, ExportPolicy
-from consilium.gateway.bulk.export.deletions import DeletionTracker
-from consilium.gateway.bulk.export.selection import Selection
+from consilium.gateway.bulk.export.changes import ExportSeries
+from consilium.gateway.bulk.export.copies import ExportableEntry
+from consilium.gateway.bulk.export.reader import ExportReader
 from consilium.gateway.bulk.export.store import KEPT_MS, Export, ExportRequest, ExportStore
 from consilium.gateway.bulk.export.tables import format_of
 from consilium.gateway.bulk.export.writing import DELETED, Files
 from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, open_readable_charts
 from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.provenance import Institutions
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
@@ -68,8 +69,14 @@ class Exports:
     """An institution's export jobs, as one gateway runs and serves them. The constructor blocks."""
 
     def __init__(
-        self, database: Database, charts: Charts, clock_ms: Callable[[], int], institution: bytes = b""
+        self,
+        database: Database,
+        charts: Charts,
+        clock_ms: Callable[[], int],
+        institution: bytes = b"",
+        names: Names = NO_NAMES,
     ) -> None:
+        self._names = names
         self._database = database
         self._store = ExportStore(database, clock_ms)
         self._charts = charts
@@ -249,7 +256,12 @@ class Exports:
 
     async def _write(self, run: _Run) -> None:
         database, store = self._database, self._store
-        files, reader = Files(format_of(run.order.format)), _ChangeReader(database, run, self._clock_ms())
+        files, reader = (
+            Files(format_of(run.order.format)),
+            ExportReader(
+                database, run.asker, run.order, run.begun_ms, Institutions(self._names, self._institution)
+            ),
+        )
         processed, is_incomplete = 0, False
         unopened = dict.fromkeys(covered_patients(run.asker, run.order.patients))
         async for some in open_readable_charts(self._charts, run.asker, run.order.patients):
@@ -259,7 +271,12 @@ class Exports:
                 run.others_ended = True
             for chart in some:
                 unopened.pop(chart.patient, None)
-                await self._append(run, files, chart.patient, *await reader.read(chart.patient, chart))
+                await self._append(
+                    run,
+                    files,
+                    chart.patient,
+                    *await reader.read(chart.patient, chart, with_others=not run.others_ended),
+                )
             is_incomplete |= any(chart.is_incomplete for chart in some)
             processed += OPENED_AT_ONCE
         for patient in unopened:
@@ -277,46 +294,6 @@ class Exports:
             lambda: files.add(copies, patient) + files.add_deleted(deleted, patient)
         )
         await self._database.run(self._store.append, run.id, chunks)
-
-
-class _ChangeReader:
-    """Finds what one run must export of each chart."""
-
-    def __init__(self, database: Database, run: _Run, now_ms: int) -> None:
-        order = run.order
-        self._run = run
-        self._policy = ExportPolicy(run.asker, now_ms)
-        self._series = ExportSeries(database, run.asker, order.group)
-        self._tracker = DeletionTracker(database, run.asker, run.begun_ms, order.since_ms)
-        self._selection = Selection(order.types, order.filters, order.elements, order.base, now_ms)
-        self._is_chained: bool | None = None
-
-    async def read(self, patient: bytes, chart: OpenChart | None) -> tuple[list[ExportableEntry], list[str]]:
-        """Return the entries to export and the references to list as deleted. `chart` is None if it did not open."""
-        run, selection = self._run, self._selection
-        current = (
-            [] if chart is None else [*await self._policy.of(chart), *await self._policy.deletions(chart)]
-        )
-        current = [one for one in current if not (run.others_ended and one.entry.decision is not None)]
-        changed = await self._changed(patient, current)
-        taken = [one for one in changed if not one.entry.deleted and may_read(run.asker, one.entry.type)]
-        if chart is not None:
-            taken = await asyncio.to_thread(lambda: list(map(selection.reduced, selection.of(chart, taken))))
-        deleted = await self._tracker.update(
-            patient, chart, taken, [one for one in changed if one.entry.deleted]
-        )
-        if absent := set(deleted).difference(reference(one.entry) for one in current):
-            await self._series.forget(patient, absent)
-        return taken, deleted
-
-    async def _changed(self, patient: bytes, current: list[ExportableEntry]) -> list[ExportableEntry]:
-        since_ms = self._run.order.since_ms
-        if self._is_chained is None:
-            self._is_chained = await self._series.has_transaction_time(since_ms)
-        found_ms = await self._series.found_times(patient, current, since_ms, self._run.begun_ms)
-        if self._is_chained:
-            return [one for one in current if found_ms[reference(one.entry)] > since_ms]
-        return [one for one in current if not since_ms or one.since_ms > since_ms]
 
 
 def _note_others(run: _Run, chart: OpenChart) -> bool:

@@ -50,6 +50,11 @@ class Selection:
         self._queries = [parse_criteria(one, "_typeFilter", base, now_ms) for one in filters]
         self._elements = elements
 
+    @property
+    def has_only_provenance(self) -> bool:
+        """Whether Provenance is the only requested type."""
+        return set(self._types) == {"Provenance"}
+
     def of(self, chart: OpenChart, copies: Iterable[ExportableEntry]) -> list[ExportableEntry]:
         """Return the selected ones among a chart's entries. This indexes the chart, so call it in a thread."""
         matches: dict[str, set[str]] = {}

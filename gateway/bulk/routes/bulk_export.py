@@ -30,7 +30,8 @@ from consilium.gateway.rest.responses import PRIVATE, encode, http_date
 from consilium.ledger.errors import Refused
 
 SERVED: Final = DeclaredCapabilities(
-    operations={"Group": {"export": "http://hl7.org/fhir/uv/bulkdata/OperationDefinition/group-export"}}
+    operations={"Group": {"export": "http://hl7.org/fhir/uv/bulkdata/OperationDefinition/group-export"}},
+    instantiates=("http://hl7.org/fhir/uv/bulkdata/CapabilityStatement/bulk-data",),
 )
 RETRY_AFTER_S: Final = 2
 FAILED: Final = ErrorStatus(500, "exception")

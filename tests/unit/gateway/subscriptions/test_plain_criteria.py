@@ -19,7 +19,7 @@ from tests.unit.gateway.endpoints import PATIENT, RECORDED_MS, chart_of
 from tests.unit.gateway.subscriptions.desk import END_S, desk
 from tests.unit.gateway.subscriptions.test_changes import result
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)]
 
 JSON, XML = "application/fhir+json", "application/fhir+xml"
 POTASSIUM = "Observation?code=2823-3"
