@@ -99,9 +99,11 @@ async def test_a_clinic_asks_for_the_patients_of_its_list(tmp_path: Path) -> Non
                     status, _, manifest = await ask(endpoint, "GET", address)
                     await asyncio.sleep(0.1)
             assert status == 200, manifest
-            assert sum(one["count"] for one in manifest["output"]) == 30
-            assert all("deleteBy" in one["extension"] for one in manifest["output"])
-            file = manifest["output"][0]["url"]
+            # The Organizations that the Provenances name belong to no patient, so they have no deadline.
+            files = [one for one in manifest["output"] if not one["url"].endswith("/Organization.ndjson")]
+            assert sum(one["count"] for one in files if one["type"] != "Provenance") == 30
+            assert all("deleteBy" in one["extension"] for one in files)
+            file = files[0]["url"]
             assert (await ask(endpoint, "GET", file))[0] == 200
 
             await sdk.consent.revoke(ward.patient, consent)

@@ -177,7 +177,7 @@ async def test_charts_go_out_as_files_and_are_deleted(exports_of):
     made = await exports_of(charts)
     address, manifest = await exported(made)
     assert charts.asked == [ADA, BEN, CAI]
-    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 2}
+    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 2, "Provenance.ndjson": 3}
     assert manifest["requiresAccessToken"] is True
     assert [one["id"] for one in await fetched(made, manifest, "Patient.ndjson")] == [ADA.hex(), BEN.hex()]
     stored = stored_bytes(made.database)
@@ -254,7 +254,13 @@ async def test_a_long_file_that_is_removed_halfway_does_not_look_complete(export
 async def test_of_others_goes_what_a_consent_lets_go_with_its_end(exports_of):
     made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
     _, manifest = await exported(made)
-    assert names(manifest) == {"Observation.ndjson": 1, "Observation.others.ndjson": 1, "Patient.ndjson": 1}
+    assert names(manifest) == {
+        "Observation.ndjson": 1,
+        "Observation.others.ndjson": 1,
+        "Patient.ndjson": 1,
+        "Provenance.ndjson": 2,
+        "Provenance.others.ndjson": 1,
+    }
     (others,) = await fetched(made, manifest, "Observation.others.ndjson")
     (until,) = others["meta"]["extension"]
     assert until == {"url": DELETE_BY, "valueInstant": "2025-06-15T15:06:45.000Z"}
@@ -276,7 +282,7 @@ async def test_it_is_the_same_whether_somebody_denies_or_is_nobody(exports_of):
     made = await exports_of(FakeCharts(a_chart(patient=ADA)))
     _, denied = await exported(made)
     _, again = await exported(made, patient=ADA.hex())
-    assert names(denied) == names(again) == {"Patient.ndjson": 1}
+    assert names(denied) == names(again) == {"Patient.ndjson": 1, "Provenance.ndjson": 1}
 
 
 async def test_types_times_and_scopes_choose(exports_of):
@@ -295,7 +301,7 @@ async def test_what_a_consent_opens_is_new_since_then(exports_of):
     made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
     assert RECORDED_MS < GRANTED_MS
     _, manifest = await exported(made, _since="2025-06-15T15:00:00Z")
-    assert names(manifest) == {"Observation.others.ndjson": 1}
+    assert names(manifest) == {"Observation.others.ndjson": 1, "Provenance.others.ndjson": 1}
     assert names((await exported(made, _since="2025-06-15T15:06:00Z"))[1]) == {}
 
 
@@ -341,7 +347,7 @@ async def test_others_records_go_when_a_decision_may_have_ended(exports_of):
         assert answer.status == 404
     async with made.client.get(address) as answer:
         manifest = await answer.json()
-    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 1}
+    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 1, "Provenance.ndjson": 2}
     assert "Export again" in str(await notes(made, manifest))
     await made.exports.close()
 
@@ -359,7 +365,7 @@ async def test_a_permission_that_ends_meanwhile_counts(exports_of, monkeypatch):
 
     charts.open_many = open_many
     _, manifest = await exported(made)
-    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 2}
+    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 2, "Provenance.ndjson": 3}
     assert len(await notes(made, manifest)) == 2
 
 
@@ -446,7 +452,7 @@ async def test_another_gateway_restarts_an_abandoned_export_for_an_equal_token(e
     manifest = await finished(made, address)
     await made.exports.sweep()
     assert [one["id"] for one in await fetched(made, manifest, "Observation.ndjson")] == ["o1", "o3"]
-    assert count(made.database, CHUNKS) == 4
+    assert count(made.database, CHUNKS) == 6
 
 
 async def test_a_revocation_that_one_gateway_sees_applies_at_all(exports_of):
@@ -459,7 +465,7 @@ async def test_a_revocation_that_one_gateway_sees_applies_at_all(exports_of):
     other.close_of(ADA)
     await other.sweep()
     assert (await made.client.get(f"{address}/Observation.others.ndjson")).status == 404
-    assert count(made.database, CHUNKS) == 2
+    assert count(made.database, CHUNKS) == 3
 
 
 @pytest.mark.parametrize("output", ["ndjson", "parquet"])
