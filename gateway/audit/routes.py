@@ -19,7 +19,7 @@ from consilium.gateway.audit.log import AuditLog, Position
 from consilium.gateway.audit.search import TYPE, entry_of, parse_log_query, search_log
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.gate.token_limits import require_scope
+from consilium.gateway.gate.token_limits import require_unrestricted
 from consilium.gateway.rest.addresses import ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.bundles import raw
@@ -86,7 +86,7 @@ class AuditLogRoutes:
 
     async def _search(self, request: web.Request, asker: FhirRequester) -> web.StreamResponse:
         request_facts.report(transaction="ITI-81")
-        require_scope(asker, "s", TYPE)
+        require_unrestricted(asker, "s", TYPE)
         given, after, mark = list(request.query.items()), None, b"audit log\0" + asker.session.identity
         if PAGE in request.query:
             if request.query.keys() - {PAGE, *IGNORED}:
@@ -107,7 +107,7 @@ class AuditLogRoutes:
 
     async def _read(self, request: web.Request) -> web.StreamResponse:
         asker = await authenticate_request(request, self._askers)
-        require_scope(asker, "r", TYPE)
+        require_unrestricted(asker, "r", TYPE)
         event = None
         if self._is_officer(asker):
             event = await self._log.database.query(self._log.find, request.match_info["id"])

@@ -68,9 +68,7 @@ class ExportSeries:
 
         If this export should have had a version that is absent now, the export that finds it again counts it as new.
         """
-        digests = await asyncio.to_thread(
-            lambda: {reference(one.entry): _digest(one.entry) for one in current}
-        )
+        digests = await asyncio.to_thread(lambda: {reference(one.entry): _digest(one) for one in current})
         return await self._database.run(self._note, patient, digests, since_ms, transaction_ms)
 
     async def forget(self, patient: bytes, references: Collection[str]) -> None:
@@ -133,7 +131,11 @@ def reference(entry: Entry) -> str:
     return f"{entry.type}/{entry.id}"
 
 
-def _digest(entry: Entry) -> bytes:
-    """Hash a version as it is served. `meta` is left out, because it names the current access decision."""
-    content = encode([entry.record, entry.confirmed, {**entry.resource, "meta": None}])
+def _digest(copy: ExportableEntry) -> bytes:
+    """Hash a version as it is served, without `meta`, which names the current access decision.
+
+    A new consent changes the hash, because the requester may have deleted the copy when the previous one ended.
+    """
+    entry = copy.entry
+    content = encode([entry.record, copy.since_ms, entry.confirmed, {**entry.resource, "meta": None}])
     return hashlib.blake2b(content, digest_size=DIGEST_BYTES).digest()

@@ -30,6 +30,7 @@ class ExportReader:
         institutions: Institutions,
     ) -> None:
         self._may_read = partial(may_read, requester)
+        self._scopes = requester.scopes
         self._since_ms, self._transaction_ms = order.since_ms, transaction_ms
         self._policy = ExportPolicy(requester, transaction_ms)
         self._series = ExportSeries(database, requester, order.group)
@@ -77,7 +78,9 @@ class ExportReader:
         """Return the selected Provenances and Organizations. A Provenance has its target's file and deadline."""
 
         def selected(copies: list[ExportableEntry]) -> list[ExportableEntry]:
-            copies = [one for one in copies if self._may_read(one.entry.type)]
+            copies = [
+                one for one in copies if self._may_read(one.entry.type) and self._scopes.covers(one.entry)
+            ]
             return self._selection.of(OpenChart(patient, [one.entry for one in copies], 0), copies)
 
         provenances = selected(

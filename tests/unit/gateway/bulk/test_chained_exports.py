@@ -6,16 +6,19 @@ from dataclasses import replace
 
 import pytest
 
+from tests.unit.gateway.bulk import test_exporting
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeCharts, a_chart, an_entry
 from tests.unit.gateway.bulk.test_exporting import (  # noqa: F401 (`exports_of` is a fixture)
     ASYNC,
     EXPORT,
     NOW_MS,
+    OTHERS,
     a_result,
     exported,
     exports_of,
     fetched,
     finished,
+    names,
 )
 
 pytestmark = pytest.mark.integration
@@ -38,6 +41,7 @@ async def since(made, previous=None):
     return (await exported(made, _type="Observation", **chained))[1]
 
 
+@pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("seed", range(2))
 async def test_a_chain_reproduces_the_chart_whatever_the_clocks_say(exports_of, seed):  # noqa: F811
     rng, charts = random.Random(seed), FakeCharts()
@@ -109,3 +113,10 @@ async def test_any_other_time_selects_what_was_recorded_after_it(exports_of):  #
     assert list(
         (await changes(made, await since(made, {"transactionTime": "2025-06-15T15:06:39.000Z"})))[0]
     ) == ["o1"]
+
+
+async def test_a_new_consent_exports_its_records_again(exports_of, monkeypatch):  # noqa: F811
+    made = await exports_of(FakeCharts(a_chart(OTHERS)))
+    unchanged = await since(made, await since(made))
+    monkeypatch.setattr(test_exporting, "GRANTED_MS", NOW_MS - 1)
+    assert (names(unchanged), names(await since(made, unchanged))) == ({}, {"Observation.others.ndjson": 1})
