@@ -18,8 +18,9 @@ from uuid import UUID
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
 from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import references
+from consilium.gateway.bulk.summary.ips_rules import disallowed_entries, with_required_elements
 from consilium.gateway.bulk.summary.narrative_text import what, when, who
-from consilium.gateway.bulk.summary.sections import PopulatedSection, fill
+from consilium.gateway.bulk.summary.sections import PopulatedSection, Section, fill
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core import partial_results
@@ -27,7 +28,7 @@ from consilium.gateway.rest.bundles import raw
 
 PROFILES: Final = "http://hl7.org/fhir/uv/ips/StructureDefinition/"
 SECTION_SYSTEM: Final = "urn:consilium:summary-section"
-"""The code system of two non-IPS sections: `silence` (the incompleteness warning) and `unconfirmed`."""
+"""The code system of the non-IPS sections: `silence` (the incompleteness warning), `related` and `unconfirmed`."""
 
 _LOINC: Final = "http://loinc.org"
 _XHTML: Final = "http://www.w3.org/1999/xhtml"
@@ -44,6 +45,10 @@ _UNCONFIRMED: Final = (
     "These records come from institutions with no known treatment relationship or order for this patient. "
     "The patient has not confirmed them."
 )
+_RELATED: Final = Section("related", "Related records", lambda record: False)
+_RELATED_NOTE: Final = (
+    "The sections above describe these records, but IPS does not allow them as entries there."
+)
 
 
 def summarize(
@@ -59,12 +64,15 @@ def summarize(
     `base` is the endpoint's base URL, and `names` are institution names.
     """
     # The narrative follows references, so it must not see the types that the requester may not read.
-    patient = _patient(chart)
+    patient = with_required_elements(_patient(chart))
     caveat = f"{partial_results.MISSING} {_SILENCE}" if chart.is_incomplete else _SILENCE
     status = "preliminary" if chart.is_incomplete else "final"
     chart = OpenChart(chart.patient, [entry for entry in chart if may_read(entry.type)], chart.until_ms)
     sections, apart = fill(chart, made_ms)
     shown = [one.entry for filled in (*sections, apart) for one in filled.entries]
+    related = PopulatedSection(
+        _RELATED, apart.now, [one for filled in sections for one in disallowed_entries(filled)]
+    )
     about = f"{base}/Patient/{patient['id']}"
     composition = {
         "resourceType": "Composition",
@@ -79,7 +87,11 @@ def summarize(
         "section": [
             _text_section("silence", "What may be missing", caveat),
             *(_section(one, chart, base, names) for one in sections if one.entries or one.section.required),
-            *([_unconfirmed_section(apart, chart, base, names)] if apart.entries else []),
+            *(
+                _additional_section(one, note, chart, base, names)
+                for one, note in ((related, _RELATED_NOTE), (apart, _UNCONFIRMED))
+                if one.entries
+            ),
         ],
     }
     identifier = _uuid(chart.patient, made_ms, shown)
@@ -114,7 +126,7 @@ def _patient(chart: OpenChart) -> dict[str, Any]:
 
 def _section(filled: PopulatedSection, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
     section = filled.section
-    found = {"title": section.title, "code": coded(_LOINC, section.code, display=section.title)}
+    found = {"title": section.title, "code": coded(_LOINC, section.code, section.title)}
     notes = "".join(f"<p><b>Contradiction:</b> {_escaped(one)}</p>" for one in filled.contradictions)
     if not filled.entries:
         said = _narrative("generated", f"{notes}<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>")
@@ -122,13 +134,13 @@ def _section(filled: PopulatedSection, chart: OpenChart, base: str, names: Names
     return {**found, **_listed(filled, chart, base, names, notes)}
 
 
-def _unconfirmed_section(
-    filled: PopulatedSection, chart: OpenChart, base: str, names: Names
+def _additional_section(
+    filled: PopulatedSection, note: str, chart: OpenChart, base: str, names: Names
 ) -> dict[str, Any]:
     return {
         "title": filled.section.title,
         "code": coded(SECTION_SYSTEM, filled.section.code, display=filled.section.title),
-        **_listed(filled, chart, base, names, f"<p>{_UNCONFIRMED}</p>"),
+        **_listed(filled, chart, base, names, f"<p>{note}</p>"),
     }
 
 
@@ -147,10 +159,14 @@ def _listed(
     head = "<tr><th>What</th><th>When</th><th>Recorded by</th></tr>"
     table = f"<table><thead>{head}</thead><tbody>{''.join(lines)}</tbody></table>"
     more = f"<p>The newest {len(filled.entries)}; {filled.left_out} more are in the chart.</p>"
-    return {
-        "text": _narrative("generated", before + table + (more if filled.left_out else "")),
-        "entry": [{"reference": f"{base}/{one.entry.type}/{one.entry.id}"} for one in filled.entries],
-    }
+    elsewhere = disallowed_entries(filled)
+    entries = [
+        {"reference": f"{base}/{one.entry.type}/{one.entry.id}"}
+        for one in filled.entries
+        if one not in elsewhere
+    ]
+    narrative = _narrative("generated", before + table + (more if filled.left_out else ""))
+    return {"text": narrative, **({"entry": entries} if entries else {})}
 
 
 def _with_referenced(chart: OpenChart, shown: Iterable[Entry]) -> list[Entry]:

@@ -45,7 +45,7 @@ def test_an_empty_list_is_no_information():
         found = section(summary, code)
         assert found["emptyReason"]["coding"][0]["code"] == "unavailable"
         assert "entry" not in found
-    assert "known" not in json.dumps(summary).lower()
+    assert "known" not in json.dumps(summary["entry"][0]).lower()
     assert partial_results.TEXT in words(section(summary, "silence"))
 
 

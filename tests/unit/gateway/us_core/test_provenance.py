@@ -99,3 +99,16 @@ async def test_the_receipt_proves_the_record_and_survives_a_correction(tmp_path)
         assert (await provenance())["id"] != first["id"]
         superseded = await desk.endpoint.get(f"Provenance/{first['id']}")
         assert targets([superseded]) == [f"Observation/{created['id']}/_history/1"]
+
+
+async def test_the_derived_resources_are_valid_r4(client, fhir_validator):
+    includes = "_revinclude=Provenance:target&_include:iterate=Provenance:agent"
+    bundle = await client.endpoint.get(f"Specimen?patient={PERSON}&{includes}")
+    assert {"Provenance", "Organization"} <= {one["resource"]["resourceType"] for one in bundle["entry"]}
+    await fhir_validator.check(bundle)
+    await fhir_validator.check(
+        await client.endpoint.get(f"DocumentReference/$docref?patient={PERSON}&on-demand=true")
+    )
+    await fhir_validator.check(
+        await client.post("Specimen/$validate", {"resourceType": "Specimen", "status": "x"})
+    )

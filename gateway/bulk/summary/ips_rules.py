@@ -1,0 +1,48 @@
+"""Apply the constraints that the IPS profiles place on a summary's Patient and section entries.
+
+Source: HL7 IPS 2.0.0, Patient (IPS) and Composition (IPS).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from consilium.formats.fhir.values import parts
+from consilium.gateway.bulk.summary.records import Record
+from consilium.gateway.bulk.summary.sections import PopulatedSection
+
+_ABSENT: Final = {
+    "extension": [
+        {"url": "http://hl7.org/fhir/StructureDefinition/data-absent-reason", "valueCode": "unknown"}
+    ]
+}
+"""The reason is the same whether the data is missing or withheld, so that it reveals nothing."""
+_NAME_PARTS: Final = ("family", "given", "text", "_family", "_given", "_text")
+_ENTRY_TYPES: Final = {"104605-1": "Flag", "42348-3": "Consent", "46264-8": "DeviceUseStatement"}
+"""The only entry type that IPS allows in the sections for alerts, advance directives and devices."""
+_AT_MOST_ONCE: Final = frozenset({("http://loinc.org", "72166-2"), ("http://loinc.org", "74013-4")})
+"""The codes of tobacco use and alcohol use."""
+
+
+def with_required_elements(patient: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a Patient in which a missing name or date of birth is marked as absent."""
+    names = [
+        one if any(part in one for part in _NAME_PARTS) else {**one, "_text": _ABSENT}
+        for one in parts(patient.get("name")) or [{}]
+    ]
+    has_birth_date = "birthDate" in patient or "_birthDate" in patient
+    return {**patient, "name": names, **({} if has_birth_date else {"_birthDate": _ABSENT})}
+
+
+def disallowed_entries(filled: PopulatedSection) -> list[Record]:
+    """Return the records that a section's narrative lists, but that IPS does not allow among its entries."""
+    allowed_type = _ENTRY_TYPES.get(filled.section.code)
+    seen: set[tuple[str, str]] = set()
+    found = []
+    for record in filled.entries:
+        if allowed_type not in (None, record.entry.type) or not seen.isdisjoint(record.codes):
+            found.append(record)
+        if filled.section.code == "29762-2":
+            seen |= record.codes & _AT_MOST_ONCE
+    return found

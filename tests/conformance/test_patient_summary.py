@@ -1,0 +1,98 @@
+"""HL7's validator accepts `$summary` as an International Patient Summary."""
+
+import json
+
+import pytest
+
+from consilium.gateway.bulk.summary.document import summarize
+from consilium.gateway.rest.responses import decode, encode
+from consilium.testkit.synthetic.patients import generate_bundle
+from tests.conformance.validator import IPS_BUNDLE
+from tests.unit.gateway.endpoints import RECORDED_MS, chart_of
+
+BASE = "https://north.example.net/fhir"
+ABOUT = {"reference": "Patient/1"}
+
+
+def summary_of(*bundles):
+    return encode(summarize(chart_of(*bundles), base=BASE, made_ms=RECORDED_MS))
+
+
+async def errors_in(validator, summary):
+    """Return a summary's errors, without the elements of the Patient that HAPI's offline validator cannot judge.
+
+    It needs HL7's extensions package to slice `extension`, treats the preferred binding of `communication.language`
+    as required, and cannot resolve the versioned target profiles of the two references.
+    """
+    bundle = decode(summary)
+    for name in ("extension", "communication", "generalPractitioner", "managingOrganization"):
+        bundle["entry"][1]["resource"].pop(name, None)
+    return await validator.errors(encode(bundle), IPS_BUNDLE)
+
+
+def collection(*resources):
+    entries = [{"resource": {"id": str(number), **one}} for number, one in enumerate(resources, 1)]
+    return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+
+def concept(system, code):
+    return {"coding": [{"system": system, "code": code}]}
+
+
+def tobacco_use(day, *other_codes):
+    return {
+        "resourceType": "Observation",
+        "status": "final",
+        "category": [concept("http://terminology.hl7.org/CodeSystem/observation-category", "social-history")],
+        "code": {
+            "coding": [{"system": "http://loinc.org", "code": one} for one in ("72166-2", *other_codes)]
+        },
+        "subject": ABOUT,
+        "effectiveDateTime": day,
+        "valueCodeableConcept": concept("http://snomed.info/sct", "8517006"),
+    }
+
+
+async def test_an_empty_chart(fhir_validator):
+    await fhir_validator.check(summary_of(), IPS_BUNDLE)
+
+
+async def test_a_generated_chart(fhir_validator):
+    assert await errors_in(fhir_validator, summary_of(generate_bundle(7, 30))) == []
+
+
+@pytest.mark.parametrize(("pattern", "step"), [("synthea/*.json", 12), ("ccda/*.xml", 11)])
+async def test_a_sample_of_public_charts(fhir_validator, test_data, pattern, step):
+    files = sorted(test_data.glob(pattern))[::step]
+    if not files:
+        pytest.skip(f"no files match {pattern} in {test_data}")
+    for path in files:
+        assert await errors_in(fhir_validator, summary_of(path.read_bytes())) == [], path.name
+
+
+async def test_records_that_a_section_does_not_allow_stay_in_the_document(fhir_validator):
+    prohibition = {"status": "active", "intent": "order", "doNotPerform": True, "subject": ABOUT}
+    summary = summary_of(
+        collection(
+            {"resourceType": "Patient", "name": [{"use": "anonymous"}]},
+            {
+                "resourceType": "MedicationRequest",
+                **prohibition,
+                "medicationCodeableConcept": {"text": "Ibuprofen"},
+            },
+            {"resourceType": "ServiceRequest", **prohibition, "code": {"text": "Resuscitation"}},
+            {"resourceType": "Device", "status": "active", "patient": ABOUT, "type": {"text": "Pacemaker"}},
+            tobacco_use("2020-01-01"),
+            tobacco_use("2021-01-01", "11367-0"),
+        )
+    )
+    await fhir_validator.check(summary, IPS_BUNDLE)
+    sections = {one["title"]: one for one in json.loads(summary)["entry"][0]["resource"]["section"]}
+    related = [one["reference"].split("/")[-2] for one in sections["Related records"]["entry"]]
+    assert related == ["MedicationRequest", "ServiceRequest", "Device", "Observation"]
+    for title, name in (
+        ("Alerts", "Ibuprofen"),
+        ("Advance directives", "Resuscitation"),
+        ("Devices", "Pacemaker"),
+    ):
+        assert name in sections[title]["text"]["div"]
