@@ -36,6 +36,8 @@ TOOLS = [
     "initdb",
     "ip",
     "systemd-analyze",
+    "javac",
+    "mvn",
     "promtool",
     "nginx",
     "helm",
@@ -93,7 +95,7 @@ def test_the_project_has_the_programs_of_the_steps() -> None:
     assert [name for name in PROGRAMS if name[:2] != ".." and not os.access(PROJECT / name, os.X_OK)] == []
 
 
-@pytest.mark.parametrize("absent", [None, "chromium-headless-shell", "promtool", "helm"])
+@pytest.mark.parametrize("absent", [None, "chromium-headless-shell", "promtool", "helm", "mvn"])
 def test_a_tool_that_cannot_be_installed_is_named(tmp_path: Path, absent: str | None) -> None:
     """PATH holds only stand-ins, so every installation fails."""
     for tool in {*TOOLS, "mkdir"} - {absent}:

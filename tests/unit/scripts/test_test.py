@@ -27,6 +27,7 @@ def run(monkeypatch):
             return subprocess.CompletedProcess(command, next(remaining))
 
         monkeypatch.setattr(_test, "_compile_tests", lambda: None)
+        monkeypatch.setattr(_test, "_install_conformance_tools", lambda: None)
         monkeypatch.setattr(_test.subprocess, "run", fake_pytest)
         return _test.main(arguments), commands
 
