@@ -863,6 +863,14 @@ class LoginSection(Section, frozen=True):
     enrols_staff: Annotated[
         bool, Meta(description="Whether an unknown user is enrolled as a practitioner at first login.")
     ] = False
+    patient_portal: Annotated[
+        str,
+        Meta(
+            max_length=1_024,
+            description="The URL of this node's portal at which patients approve applications. Empty: the portal's "
+            "first HTTPS URL, or else its local one.",
+        ),
+    ] = ""
     demo: Annotated[
         bool,
         Meta(

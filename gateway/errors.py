@@ -284,6 +284,10 @@ AREAS: Final = {
             "No identity provider is configured for staff logins.",
             "Set `issuer` in `[login]` to the institution's OpenID Connect provider.",
         ),
+        "smart.no_portal": CatalogueEntry(
+            "The gateway knows no portal in which a patient can approve the application.",
+            "Start the node before the gateway. If the node is on another machine, set `portal_urls` in `[gateway]`.",
+        ),
         "smart.store_unusable": CatalogueEntry(
             "An earlier release's `logins.sqlite` cannot be read.",
             "Stop the earlier release's endpoint, and check that the node's user owns the file. If you delete the "

@@ -34,6 +34,7 @@ from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_ta
 from consilium.gateway.bulk.match.network_match import ReachableInstitutions
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.patient_apps.routes import PortalApps, portal_url
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.smart.wiring import open_smart_server
 from consilium.ingest.matching.journal import IntakeJournal
@@ -146,6 +147,7 @@ async def _run(
             smart = None
             told["token"] = one.token
         else:
+            portal = portal_url(config.login.patient_portal, _pages(config))
             named = (
                 partial(new_staff.announce, at_node.database)
                 if section.node
@@ -160,6 +162,7 @@ async def _run(
                     host=section.host,
                     pages=_pages(config),
                     named=named,
+                    patient_apps=partial(PortalApps, institution, portal),
                 )
             )
             askers, subscribers = smart.askers, smart.standing

@@ -118,7 +118,7 @@ class OpenCharts:
             self._polls.note(key)
             if not (kept.is_behind and self.is_told):
                 return kept.read.chart
-        else:
+        elif not asker.is_patient_app:  # The patient has allowed such an application to read unattended.
             self._polls.require_hand(key)
         chart = (await self._shared_read(asker, patient, key)).chart
         if kept is None and key in self._kept:

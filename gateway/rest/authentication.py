@@ -14,6 +14,7 @@ from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT
 from consilium.gateway.rest.enforcement import ADMITTED, GATE, is_read
+from consilium.gateway.rest.patient_app_routes import require_patient_app_route
 from consilium.gateway.rest.responses import OUTCOME_AS_TAG
 from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
@@ -32,10 +33,12 @@ class TokenResolver(Protocol):
 async def authenticate_request(request: web.Request, askers: TokenResolver) -> FhirRequester:
     """Authenticate a request and apply its purpose header. In the URL of a read, resolve the sender's own id.
 
-    Raises Refused `gateway.unauthorised`, or as `for_purpose` and `Gate.admit`.
+    Raises Refused `gateway.unauthorised`, or as `for_purpose`, `require_patient_app_route` and `Gate.admit`.
     """
     requester = for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
     request_facts.report(requester=requester)
+    if requester.is_patient_app:
+        require_patient_app_route(request)
     if ADMITTED not in request:
         await request.app[GATE].admit(requester, is_read=is_read(request))
     request[ADMITTED] = requester

@@ -34,6 +34,8 @@ OPEN_ROUTES: Final[Mapping[str, str]] = {
     "/healthz": _NO_DATA,
     "/livez": _NO_DATA,
     "/metrics": _NO_DATA,
+    "/smart/apps/requests/{request}": "It describes an application, and an approval has the patient's signature.",
+    "/smart/apps/return": _LOGIN,
     "/smart/authorize": _LOGIN,
     "/smart/callback": _LOGIN,
     "/smart/demo": _LOGIN,

@@ -851,6 +851,7 @@ export default {
   "smart.demo_is_local": ["The passwordless demo login is for local use only, but the endpoint is reachable from other computers.", "Set `issuer` in `[login]` to the institution's OpenID Connect provider, or listen on 127.0.0.1."],
   "smart.login_failed": ["The institution's identity provider did not authenticate the user.", "Log in again. If that fails, check that `[login]` matches this endpoint's registration at the provider."],
   "smart.no_login": ["No identity provider is configured for staff logins.", "Set `issuer` in `[login]` to the institution's OpenID Connect provider."],
+  "smart.no_portal": ["The gateway knows no portal in which a patient can approve the application.", "Start the node before the gateway. If the node is on another machine, set `portal_urls` in `[gateway]`."],
   "smart.store_unusable": ["An earlier release's `logins.sqlite` cannot be read.", "Stop the earlier release's endpoint, and check that the node's user owns the file. If you delete the file, staff must be added again and all users must log in again."],
   "smart.suspended": ["A restore from a backup has suspended all applications until the operator confirms them.", "Try again later. The operator reviews the registered clients and staff, and runs `consilium database confirm`."],
   "smart.unknown_client": ["No application with this client id is registered.", "List the registered applications with `consilium gateway clients list`."],

@@ -33,14 +33,14 @@ def routes(server: Server, logins: Logins, *, is_demo: bool) -> list[web.RouteDe
     """Return the login routes, including the passwordless login if `is_demo` is set."""
     browsers = _Browsers(server, logins)
     found = [
-        web.get("/smart/authorize", _shown(browsers.authorize)),
-        web.post("/smart/authorize", _shown(browsers.authorize)),
-        web.get("/smart/callback", _shown(browsers.callback)),
-        web.post("/smart/patient", _shown(browsers.patient)),
+        web.get("/smart/authorize", with_error_page(browsers.authorize)),
+        web.post("/smart/authorize", with_error_page(browsers.authorize)),
+        web.get("/smart/callback", with_error_page(browsers.callback)),
+        web.post("/smart/patient", with_error_page(browsers.patient)),
         web.post("/smart/logout", browsers.logout),
     ]
     if is_demo:
-        found.append(web.get(f"/smart/{demo.PATH}", _shown(browsers.who_are_you)))
+        found.append(web.get(f"/smart/{demo.PATH}", with_error_page(browsers.who_are_you)))
     return found
 
 
@@ -59,7 +59,7 @@ class _Browsers:
                 429,
             )
         data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)
-        browser = _browser(request) or secrets.token_urlsafe(BROWSER_BYTES)
+        browser = browser_cookie(request) or secrets.token_urlsafe(BROWSER_BYTES)
         response = to_http_response(await self._logins.begin(data, browser))
         response.set_cookie(
             COOKIE,
@@ -74,11 +74,11 @@ class _Browsers:
 
     async def callback(self, request: web.Request) -> web.Response:
         data = parameters(request.query)
-        return _next(await self._logins.returned(data, _browser(request)))
+        return _next(await self._logins.returned(data, browser_cookie(request)))
 
     async def patient(self, request: web.Request) -> web.Response:
         data = parameters(await request.post())
-        return _next(await self._logins.chosen(data, _browser(request)))
+        return _next(await self._logins.chosen(data, browser_cookie(request)))
 
     async def logout(self, request: web.Request) -> web.Response:
         """Handle the identity provider's back-channel logout request (`backchannel_logout_uri`)."""
@@ -102,7 +102,7 @@ class _Browsers:
         )
 
 
-def _browser(request: web.Request) -> str:
+def browser_cookie(request: web.Request) -> str:
     """Return the login cookie, or an empty string if it is missing or cannot be one that the endpoint set."""
     cookie = request.cookies.get(COOKIE, "")
     return cookie if cookie.isascii() else ""
@@ -114,7 +114,9 @@ def _next(found: OAuthResponse | PatientPrompt) -> web.Response:
     return to_http_response(found)
 
 
-def _shown(handler: Handler) -> Handler:
+def with_error_page(handler: Handler) -> Handler:
+    """Wrap a handler so that the browser shows its errors as pages."""
+
     async def handle(request: web.Request) -> web.StreamResponse:
         try:
             return await handler(request)

@@ -4,6 +4,7 @@
 import { html, nothing } from "lit";
 import { accessLog } from "../../client/access-log.js";
 import { ownReadings } from "../../client/own-readings.js";
+import { invited, isApp } from "../parts/guests.js";
 import { about, day, t } from "../parts/language.js";
 import { long } from "../parts/long.js";
 import { verified, when } from "../parts/marks.js";
@@ -26,6 +27,8 @@ class AccessPage extends Page {
     this.glasses = new Map();
     /** Who read through a link. @type {Set<string>} */
     this.guests = new Set();
+    /** The guests that are apps. @type {Set<string>} */
+    this.apps = new Set();
   }
 
   async load() {
@@ -41,6 +44,7 @@ class AccessPage extends Page {
     const readers = [...new Set(this.lines.map((one) => one.who).filter(Boolean))];
     const named = await Promise.all(readers.map((one) => nameOf(session, one, 0)));
     this.guests = new Set(readers.filter((_, i) => named[i].isGuest));
+    this.apps = new Set(isOwn && this.guests.size ? (await invited(session)).filter(isApp).map((one) => one.guest) : []);
     const glasses = [...new Set(this.lines.filter((one) => one.basis === "break-glass").map((one) => one.ground))];
     this.glasses = new Map(await Promise.all(glasses.map(async (id) => /** @type {[string, any]} */ ([id, await session.state("glass", id)]))));
   }
@@ -80,7 +84,7 @@ class AccessPage extends Page {
   #line(one) {
     const { session } = this;
     const isEmergency = one.basis === "break-glass";
-    const why = this.guests.has(one.who) ? t("access.link") : one.purpose ? purposeText(one.purpose) : "";
+    const why = this.guests.has(one.who) ? t(this.apps.has(one.who) ? "access.app" : "access.link") : one.purpose ? purposeText(one.purpose) : "";
     const said = { who: name(session, one.who), why, records: t("access.records", { count: one.records }) };
     return html`<li class=${isEmergency ? "emergency" : nothing}>
       ${isEmergency ? html`<strong>${t("access.emergency")}</strong>` : nothing}
@@ -98,7 +102,7 @@ class AccessPage extends Page {
       compartments.length ? whatText(this.facts, compartments) : "",
       isAllowed ? about(this.isOwn, `access.because.${basis}`) : "",
       automated ? t("access.automated") : "",
-      isOther && !["looked", "own"].includes(kind) ? html`<a href=${this.guests.has(who) ? "#/links" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",
+      isOther && !["looked", "own"].includes(kind) ? html`<a href=${this.apps.has(who) ? "#/apps" : this.guests.has(who) ? "#/links" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",
     ].filter(Boolean);
   }
 

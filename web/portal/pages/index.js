@@ -8,6 +8,7 @@ export const pages = [
   { name: "medicines", group: "medicines", element: "cs-medications", load: () => import("../chart/patient-pages.ts") },
   { name: "sharing", group: "privacy", element: "cs-sharing", load: () => import("./sharing.js") },
   { name: "links", group: "privacy", element: "cs-links", load: () => import("./links.js"), isOwn: true },
+  { name: "apps", group: "privacy", element: "cs-apps", load: () => import("../apps/page.ts"), isOwn: true },
   { name: "access", group: "privacy", element: "cs-access", load: () => import("./access.js") },
   { name: "notices", group: "privacy", element: "cs-notices", load: () => import("./notices.js") },
   { name: "wallet", group: "settings", element: "cs-wallet", load: () => import("./wallet.js"), isOwn: true },

@@ -32,6 +32,17 @@ export const wanted = (given, { nowMs }) => ({
   until: nowMs + Number(given.get("days")) * DAY_MS,
 });
 
+/** Returns a checkbox for each compartment. Only the general ones begin checked. @param {Facts} facts */
+export function compartmentBoxes({ classes, counts }) {
+  const box = (one) => html`<label class="check"><input type="checkbox" name="compartment" value=${one} ?checked=${classes[one] === "general"}>
+    <span>${begun(whatText({ classes, isOwn: false }, [one]))} <span class="soft">(${number(counts.get(one) ?? 0)})</span></span></label>`;
+  // Those with records in them come first.
+  const order = (one) => CLASSES.indexOf(classes[one]) - (counts.get(one) ? CLASSES.length : 0);
+  const all = Object.keys(classes).sort((one, other) => order(one) - order(other));
+  const { general = [], sensitive = [] } = Object.groupBy(all, (one) => (classes[one] === "general" ? "general" : "sensitive"));
+  return { general: general.map(box), sensitive: sensitive.map(box) };
+}
+
 class LinksForm extends Part {
   static properties = { facts: { attribute: false } };
 
@@ -57,15 +68,9 @@ class LinksForm extends Part {
 
   // Sensitive classes stand apart, and none is chosen to begin with.
   #what() {
-    const { classes, counts } = this.facts;
-    const box = (one) => html`<label class="check"><input type="checkbox" name="compartment" value=${one} ?checked=${classes[one] === "general"}>
-      <span>${begun(whatText({ classes, isOwn: false }, [one]))} <span class="soft">(${number(counts.get(one) ?? 0)})</span></span></label>`;
-    // Those with records in them come first.
-    const order = (one) => CLASSES.indexOf(classes[one]) - (counts.get(one) ? CLASSES.length : 0);
-    const all = Object.keys(classes).sort((one, other) => order(one) - order(other));
-    const { general = [], sensitive = [] } = Object.groupBy(all, (one) => (classes[one] === "general" ? "general" : "sensitive"));
-    return html`<fieldset><legend>${t("sharing.form.what")}</legend>${general.map(box)}
-      <details><summary>${t("sharing.form.sensitive")}</summary>${sensitive.map(box)}</details></fieldset>`;
+    const { general, sensitive } = compartmentBoxes(this.facts);
+    return html`<fieldset><legend>${t("sharing.form.what")}</legend>${general}
+      <details><summary>${t("sharing.form.sensitive")}</summary>${sensitive}</details></fieldset>`;
   }
 
   #preview() {

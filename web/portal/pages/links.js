@@ -6,7 +6,7 @@ import { accessLog } from "../../client/access-log.js";
 import { chartOf } from "../../client/chart.js";
 import { classesOf } from "../../client/enrolment.js";
 import { dismiss, invite } from "../../client/guests.js";
-import { invited } from "../parts/guests.js";
+import { invited, isApp } from "../parts/guests.js";
 import { t } from "../parts/language.js";
 import { verified, when } from "../parts/marks.js";
 import { nodeAddress } from "../parts/node.js";
@@ -37,7 +37,7 @@ class LinksPage extends Page {
   async load() {
     const { session } = this;
     const [links, classes, { timeMs }] = await Promise.all([invited(session), classesOf(session), session.stateAt("identity", session.identity)]);
-    this.links = links.toReversed();
+    this.links = links.filter((one) => !isApp(one)).toReversed();
     this.facts = { classes, isOwn: true, nowMs: timeMs, name: session.wallet.label, counts: new Map() };
     if (this.path[0]) return;
     const [log, chart] = await Promise.all([accessLog(session), chartOf(session)]);

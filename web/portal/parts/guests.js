@@ -4,6 +4,12 @@ import { invitations } from "../../client/guests.js";
 
 /** @typedef {import("../../client/session.js").Session} Session */
 
+/** The passcode of every app's link (gateway/patient_apps/guests.py). It is no secret: it tells apps from people. */
+export const APP_PASSCODE = "SMART app";
+
+/** @param {{passcode: string}} invitation */
+export const isApp = ({ passcode }) => passcode === APP_PASSCODE;
+
 /** By session. @type {WeakMap<Session, ReturnType<typeof invitations>>} */
 const known = new WeakMap();
 

@@ -362,6 +362,9 @@ export default {
   "sharing.because.policy": "Sie werden dort behandelt",
   "sharing.because.mandate": "es wurde nach dem Gesetz angeordnet",
 
+  "apps.nav": "Apps",
+  "apps.title": "Apps",
+  "apps.lead": "Gesundheits-Apps können Ihre Daten nur mit Ihrer Erlaubnis lesen, und höchstens 90 Tage lang.",
   "links.nav": "Per Link teilen",
   "links.title": "Per Link teilen",
   "links.lead": "Für eine Ärztin außerhalb dieses Netzwerks oder für wen immer Sie wollen. Ein Konto braucht man dafür nicht, nur einen Link und einen Code.",
@@ -449,6 +452,7 @@ export default {
   "access.because.representative.theirs": "spricht für diese Person",
   "access.because.patient": "es geht um diese Person",
   "access.because.auditor": "prüft solche Listen",
+  "access.app": "als von Ihnen erlaubte App",
   "access.link": "über einen Link",
   "access.automated": "ein Programm hat gefragt und kein Mensch",
   "access.block": "Aussperren",

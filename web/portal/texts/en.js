@@ -362,6 +362,9 @@ export default {
   "sharing.because.policy": "they treat you",
   "sharing.because.mandate": "it was ordered by law",
 
+  "apps.nav": "Apps",
+  "apps.title": "Apps",
+  "apps.lead": "Health apps can read your records only if you allow it, and for at most 90 days.",
   "links.nav": "Share by link",
   "links.title": "Share by link",
   "links.lead": "Share with a doctor outside this network, or with anyone else. They need only a link and a passcode, not an account.",
@@ -449,6 +452,7 @@ export default {
   "access.because.representative.theirs": "they act for this person",
   "access.because.patient": "it is about them",
   "access.because.auditor": "they are an auditor",
+  "access.app": "as an app that you allowed",
   "access.link": "through a link",
   "access.automated": "requested automatically by a program",
   "access.block": "Block them",

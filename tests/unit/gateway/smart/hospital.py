@@ -10,6 +10,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
@@ -23,6 +24,7 @@ from joserfc.jwk import ECKey, RSAKey
 from consilium.config.simulated_clock import reach
 from consilium.database import Database
 from consilium.gateway.bulk import wiring
+from consilium.gateway.patient_apps.routes import PortalApps
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.signing_key import save_signing_key
@@ -296,6 +298,7 @@ async def hospital(database: Database, *, serves: bool = True, **changed: Any) -
                 fhir=f"{url}/fhir",
                 host="127.0.0.1",
                 pages=(BACK,),
+                patient_apps=partial(PortalApps, care.north, BACK),
                 named=lambda who, name: named.append((who, name)),
             )
         )

@@ -1,0 +1,140 @@
+"""Verify a patient's approval, and use the guest that the patient invited for the application.
+
+The portal creates an ordinary share link and hands it to the gateway. A link does not prove who sent it, because its
+recipient could forward it. The patient therefore also signs the approval.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.crypto import boxes
+from consilium.client.operations.charts.guests import open_link
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.access import consent
+from consilium.contracts.people import identity
+from consilium.contracts.records import tombstones
+from consilium.gateway.smart import scopes
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, Tag, verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.runtime.transient_errors import is_transient_error
+
+PASSCODE: Final = "SMART app"
+"""The passcode of every application's link. It is no secret: the portal uses it to tell applications from people."""
+
+_TAG: Final = Tag("consilium/app-approval/1")
+
+
+class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A patient's approval of an authorisation request.
+
+    Attributes:
+        endpoint: The FHIR base URL for which the approval is meant.
+        link: The token of the share link that the patient created for the application.
+        scope: The chosen scopes, separated by spaces.
+        key: The patient's public signing key, in hexadecimal.
+        signature: That key's signature of `approval_digest`, in hexadecimal.
+    """
+
+    endpoint: Annotated[str, msgspec.Meta(max_length=2_048)]
+    link: Annotated[str, msgspec.Meta(max_length=64)]
+    scope: Annotated[str, msgspec.Meta(max_length=scopes.SCOPE_CHARS_MAX)]
+    key: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{64}\Z")]
+    signature: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{128}\Z")]
+
+
+class Guest(NamedTuple):
+    """An application's guest. `sealed_root` is the root of its wallet, encrypted to the institution."""
+
+    identity: bytes
+    patient: bytes
+    sealed_root: bytes
+    until_ms: int
+
+
+def approval_digest(*, chain_id: bytes, endpoint: str, request: str, link: str, scope: str) -> Digest:
+    """Return the digest that a patient signs to approve an authorisation request."""
+    return _TAG.digest(codec.encode((chain_id, endpoint, request, link, scope)))
+
+
+async def approved_guest(institution: Session, request: str, approval: Approval) -> Guest:
+    """Return the guest of an approval that the guest's own patient has signed.
+
+    Raises:
+        Refused: `gateway.bad_request`, or a transient error if the node is unavailable.
+    """
+    key = bytes.fromhex(approval.key)
+    digest = approval_digest(
+        chain_id=institution.chain_id,
+        endpoint=approval.endpoint,
+        request=request,
+        link=approval.link,
+        scope=approval.scope,
+    )
+    if not verify(key, digest, bytes.fromhex(approval.signature)):
+        raise Refused("gateway.bad_request", "the approval's signature is not valid")
+    try:
+        opened = await open_link(institution, approval.link, PASSCODE)
+    except Refused as refusal:
+        if is_transient_error(refusal):
+            raise
+        raise Refused("gateway.bad_request", f"the link cannot be opened: {refusal.code}") from None
+    wallet, patient = opened.wallet, opened.shared.patient
+
+    def is_valid(state: StateReader) -> bool:
+        # The link's creator chose its content, so only the ledger can say whose guest this is.
+        known = identity.IDENTITIES.get(state, wallet.identity)
+        return (
+            known is not None
+            and (known.kind, known.sponsor) == (identity.GUEST, patient)
+            and identity.key_standing(state, patient, key, institution.clock_ms) is None
+            and not _has_ended(wallet, patient, institution.clock_ms, state)
+        )
+
+    if not await CertifiedState(institution.rpc).judge(is_valid):
+        raise Refused("gateway.bad_request", "the link is not an active link of the patient who signed")
+    sealed_root = boxes.seal_to(institution.wallet.encryption_public, wallet.root)
+    return Guest(wallet.identity, patient, sealed_root, opened.not_after_ms)
+
+
+async def guest_session(institution: Session, patient: bytes, sealed_root: bytes) -> Session | None:
+    """Return a session that signs as the guest, or None if the ledger has ended the guest's access for good.
+
+    Raises:
+        Refused: `gateway.unreachable` if the ledger's state cannot be read.
+    """
+    wallet = Wallet.of_root(boxes.open_sealed(institution.wallet.encryption, sealed_root), "app", "guest")
+    try:
+        rule = partial(_has_ended, wallet, patient, institution.clock_ms)
+        has_ended = await CertifiedState(institution.rpc).judge(rule)
+    except Refused as refusal:
+        if not is_transient_error(refusal):
+            raise
+        has_ended = None
+    if has_ended is None:
+        raise Refused("gateway.unreachable", "the patient's consent cannot be checked at present")
+    if has_ended:
+        return None
+    return Session(institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms)
+
+
+def _has_ended(guest: Wallet, patient: bytes, time_ms: int, state: StateReader) -> bool | None:
+    """Return whether a guest's access has ended, or None if the node is so far behind that it lacks the guest."""
+    key = identity.KEYS.get(state, guest.signing.public)
+    if key is None:
+        return None
+    if key.revoked_ms is not None or time_ms >= (key.not_after or 0):
+        return True
+    return tombstones.patient_erased(state, patient) or not any(
+        consent.stands(state, one)
+        and consent.opens(state, one)
+        and any(provision.effect == consent.PERMIT for provision in one.provisions)
+        for _, one in consent.consents_between(state, patient, guest.identity)
+    )

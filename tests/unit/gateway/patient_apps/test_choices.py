@@ -1,0 +1,67 @@
+"""The scopes that a patient is offered, the registration of a patients' app, and the portal's URL."""
+
+import pytest
+
+from consilium.gateway.patient_apps.choices import TYPES, choices_for, granted_scope
+from consilium.gateway.patient_apps.routes import portal_url
+from consilium.gateway.smart.clients import validate_client
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.patient_apps.gateway import CATEGORY, patient_app
+
+LABORATORY = f"patient/Observation.rs?category={CATEGORY}|laboratory"
+
+
+def test_a_covered_scope_is_offered_only_as_a_part_of_the_wider_one():
+    custom = "patient/Observation.rs?code=1234-5"
+    (everything,) = choices_for(
+        f"openid patient/Flag.r {custom} {LABORATORY} patient/*.rs patient/Patient.read"
+    )
+    assert [one.type for one in everything.narrower] == [*TYPES, "Flag"]
+    parts = [one.scope for one in everything.narrower[TYPES.index("Observation")].narrower]
+    assert (parts.count(LABORATORY), parts[-1]) == (1, custom)
+
+
+def test_the_granted_scope_has_the_choice_and_the_context():
+    requested = "launch/patient openid offline_access patient/*.read"
+    assert granted_scope(requested, [LABORATORY]) == f"launch/patient openid {LABORATORY}"
+    assert granted_scope(requested, ["offline_access"]) == "launch/patient openid offline_access"
+
+
+@pytest.mark.parametrize(
+    ("requested", "chosen"),
+    [
+        (LABORATORY, "patient/Observation.rs"),
+        ("patient/Observation.r", LABORATORY),
+        ("patient/*.rs", "user/*.rs"),
+        ("patient/*.rs", "patient/*.cruds"),
+        ("patient/*.rs", "patient/*.rs openid"),
+        ("launch/patient patient/*.rs", ""),
+    ],
+)
+def test_a_choice_must_be_a_part_of_the_request(requested, chosen):
+    with pytest.raises(Refused, match=r"gateway\.bad_request"):
+        granted_scope(requested, chosen.split())
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"scope": "patient/*.cruds"},
+        {"scope": "patient/Observation.write"},
+        {"scope": "user/*.rs"},
+        {"purposes": ("TREAT",)},
+        {"launch": "https://diary.example/launch"},
+    ],
+)
+def test_an_app_for_patients_is_registered_only_to_read(changed):
+    validate_client(patient_app())
+    with pytest.raises(Refused, match=r"smart\.bad_client"):
+        validate_client(patient_app(**changed))
+
+
+def test_patients_are_sent_to_the_public_portal():
+    known = ("http://localhost:7000/", "https://north.example/", "https://north.example:8443/")
+    assert [portal_url("", known[:count]) for count in (0, 1, 3)] == ["", known[0], known[1]]
+    assert portal_url("https://north.example:8443", known) == known[2]
+    with pytest.raises(Refused, match=r"login\.patient_portal"):
+        portal_url("https://elsewhere.example/", known)
