@@ -37,6 +37,8 @@ from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
+from consilium.gateway.ihe import cross_reference
+from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
@@ -75,6 +77,7 @@ SERVED: Final[Sequence[DeclaredCapabilities]] = (
     us_core.SERVED,
     deciding.SERVED,
     *wiring.SERVED,
+    cross_reference.SERVED,
     SUBSCRIPTIONS,
 )
 """The capabilities that the components declare."""
@@ -169,6 +172,9 @@ async def serve(
     limits = LedgerLimits(session)
     charts.followers += [exports, accountings, limits]
     gate = Gate(limits, settings.reads_per_minute, charts.close_of)
+    exchange = await asyncio.to_thread(
+        ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
+    )
     trail = own.audit.trail if own.audit else None
     subscriptions = await asyncio.to_thread(
         Subscriptions,
@@ -206,8 +212,9 @@ async def serve(
         desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
         review.routes() if review else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
-        stores.bulk.routes(askers, stores.charts),
-        writing.routes(askers, stores.senders, stores.writer),
+        exchange.routes(askers),
+        stores.bulk.routes(askers, stores.charts, exchange.directory.describe),
+        writing.routes(askers, stores.senders, exchange.writer),
         served=[*SERVED, smart.served] if smart else SERVED,
         institutions=Institutions(hospital.names, session.identity),
     )
@@ -228,6 +235,7 @@ async def serve(
     )
     app[searching.CURSORS] = stores.cursors
     app[SUBSET] = subset_for_read
+    app[searching.PATIENT_FINDER] = exchange.search
     app[SENDERS] = stores.senders
     add_metrics(app, health, BacklogMetrics(database), *([own.audit.metrics] if own.audit else []))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)

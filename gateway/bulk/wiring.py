@@ -60,7 +60,9 @@ class BulkOperations:
         self._hospital = hospital
         self._clock_ms = clock_ms
 
-    def routes(self, askers: TokenResolver, charts: Charts) -> list[web.RouteDef]:
+    def routes(
+        self, askers: TokenResolver, charts: Charts, describe: matching.Describe = matching.only_id
+    ) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
         hospital, lists = self._hospital, self._lists
         parts = RouteDependencies(
@@ -75,6 +77,6 @@ class BulkOperations:
             *patient_documents.routes(parts),
             *list_members.routes(parts, lists),
             *patient_lists.routes(parts, lists),
-            *matching.routes(parts, hospital.members),
+            *matching.routes(parts, hospital.members, describe),
             *bulk_export.routes(parts, lists, self.exports),
         ]

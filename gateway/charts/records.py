@@ -263,6 +263,25 @@ class ChartReader:
             found.denied = set(wanted).difference(one.record for one, _ in found.opened)
 
 
+async def read_own_records(
+    asker: FhirRequester, patient: bytes, institution: bytes, wanted: Collection[bytes]
+) -> OpenChart:
+    """Return a chart with only some of the institution's own records. It is not cached, and the node logs the read."""
+    session = asker.session
+    lines = await records_of(session.rpc, patient) if wanted else []
+    shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
+    shown = [one for one in shown if not one.is_placeholder]
+    own = [one.record for one in shown if one.record in wanted and one.author == institution]
+    read = [(one, None) for one in await _own(asker, patient, own)]
+
+    def assembled() -> AssembledChart:
+        standing = {one.record for one in newest_lines(lines, shown)}
+        return assemble_chart(session.chain_id, patient, institution, _written(lines, standing, read))
+
+    chart = await asyncio.to_thread(assembled)
+    return OpenChart(patient, chart.entries, session.clock_ms, chart.older)
+
+
 async def _uncertified_corrections(
     session: Session, lines: Sequence[RecordLine], institution: bytes, before: ReadChart | None
 ) -> set[bytes]:

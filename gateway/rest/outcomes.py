@@ -17,16 +17,20 @@ from consilium.runtime.transient_errors import is_transient_error
 
 CODES: Final = "urn:consilium:error"
 """The code system for Consilium error codes."""
+XDS_CODES: Final = "urn:consilium:xds-error"
+"""The code system under which the endpoint reports the error codes of IHE document sharing."""
 RETRY_AFTER_S: Final = 5
 
 _log = structlog.get_logger("gateway")
 
 
 class ErrorStatus(NamedTuple):
-    """An error's HTTP status and FHIR issue type."""
+    """An error's HTTP status and FHIR issue type, and the severity and error code that a profile prescribes."""
 
     status: int
     issue: str
+    severity: str = "error"
+    profile_code: str = ""
 
 
 INVALID: Final = ErrorStatus(400, "invalid")
@@ -113,14 +117,16 @@ def public_refusal(refusal: Refused) -> Refused:
 
 def outcome(refusal: Refused) -> dict[str, Any]:
     """Return an error as an OperationOutcome, with one issue per validation problem."""
-    issue, remedy = kind_of(refusal).issue, refusal.entry.remedy
+    kind, remedy = kind_of(refusal), refusal.entry.remedy
+    places: Sequence[ElementProblem] = ()
     if isinstance(refusal, HttpError):
-        remedy = refusal.remedy or remedy
-    if not isinstance(refusal, HttpError) or not refusal.places:
-        return outcome_of("error", issue, refusal.words, remedy, code=refusal.code)
+        remedy, places = refusal.remedy or remedy, refusal.places
     issues = []
-    for path, reason in refusal.places:
-        (one,) = outcome_of("error", issue, f"{path} {reason}".strip(), remedy, code=refusal.code)["issue"]
+    for path, reason in places or [ElementProblem("", refusal.words)]:
+        text = f"{path} {reason}".strip()
+        (one,) = outcome_of(kind.severity, kind.issue, text, remedy, code=refusal.code)["issue"]
+        if kind.profile_code:
+            one["details"]["coding"].append({"system": XDS_CODES, "code": kind.profile_code})
         issues.append({**one, "expression": [path]} if path else one)
     return {"resourceType": "OperationOutcome", "issue": issues}
 

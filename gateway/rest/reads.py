@@ -29,7 +29,7 @@ from consilium.gateway.gate.token_limits import (
     require_any_read_scope,
     require_scope,
 )
-from consilium.gateway.rest import history
+from consilium.gateway.rest import documents, history
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
 from consilium.gateway.rest.authentication import (
     TokenResolver,
@@ -131,9 +131,11 @@ class _Reader:
     async def original(self, request: web.Request) -> web.StreamResponse:
         """Serve a record's original bytes, wrapped in a Binary if the client accepts only FHIR."""
         asker = await authenticate_request(request, self._askers)
+        request_facts.report(transaction="ITI-68")
         require_any_read_scope(asker)  # The record's type is known only after its chart is opened.
         identifier = request.match_info["id"]
-        if (queued := await _queued(request, asker, "Binary")) is not None:
+        queued = await _queued(request, asker, "Binary")
+        if queued is not None and not documents.metadata_id(queued):  # A shared document needs its chart.
             return await _binary(request, asker, queued)
         senders = request.app.get(SENDERS)
         patient = None if senders is None else await senders.writes.patient_of(asker, "Binary", identifier)
@@ -143,6 +145,8 @@ class _Reader:
         for chart in written or await self._where(asker, "Binary", identifier):
             if versions := chart.versions("Binary", identifier):
                 request_facts.report(patients=[chart.patient])
+                require_scope(asker, "r", "Binary")
+                documents.require_current(versions[0], chart)
                 return await _binary(request, asker, versions[0])
             for entry in _all(chart):
                 if entry.original and entry.record.hex() == identifier:
@@ -230,7 +234,10 @@ async def _queued(request: web.Request, asker: FhirRequester, kind: str) -> Entr
 async def _binary(request: web.Request, asker: FhirRequester, binary: Entry) -> web.StreamResponse:
     require_scope(asker, "r", "Binary")
     declare_entry(binary)
-    if binary.deleted or _wants_fhir(request):
+    is_wrapped = _wants_fhir(request)
+    if documents.metadata_id(binary):
+        is_wrapped = documents.is_sent_as_resource(request, binary, accepts_fhir=is_wrapped)
+    if binary.deleted or is_wrapped:
         return await _one(request, binary)
     return attachment(_content(binary), str(binary.resource.get("contentType", "")))
 

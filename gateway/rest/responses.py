@@ -86,6 +86,14 @@ def format_of(request: web.Request) -> str:
         if found is None:
             raise Refused("gateway.no_format", f"_format={asked[:100]}")
         return found
+    for name in accepted_ranges(request):
+        if (found := _format(name)) is not None:
+            return found
+    raise Refused("gateway.no_format", f"Accept: {request.headers.get(hdrs.ACCEPT, '')[:100]}")
+
+
+def accepted_ranges(request: web.Request) -> list[str]:
+    """Return the media ranges in the Accept header, most preferred first."""
     accepted = request.headers.get(hdrs.ACCEPT, "") or "*/*"
     wishes = sorted(
         (
@@ -95,10 +103,7 @@ def format_of(request: web.Request) -> str:
             if weight > 0
         )
     )
-    for _, _, name in wishes:
-        if (found := _format(name)) is not None:
-            return found
-    raise Refused("gateway.no_format", f"Accept: {accepted[:100]}")
+    return [name for _, _, name in wishes]
 
 
 def _wish(part: str) -> tuple[str, float]:

@@ -5,11 +5,14 @@ Indexed criteria are intersected first, and the remaining ones are tested on the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 
-from consilium.gateway.charts.chart import OpenChart
+from consilium.formats.fhir.values import parts, text
+from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.search.index import TypeIndex, index_of
 from consilium.gateway.search.query import Chained, Comparison, Criterion, Missing, ReverseChain
+from consilium.gateway.search.references import ADDRESS
 
 
 def places(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> Sequence[int]:
@@ -56,9 +59,25 @@ def _meeting(chart: OpenChart, index: TypeIndex, criterion: Criterion, among: It
                 those = index_of(chart, kind)
                 names.update((kind, those.entries[place].id) for place in places(chart, those, [one]))
             values = index.values(parameter)
-            return [place for place in among if not names.isdisjoint(values[place])]
+            return [
+                place
+                for place in among
+                if not names.isdisjoint(values[place])
+                or _contains_match(index.entries[place], values[place], there)
+            ]
         case ReverseChain(source, parameter, there):
             those = index_of(chart, source)
             referring = those.values(parameter)
             keys = {key for place in places(chart, those, [there]) for key in referring[place]}
             return [place for place in among if (index.type, index.entries[place].id) in keys]
+
+
+def _contains_match(entry: Entry, references: Collection[object], there: Mapping[str, Criterion]) -> bool:
+    """Return whether one of an entry's references leads to a contained resource that meets its type's criterion."""
+    for resource in parts(entry.resource["contained"]) if "contained" in entry.resource else ():
+        kind = text(resource.get("resourceType"))
+        if kind in there and (ADDRESS, f"#{resource.get('id')}") in references:
+            alone = OpenChart(entry.patient, [replace(entry, type=kind, resource=resource)], 0)
+            if places(alone, index_of(alone, kind), [there[kind]]):
+                return True
+    return False

@@ -1,7 +1,7 @@
 """The FHIR R4 search parameters and the elements that each one covers.
 
 `scripts/derive_search_r4.py` derives `parameters_r4.json` from HL7's definitions and documents its format.
-`us_core_parameters` adds those of US Core.
+`us_core_parameters` and `ihe_parameters` add those of US Core and IHE.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from consilium.formats.fhir import definitions
-from consilium.gateway.search import us_core_parameters
+from consilium.gateway.search import ihe_parameters, us_core_parameters
 
 COMMON: Final = "Resource"
 _STEP: Final = re.compile(r"(?P<name>\w+)(?:\[(?P<member>\w+)=(?P<value>[^\]]+)\])?(?P<exists>!)?")
@@ -94,7 +94,7 @@ def _walk(value: Any, steps: tuple[Step, ...]) -> Iterator[Any]:
 @cache
 def _table() -> Mapping[str, Mapping[str, Parameter]]:
     rows = json.loads((files(__package__) / "parameters_r4.json").read_text(encoding="utf-8"))
-    for kind, added in us_core_parameters.ROWS.items():
+    for kind, added in (*us_core_parameters.ROWS.items(), *ihe_parameters.ROWS.items()):
         rows[kind] |= added
     return MappingProxyType(
         {

@@ -12,7 +12,7 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 from urllib.parse import parse_qsl
 
 from aiohttp import hdrs, web
@@ -34,7 +34,7 @@ from consilium.gateway.rest.responses import fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
 from consilium.gateway.search.cursors import Cursors, Place
-from consilium.gateway.search.pages import search
+from consilium.gateway.search.pages import Page, search
 from consilium.gateway.search.parameters import Parameter, parameters, types
 from consilium.gateway.search.query import IGNORED, PARAMETERS_MAX, Query, parse, patients_of, types_of
 from consilium.ledger.errors import Refused
@@ -45,6 +45,27 @@ CHARSETS: Final = {"utf-8": "utf-8", "us-ascii": "utf-8", "iso-8859-1": "latin-1
 KEY_BYTES: Final = 32
 CURSORS: Final = web.AppKey("cursors", Cursors)
 """The cursors that all of an institution's gateways can read. Without this key, each set of routes has its own."""
+
+
+class PatientFinder(Protocol):
+    """Extends searches to patients whose charts are not open. `gateway.ihe` implements it."""
+
+    def begin(self, resource_type: str) -> None:
+        """Note that an authenticated search has begun."""
+        ...
+
+    async def charts_for(
+        self, requester: FhirRequester, query: Query, opened: Sequence[OpenChart]
+    ) -> list[OpenChart] | None:
+        """Return the charts to search instead of the `opened` ones, or None if the query describes no patient."""
+        ...
+
+    def restricted(self, page: Page) -> Page:
+        """Return a page without what the query has asked to omit."""
+        ...
+
+
+PATIENT_FINDER: Final = web.AppKey[PatientFinder]("patient finder")
 
 
 def _referring(name: str) -> list[str]:
@@ -110,6 +131,8 @@ class _Searcher:
         kind, base, mark = request.match_info["type"], base_of(request), _mark(asker)
         if kind not in definitions.resource_types():
             raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
+        if finder := request.app.get(PATIENT_FINDER) if self._has_records else None:
+            finder.begin(kind)
         cursors = request.app.get(CURSORS, self._cursors)
         after = self._after(cursors, kind, given, mark)
         # A route that is restricted to one type serves resources that no sender writes.
@@ -127,12 +150,15 @@ class _Searcher:
         for searched in types_of(query):
             require_scope(asker, "s", searched)
         patient = request.match_info.get("patient")
-        charts = await self._charts_for(asker, query, patient, asked, senders.writes if senders else None)
+        charts = await self._charts_for(
+            asker, query, patient, asked, senders.writes if senders else None, finder
+        )
         may = partial(may_read, asker)
         provenances = Provenances(self._institutions, base, lambda one: one == kind or may(one))
         page = await asyncio.to_thread(search, charts, query, after=after, may=may, provenances=provenances)
         cursor = None if page.further is None else cursors.write(page.further, mark)
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
+        page = page if finder is None else finder.restricted(page)
         is_incomplete = any(chart.is_incomplete for chart in charts)
         return await fhir_response(
             request, bundle_of(page, base, address, cursor, is_incomplete=is_incomplete)
@@ -160,6 +186,7 @@ class _Searcher:
         patient: str | None,
         asked: TranslatedSearch,
         writes: OwnWrites | None,
+        finder: PatientFinder | None,
     ) -> Sequence[OpenChart]:
         source = writes or self._charts
         named = patients_of(query) if patient is None else [patient_of(patient)]
@@ -173,8 +200,10 @@ class _Searcher:
                 one for one in await opened_anywhere(self._charts, asker) if one.patient not in asked.patients
             ]
             charts += opened if writes is None else [await writes.with_writes(asker, one) for one in opened]
+        found = None if named or finder is None else await finder.charts_for(asker, query, charts)
+        charts = charts if found is None else found
         request_facts.report(patients=[chart.patient for chart in charts])
-        if not named and not charts and not asked.is_by_name:
+        if not named and not charts and not asked.is_by_name and found is None:
             raise Refused("search.no_patient")
         return charts
 

@@ -5,32 +5,16 @@ Source: FHIR R4 search.html#string.
 
 from __future__ import annotations
 
-import unicodedata
 from collections.abc import Iterator
 from typing import Any, Final
 
+from consilium.formats.text_search import folded as folded
 from consilium.gateway.search.predicates import ValuePredicate, equal_to, remove_escapes
 
 _PARTS: Final = {
     "HumanName": ("text", "family", "given", "prefix", "suffix"),
     "Address": ("text", "line", "city", "district", "state", "postalCode", "country"),
 }
-_WHOLE_LETTERS: Final = str.maketrans(
-    {
-        "ø": "o",
-        "Ø": "O",
-        "ł": "l",
-        "Ł": "L",
-        "đ": "d",
-        "Đ": "D",
-        "æ": "ae",
-        "Æ": "AE",
-        "œ": "oe",
-        "Œ": "OE",
-        "ı": "i",
-    }
-)
-"""Letters that Unicode normalisation does not decompose."""
 
 
 def read(value: Any, data_type: str) -> Iterator[str]:
@@ -41,12 +25,6 @@ def read(value: Any, data_type: str) -> Iterator[str]:
     for name in _PARTS[data_type]:
         part = value.get(name, ())
         yield from (one for one in ([part] if isinstance(part, str) else part) if one is not None)
-
-
-def folded(text: str) -> str:
-    """Normalise a string's case, accents and whitespace."""
-    apart = unicodedata.normalize("NFKD", text.translate(_WHOLE_LETTERS).casefold())
-    return " ".join("".join(one for one in apart if not unicodedata.combining(one)).split())
 
 
 def starting(text: str) -> ValuePredicate:

@@ -42,7 +42,7 @@ RECORDS: Final = "cruds"
 READS: Final = "rs"
 SERVED: Final[Mapping[str, str]] = {"AuditEvent": "rs", "Consent": "crds", "Patient": "crus"}
 """The supported interactions by type. Other types support RECORDS."""
-SERVED_TO_SYSTEMS: Final[Mapping[str, str]] = {**SERVED, "Group": "ruds", "List": "ruds"}
+SERVED_TO_SYSTEMS: Final[Mapping[str, str]] = {**SERVED, "Group": "ruds", "List": "cruds"}
 """The supported interactions for `system` scopes, which can also maintain patient lists."""
 
 _RESOURCE: Final = re.compile(r"(patient|user|system)/(\*|[A-Z][A-Za-z]{1,63})\.([^?]*)(?:\?(.*))?")

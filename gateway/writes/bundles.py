@@ -16,29 +16,31 @@ from consilium.client.operations.charts.accounting_export import instant
 from consilium.database import TRANSIENT
 from consilium.formats.fhir import definitions
 from consilium.formats.fhir.strict_json import original_resources
+from consilium.formats.fhir.values import parts, text
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.bundles import raw as encoded
 from consilium.gateway.rest.outcomes import ElementProblem, HttpError, kind_of, outcome, public_refusal
 from consilium.gateway.writes import incoming
-from consilium.gateway.writes.changes import ResourceWriter
 from consilium.gateway.writes.errors import MALFORMED, TOO_LARGE, as_http_error
-from consilium.gateway.writes.requests import SCOPE_LETTERS, WriteRequest, WriteResult, result_outcome
+from consilium.gateway.writes.requests import SCOPE_LETTERS, Writer, WriteRequest, WriteResult, result_outcome
 from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.bundle import LIMITS
 from consilium.ledger.errors import Refused
 
 BATCH_ENTRIES_MAX: Final = 1_000
 AT_ONCE_MAX: Final = 32
+PROFILES_MAX: Final = 16
 
 
 class BundleProcessor:
     """Processes one Bundle that was posted to the base URL. `prefer` is the `Prefer: return` value."""
 
-    def __init__(self, writer: ResourceWriter, requester: FhirRequester, base: str, prefer: str) -> None:
+    def __init__(self, writer: Writer, requester: FhirRequester, base: str, prefer: str) -> None:
         self._writer = writer
         self._requester = requester
         self._base = base
         self._prefer = prefer
+        self._profiles: tuple[str, ...] = ()
 
     async def process(self, raw: bytes, value: Mapping[str, Any]) -> dict[str, Any]:
         """Process a transaction or batch, and return the response Bundle. Raises Refused with an HTTP status."""
@@ -52,6 +54,8 @@ class BundleProcessor:
         limit = BATCH_ENTRIES_MAX if kind == "batch" else LIMITS.entries_max
         if len(entries) > limit:
             raise HttpError("bundle.oversized", f"a {kind} may have at most {limit} entries", TOO_LARGE)
+        claimed = next(iter(parts(value.get("meta"))), {}).get("profile")
+        self._profiles = tuple(map(text, claimed[:PROFILES_MAX])) if isinstance(claimed, list) else ()
         originals = await asyncio.to_thread(original_resources, raw)
         process = self._transaction if kind == "transaction" else self._batch
         return {
@@ -115,11 +119,11 @@ class BundleProcessor:
         path, request, resource = f"Bundle.entry[{index}]", entry.get("request"), entry.get("resource")
         if not isinstance(request, dict):
             raise _malformed(f"{path}.request", "is missing")
-        for name, text in (
+        for name, given in (
             ("fullUrl", entry.get("fullUrl")),
             *((f"request.{one}", request.get(one)) for one in _TEXTS),
         ):
-            if not isinstance(text, str | None):
+            if not isinstance(given, str | None):
                 raise _malformed(f"{path}.{name}", "must be a string")
         method = request.get("method") or ""
         if method not in SCOPE_LETTERS:
@@ -147,6 +151,7 @@ class BundleProcessor:
             version=version,
             full_url=entry.get("fullUrl") or "",
             index=index,
+            bundle_profiles=self._profiles,
         )
         if method == "PATCH":
             return await _with_patch(parsed, resource, f"{path}.resource")
@@ -180,7 +185,9 @@ def _stage(entry: Mapping[str, Any]) -> int:
 
 
 async def _with_patch(request: WriteRequest, binary: Any, path: str) -> WriteRequest:
-    """Add the patch that an entry carries in a Binary."""
+    """Add the patch that an entry carries in a Binary, or the change of status in a FHIRPath Patch."""
+    if binary.get("resourceType") == "Parameters":
+        return replace(request, patch=_status_patch(request.kind, binary, path))
     media_type = binary.get("contentType")
     if binary.get("resourceType") != "Binary" or media_type not in (incoming.PATCH, *incoming.MERGES):
         raise _malformed(path, f"must be a Binary with the content type {incoming.PATCH}")
@@ -191,6 +198,22 @@ async def _with_patch(request: WriteRequest, binary: Any, path: str) -> WriteReq
     except Refused as refusal:
         raise as_http_error(refusal) from None
     return replace(request, patch=patch, merges=media_type != incoming.PATCH)
+
+
+def _status_patch(kind: str, parameters: Mapping[str, Any], path: str) -> list[dict[str, str]]:
+    """Convert the only supported FHIRPath Patch, by which IHE MHD supersedes a document, to a JSON Patch."""
+    operations = parts(parameters.get("parameter"))
+    given = {
+        text(part.get("name")): text(part.get("valueCode") or part.get("valueString"))
+        for operation in operations
+        for part in parts(operation.get("part"))
+    }
+    status = given.pop("value", "")
+    if len(operations) != 1 or not status or given != {"type": "replace", "path": f"{kind}.status"}:
+        raise _malformed(
+            path, f"may only replace {kind}.status; send other changes as a JSON Patch in a Binary"
+        )
+    return [{"op": "replace", "path": "/status", "value": status}]
 
 
 def _status_line(status: int) -> str:

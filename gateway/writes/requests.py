@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Entry
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.outcomes import outcome_of
 
 NOT_HERE: Final = frozenset(
@@ -29,6 +30,7 @@ class WriteRequest:
         raw: The resource as JSON, exactly as it was received.
         patch: The parsed patch. An object is a merge patch if `merges` is set.
         index: The entry's position in a transaction, or None for a request of its own.
+        bundle_profiles: The profiles that its Bundle claims.
     """
 
     method: str
@@ -42,6 +44,7 @@ class WriteRequest:
     merges: bool = False
     full_url: str = ""
     index: int | None = None
+    bundle_profiles: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,16 @@ class WriteResult:
     entry: Entry | None = None
     is_readable: bool = False
     warning: str = ""
+
+
+class Writer(Protocol):
+    """Performs writes. `changes.ResourceWriter` implements it."""
+
+    async def write(
+        self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
+    ) -> list[WriteResult]:
+        """Carry out all requests or none, and return their results. Raises Refused with an HTTP status."""
+        ...
 
 
 def result_outcome(result: WriteResult) -> dict[str, Any]:

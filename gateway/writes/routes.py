@@ -30,13 +30,13 @@ from consilium.gateway.rest.bundles import raw as encoded
 from consilium.gateway.rest.responses import PRIVATE, decode, encode, fhir_response, format_of, http_date
 from consilium.gateway.writes import incoming
 from consilium.gateway.writes.bundles import BundleProcessor
-from consilium.gateway.writes.changes import ResourceWriter
 from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.pending_writes import LEDGER_ID
 from consilium.gateway.writes.requests import (
     NOT_HERE,
     SCOPE_LETTERS,
     WRITTEN,
+    Writer,
     WriteRequest,
     WriteResult,
     result_outcome,
@@ -70,7 +70,7 @@ SERVED: Final = DeclaredCapabilities(
 )
 
 
-def routes(tokens: TokenResolver, ids: SenderIds, writer: ResourceWriter) -> list[web.RouteDef]:
+def routes(tokens: TokenResolver, ids: SenderIds, writer: Writer) -> list[web.RouteDef]:
     """Return the write routes. Register them after the type-specific routes."""
     handler = _WriteHandler(tokens, ids, writer)
     return [
@@ -86,7 +86,7 @@ def routes(tokens: TokenResolver, ids: SenderIds, writer: ResourceWriter) -> lis
 
 
 class _WriteHandler:
-    def __init__(self, tokens: TokenResolver, ids: SenderIds, writer: ResourceWriter) -> None:
+    def __init__(self, tokens: TokenResolver, ids: SenderIds, writer: Writer) -> None:
         self._tokens = tokens
         self._ids = ids
         self._writer = writer

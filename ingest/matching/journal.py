@@ -6,7 +6,7 @@ before it is sent, so that it can be resubmitted after a crash to learn its outc
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
@@ -15,6 +15,8 @@ from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
+from consilium.ingest.matching.patient_index import accounts_query, add_terms
+from consilium.ingest.matching.search_terms import Term
 from consilium.ingest.matching.tables import (
     ACCOUNTS,
     CATEGORIES,
@@ -153,8 +155,17 @@ class IntakeJournal:
                 (transaction.unpack(one, KnownPerson) for one in rows), key=lambda one: one.identity
             )
 
-    def note_known(self, known: KnownPerson, confirmed: Confirmation | None = None) -> None:
-        """Durably store a patient's numbers, demographics and any confirmation.
+    def search(self, groups: Sequence[Collection[Term]], limit: int) -> list[bytes]:
+        """Return at most `limit` accounts that have a term of each group. Pass the most selective group first."""
+        with self.database.read() as transaction:
+            rows = transaction.execute(accounts_query(self.database, groups, limit)).all()
+            transaction.load_keys([row.patient for row in rows])
+            return sorted(transaction.unpack(row.person, KnownPerson).identity for row in rows)
+
+    def note_known(
+        self, known: KnownPerson, confirmed: Confirmation | None = None, resource: bytes = b""
+    ) -> None:
+        """Durably store a patient's numbers, demographics and any confirmation, and index their Patient `resource`.
 
         Raises the same errors as `require_same_person`.
         """
@@ -171,6 +182,8 @@ class IntakeJournal:
                 transaction.insert_new(
                     NUMBERS, [{"number": self._number(one), "patient": patient} for one in known.keys]
                 )
+            if resource:
+                add_terms(transaction, patient, resource)
             if confirmed is not None:
                 row = {
                     "patient": patient,

@@ -164,7 +164,7 @@ class PatientMatcher:
         owner = self.owner(file)
         # Details from later files of the run are stored when those files are imported.
         known = owner.known._replace(identity=identity)
-        self._journal.note_known(known, owner.confirmed)
+        self._journal.note_known(known, owner.confirmed, file.bundle.patient.raw)
         self._owners[file.sha256] = replace(owner, known=known, confirmed=None)
         self._found[known.person] = identity
         self._people[known.person] = self._people[known.person]._replace(identity=identity)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
 from consilium.database import DatabaseTransaction, StoreSchema, patient_column
 from consilium.database.suspensions import suspend
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 ENROLMENT: Final = "enrolment"
 """The suspension that keeps new patients from getting an account."""
@@ -67,6 +70,17 @@ PLACEMENTS: Final = SCHEMA.table(
     sa.Column("placement", sa.LargeBinary, nullable=False),
 )
 """The charts in which each source resource has been filed, by which a change of its subject is detected."""
+TERMS: Final = SCHEMA.table(
+    "terms",
+    sa.Column("term", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+)
+"""The identifiers and demographics by which a search finds each patient (`search_terms`)."""
+
+
+@SCHEMA.migration
+def _add_terms(operations: Operations, transaction: DatabaseTransaction) -> None:
+    TERMS.create(transaction.connection)
 
 
 @SCHEMA.after_restore

@@ -1,0 +1,161 @@
+"""The route for `Patient/$ihe-pix`, which returns a patient's other identifiers.
+
+The identifiers come from the Patient resources that the requester may read. Another institution's identifier therefore
+needs the same access decision as its records.
+
+Source: IHE PIXm, ITI-83.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from aiohttp import web
+
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.formats.fhir.values import parts, text
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.shared import opened_anywhere
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import require_scope
+from consilium.gateway.ihe.criteria import PatientCriteria
+from consilium.gateway.ihe.directory import PatientDirectory
+from consilium.gateway.ihe.identity_feed import survivors_of
+from consilium.gateway.rest.addresses import ROOT, base_of
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.bundles import declare_entry
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
+from consilium.gateway.rest.parameters import read_parameters
+from consilium.gateway.rest.responses import fhir_response
+from consilium.gateway.search.predicates import remove_escapes, split
+from consilium.gateway.writes.pending_writes import LEDGER_ID
+from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.ingest.matching.search_terms import Term, identifier_term
+from consilium.ledger.errors import Refused
+
+SERVED: Final = DeclaredCapabilities(
+    operations={"Patient": {"ihe-pix": "https://profiles.ihe.net/ITI/PIXm/OperationDefinition/IHE.PIXm.pix"}}
+)
+
+
+def routes(tokens: TokenResolver, directory: PatientDirectory, ids: SenderIds) -> list[web.RouteDef]:
+    """Return the routes of the cross-reference query."""
+
+    async def query(request: web.Request) -> web.StreamResponse:
+        request_facts.report(transaction="ITI-83")
+        requester = await authenticate_request(request, tokens)
+        require_scope(requester, "s", "Patient")
+        asked = await read_parameters(request, {"sourceIdentifier", "targetSystem"})
+        system, value = _source(asked.one("sourceIdentifier"))
+        lookup = _Lookup(directory, ids, requester, base_of(request))
+        found = await lookup.parameters(system, value, set(asked.listed("targetSystem")))
+        return await fhir_response(
+            request, {"resourceType": "Parameters", **({"parameter": found} if found else {})}
+        )
+
+    return [web.get(f"{ROOT}/Patient/$ihe-pix", query), web.post(f"{ROOT}/Patient/$ihe-pix", query)]
+
+
+class _Lookup:
+    """One query. `base` is the endpoint's URL, which is the domain of its Patient ids."""
+
+    def __init__(
+        self, directory: PatientDirectory, ids: SenderIds, requester: FhirRequester, base: str
+    ) -> None:
+        self._directory = directory
+        self._ids = ids
+        self._writes = ids.writes
+        self._requester = requester
+        self._base = base
+
+    async def parameters(self, system: str, value: str, targets: set[str]) -> list[dict[str, Any]]:
+        """Return the output parameters. Raises Refused with the status and text that the profile prescribes."""
+        opened = await opened_anywhere(self._writes.charts, self._requester)
+        chart = await self._find(system, value, opened)
+        if chart is None:
+            if await self._unknown({system}, opened):
+                raise _error(400, "code-invalid", "sourceIdentifier Assigning Authority not found")
+            raise _error(404, "not-found", "sourceIdentifier Patient Identifier not found")
+        request_facts.report(patients=[chart.patient])
+        if not targets or self._missing(chart, targets):  # Only other institutions' records can have more.
+            chart = next(iter(await self._open(chart.patient)), chart)
+        if chart.is_incomplete and self._missing(chart, targets):
+            raise Refused("gateway.unreachable", "some of the patient's records could not be retrieved")
+        if await self._unknown(targets, [chart, *opened]):
+            raise _error(403, "code-invalid", "targetSystem not found")
+        for entry in self._people(chart):
+            declare_entry(entry)
+        identifiers = self._identifiers(chart)
+        identifiers.pop(identifier_term(system, value), None)
+        found: list[dict[str, Any]] = [
+            {"name": "targetIdentifier", "valueIdentifier": one}
+            for term, one in identifiers.items()
+            if not targets or term.system in targets
+        ]
+        reference = {"reference": f"{self._base}/Patient/{chart.patient.hex()}"}
+        return found if system == self._base else [*found, {"name": "targetId", "valueReference": reference}]
+
+    async def _find(self, system: str, value: str, opened: Sequence[OpenChart]) -> OpenChart | None:
+        """Return the chart of the only patient with an identifier, unless a merge has replaced that patient."""
+        requester, term = self._requester, identifier_term(system, value)
+        if system in (self._base, IDENTITY_SYSTEM):
+            account = await self._ids.chart_id(requester, "Patient", value.removeprefix("Patient/"))
+            charts = await self._open(bytes.fromhex(account)) if LEDGER_ID.fullmatch(account) else []
+        else:
+            if requester.patient is not None:
+                charts = await self._open(requester.patient)
+            else:
+                criteria = PatientCriteria((frozenset([term]),))
+                candidates = await self._directory.candidates(requester, criteria, opened)
+                charts = await self._directory.demographics(requester, candidates)
+                charts += [await self._writes.with_writes(requester, one) for one in opened]
+            charts = [one for one in charts if term in self._identifiers(one)]
+        current = {one.patient: one for one in charts if not _is_replaced(one)}
+        patients = await self._directory.findable(requester, list(current))
+        if len(patients) > 1:
+            raise _error(409, "multiple-matches", "sourceIdentifier belongs to several patients")
+        return current[patients[0]] if patients else None
+
+    async def _open(self, patient: bytes) -> list[OpenChart]:
+        """Return a patient's whole chart, or nothing if the ledger denies it."""
+        return await self._writes.open_many(self._requester, [patient])
+
+    async def _unknown(self, domains: set[str], charts: Sequence[OpenChart]) -> set[str]:
+        return await self._directory.unknown_domains(self._requester, domains - {self._base}, charts)
+
+    def _missing(self, chart: OpenChart, targets: set[str]) -> set[str]:
+        return targets - {self._base, *(one.system for one in self._identifiers(chart))}
+
+    def _people(self, chart: OpenChart) -> list[Entry]:
+        """Return a chart's Patient resources, except those that another institution wrote without a known reason."""
+        own = self._writes.institution
+        return [one for one in chart.of_types(["Patient"]) if one.confirmed or one.author == own]
+
+    def _identifiers(self, chart: OpenChart) -> dict[Term, dict[str, Any]]:
+        """Return the patient's distinct identifiers that have a domain, including the ledger id."""
+        written = [one for entry in self._people(chart) for one in parts(entry.resource.get("identifier"))]
+        return {
+            identifier_term(text(one["system"]), text(one["value"])): dict(one)
+            for one in (*written, {"system": IDENTITY_SYSTEM, "value": chart.patient.hex()})
+            if one.get("system") and one.get("value")
+        }
+
+
+def _is_replaced(chart: OpenChart) -> bool:
+    patient = chart.find("Patient", chart.patient.hex())
+    return patient is not None and bool(survivors_of(patient.resource))
+
+
+def _source(token: str | None) -> tuple[str, str]:
+    pieces = [remove_escapes(one) for one in split(token or "", "|")]
+    if len(pieces) != 2 or not all(pieces):
+        raise Refused("gateway.bad_request", "sourceIdentifier is required, in the form system|value")
+    return pieces[0], pieces[1]
+
+
+def _error(status: int, issue: str, diagnostics: str) -> HttpError:
+    code = "gateway.not_found" if status == 404 else "gateway.bad_request"
+    return HttpError(code, diagnostics, ErrorStatus(status, issue), remedy=diagnostics)

@@ -1,0 +1,167 @@
+"""Find the institution's own patients, and read their Patient resources without opening their charts.
+
+The node decides and logs each read like any read of the institution's own records. A patient whom the ledger hides
+from the requester is left out before anything is counted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.gateway.bulk.match.lookup_limit import LookupLimit
+from consilium.gateway.charts.assembly import placeholder_patient
+from consilium.gateway.charts.cache import PATIENTS_AT_ONCE
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.charts.records import read_own_records
+from consilium.gateway.charts.scoped_views import scoped
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.token_limits import covered_patients
+from consilium.gateway.ihe.criteria import PatientCriteria
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
+from consilium.gateway.writes.pending_writes import PendingWrites
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.search_terms import Term, identifier_term
+from consilium.ingest.validation.patient_identifiers import record_number_keys
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
+
+CANDIDATES_MAX: Final = 100
+"""A search reads the Patient resources of at most this many patients."""
+SCANNED_MAX: Final = 500
+"""A search takes at most this many accounts from the index, including hidden ones."""
+DOMAIN_SAMPLE_MAX: Final = 50
+"""A domain is known if the requester may find one of this many patients who have an identifier in it."""
+_MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
+
+
+class TooManyPatients(HttpError):
+    """The error for a search that has more than CANDIDATES_MAX candidates."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "gateway.too_costly",
+            f"more than {CANDIDATES_MAX} patients may match",
+            ErrorStatus(400, "too-costly"),
+            remedy="Add an identifier, a date of birth or another part of the name.",
+        )
+
+
+class PatientDirectory:
+    """The institution's own patients. `systems` are its medical record number systems."""
+
+    def __init__(
+        self,
+        journal: IntakeJournal,
+        writes: PendingWrites,
+        gate: Gate,
+        lookups: LookupLimit,
+        systems: Sequence[str],
+    ) -> None:
+        self._journal = journal
+        self._query = journal.database.query
+        self._writes = writes
+        self._gate = gate
+        self._lookups = lookups
+        self._systems = systems
+
+    async def candidates(
+        self, requester: FhirRequester, criteria: PatientCriteria, opened: Sequence[OpenChart]
+    ) -> list[bytes]:
+        """Return the patients who may meet the criteria, and whom the requester may find.
+
+        A new search counts against a person's hourly limit, unless it finds only the `opened` charts.
+
+        Raises:
+            Refused: `gateway.too_costly`, `gateway.too_often` or `gateway.unreachable`.
+        """
+        indexed = await self._query(self._journal.search, criteria.groups, SCANNED_MAX)
+        numbered = await self._query(self._by_record_number, criteria.identifiers)
+        found = await self.findable(requester, [*indexed, *numbered])
+        is_known = bool(found) and {one.patient for one in opened}.issuperset(found)
+        if (
+            not is_known and not requester.automated
+        ):  # A backend service acts for a whole institution or region.
+            self._lookups.take_numbers(requester.session.identity, [criteria.groups])
+        # A patient who has denied any category does not count, because their Patient resource may be in it.
+        limited = await self._gate.limited_patients(requester, found)
+        if len(found) - len(limited) > CANDIDATES_MAX or len(indexed) >= SCANNED_MAX:
+            raise TooManyPatients
+        return found
+
+    async def findable(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[bytes]:
+        """Return the distinct patients whom neither the token nor the ledger hides from the requester."""
+        covered = covered_patients(requester, patients)
+        hidden = await self._gate.hidden_patients(requester, covered)
+        return sorted(set(covered) - hidden)
+
+    async def unknown_domains(
+        self, requester: FhirRequester, domains: Collection[str], charts: Sequence[OpenChart]
+    ) -> set[str]:
+        """Return the identifier systems that are not configured, and in no Patient that the requester may find."""
+        unknown = set(domains) - {IDENTITY_SYSTEM, *self._systems}
+        unknown -= {
+            identifier.get("system")
+            for chart in charts
+            for entry in chart.of_types(["Patient"])
+            for identifier in entry.resource.get("identifier", ())
+        }
+        for domain in sorted(unknown):
+            sample = await self._query(
+                self._journal.search, [[identifier_term(domain, "")]], DOMAIN_SAMPLE_MAX
+            )
+            if await self.findable(requester, sample):
+                unknown.remove(domain)
+        return unknown
+
+    async def demographics(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+        """Return charts with only the institution's own Patient resources. Patients without one are omitted.
+
+        Raises:
+            Refused: `gateway.unreachable`.
+        """
+        room = asyncio.Semaphore(PATIENTS_AT_ONCE)
+
+        async def read(patient: bytes) -> OpenChart:
+            async with room:
+                chart = await scoped(await self._read(requester, patient), requester.scopes)
+                return await self._writes.with_writes(requester, chart)
+
+        try:
+            charts = await asyncio.gather(*map(read, patients))
+        except Refused as refusal:
+            if not is_transient_error(refusal):
+                raise
+            raise Refused("gateway.unreachable", str(refusal)) from None
+        return [
+            OpenChart(one.patient, people, one.until_ms, is_incomplete=one.is_incomplete)
+            for one in charts
+            if (people := [entry for entry in one.of_types(["Patient"]) if entry.record])
+        ]
+
+    async def describe(self, requester: FhirRequester, patient: bytes) -> Entry:
+        """Return the institution's own Patient, or only the ledger id if the requester cannot read one now."""
+        try:
+            charts = await self.demographics(requester, await self.findable(requester, [patient]))
+        except Refused as refusal:
+            if refusal.code != "gateway.unreachable":
+                raise
+            charts = []
+        found = charts[0].find("Patient", patient.hex()) if charts else None
+        return found or placeholder_patient(patient)
+
+    async def _read(self, requester: FhirRequester, patient: bytes) -> OpenChart:
+        recorded = await self._query(self._journal.recorded, patient)
+        wanted = {one.record for one in recorded if one.kind == "Patient"}
+        # Earlier releases did not note the types of records, so any of theirs can be the Patient.
+        wanted = wanted or {one.record for one in recorded if not one.kind}
+        return await read_own_records(requester, patient, self._writes.institution, wanted)
+
+    def _by_record_number(self, identifiers: Sequence[Term]) -> list[bytes]:
+        """Find patients by record number, which also works for those who are not in the index."""
+        numbers = [{"type": _MEDICAL_RECORD, "system": one.system, "value": one.value} for one in identifiers]
+        keys = record_number_keys(numbers, self._systems)
+        return [one.identity for key in keys for one in self._journal.known_by(key)]

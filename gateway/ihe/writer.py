@@ -1,0 +1,175 @@
+"""Apply the rules of the identity feed and of document submissions to the endpoint's writes.
+
+Source: IHE PIXm, ITI-104; IHE MHD, ITI-65.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from consilium.formats.fhir.values import parts, text
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import require_scope
+from consilium.gateway.ihe import identity_feed
+from consilium.gateway.ihe.submissions import (
+    checked_submission,
+    is_submission,
+    new_documents,
+    submission_error,
+)
+from consilium.gateway.rest.outcomes import HttpError
+from consilium.gateway.writes.pending_writes import LEDGER_ID, CurrentVersion
+from consilium.gateway.writes.requests import Writer, WriteRequest, WriteResult
+from consilium.gateway.writes.sender_ids import RELATIVE, SenderIds
+from consilium.gateway.writes.steps import located_at
+from consilium.gateway.writes.targets import TargetFinder, parse_condition
+from consilium.gateway.writes.validation import require_valid, require_well_formed
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger.errors import Refused
+
+_SUPERSEDE: Final = [{"op": "replace", "path": "/status", "value": "superseded"}]
+
+
+class ProfileWriter:
+    """A `Writer` that passes every request on to `writer`, and adds what an IHE transaction requires."""
+
+    def __init__(self, writer: Writer, ids: SenderIds, finder: TargetFinder, review: ReviewQueue) -> None:
+        self._writer = writer
+        self._ids = ids
+        self._finder = finder
+        self._review = review
+
+    async def write(
+        self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
+    ) -> list[WriteResult]:
+        """Carry out all requests or none, and return their results. Raises Refused with an HTTP status."""
+        if is_submission(requests):
+            request_facts.report(transaction="ITI-65")
+            results = await self._submit(requester, requests, base)
+        else:
+            if len(requests) == 1 and identity_feed.is_feed(requests[0]):
+                request_facts.report(transaction="ITI-104")
+            results = await self._writer.write(requester, requests, base)
+        for request, result in zip(requests, results, strict=True):
+            if request.kind == "Patient" and request.method == "PUT" and result.entry is not None:
+                await self._hold_merges(requester, request, result.entry.patient, base)
+        return results
+
+    async def _hold_merges(
+        self, requester: FhirRequester, request: WriteRequest, patient: bytes, base: str
+    ) -> None:
+        for survivor in identity_feed.survivors_of(request.value)[:1]:
+            accounts = await self._accounts(requester, survivor, base)
+            surviving = next(iter(accounts)) if len(accounts) == 1 else None
+            await self._review.database.run(
+                identity_feed.hold_merge, self._review, requester, request, patient, survivor, surviving
+            )
+
+    async def _submit(
+        self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
+    ) -> list[WriteResult]:
+        for request in requests:
+            with located_at(request):
+                require_well_formed(requester, request)
+        await require_valid(requests)
+        checked = await asyncio.to_thread(checked_submission, requests)
+        added = await self._replacements(requester, checked, base)
+        try:
+            return (await self._writer.write(requester, [*checked, *added], base))[: len(requests)]
+        except HttpError as error:
+            if error.code == "receiving.unknown_patient":
+                error.kind = error.kind._replace(profile_code="XDSUnknownPatientId")
+            raise
+
+    async def _replacements(
+        self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
+    ) -> list[WriteRequest]:
+        """Check the documents that a submission replaces, and return the updates for those that it does not update."""
+        updated = {one.id for one in requests if one.kind == "DocumentReference" and one.method != "POST"}
+        added = []
+        for document in new_documents(requests):
+            for number, relation in enumerate(document.value.get("relatesTo", ())):
+                if relation["code"] != "replaces":
+                    continue
+                identifier = _id_in(relation["target"], "DocumentReference", base)
+                with located_at(document):
+                    require_scope(requester, "u", "DocumentReference")
+                    target = await self._target(requester, identifier)
+                    patients = await self._subjects(requester, document, requests, base)
+                    await self._require_replaceable(requester, document, number, target, patients)
+                if identifier not in updated:
+                    updated.add(identifier)
+                    patch = WriteRequest("PATCH", document.kind, identifier, patch=_SUPERSEDE)
+                    added.append(replace(patch, index=document.index))
+        return added
+
+    async def _target(self, requester: FhirRequester, identifier: str) -> CurrentVersion | None:
+        own = await self._finder.own(requester, "DocumentReference", identifier)
+        try:
+            return await self._finder.by_id(requester, "DocumentReference", identifier, own)
+        except Refused as refusal:
+            if refusal.code not in ("gateway.denied", "gateway.not_found"):
+                raise
+            return None
+
+    async def _require_replaceable(
+        self,
+        requester: FhirRequester,
+        document: WriteRequest,
+        number: int,
+        target: CurrentVersion | None,
+        patients: set[bytes],
+    ) -> None:
+        path = f"relatesTo[{number}].target"
+        if target is None or target.entry.deleted:
+            raise submission_error("UnresolvedReferenceException", document, path, "is not a known document")
+        if target.patient not in patients:
+            raise submission_error(
+                "XDSPatientIdDoesNotMatch", document, path, "is another patient's document"
+            )
+        if target.entry.resource.get("status") != "current":
+            chart = await self._ids.writes.open(requester, target.patient)
+            others = [one for one in chart.of_types([document.kind]) if one.id != target.entry.id]
+            is_retry = any(
+                one.resource.get("masterIdentifier") == document.value["masterIdentifier"] for one in others
+            )
+            if not is_retry:
+                raise submission_error("XDSRegistryDeprecatedDocumentError", document, path, "is not current")
+
+    async def _subjects(
+        self, requester: FhirRequester, document: WriteRequest, requests: Sequence[WriteRequest], base: str
+    ) -> set[bytes]:
+        """Return the accounts that a document's subject can mean. The subject can be a Patient in the submission."""
+        subject = document.value["subject"]
+        entries = [
+            one for one in requests if one.kind == "Patient" and one.full_url == subject.get("reference")
+        ]
+        references = [
+            {"reference": f"Patient/{one.id}", "identifier": one.value.get("identifier")} for one in entries
+        ]
+        return set().union(*[await self._accounts(requester, one, base) for one in references or [subject]])
+
+    async def _accounts(
+        self, requester: FhirRequester, reference: Mapping[str, Any], base: str
+    ) -> set[bytes]:
+        """Return the accounts that a literal, conditional or logical reference to a Patient can mean."""
+        account = await self._ids.chart_id(requester, "Patient", _id_in(reference, "Patient", base))
+        if LEDGER_ID.fullmatch(account):
+            return {bytes.fromhex(account)}
+        tokens = [
+            f"{text(one.get('system'))}|{text(one.get('value'))}"
+            for one in parts(reference.get("identifier"))
+        ]
+        condition = parse_condition(text(reference.get("reference")))
+        tokens += [value for name, value in condition if name == "identifier"]
+        return set().union(*[await self._finder.accounts_by_identifier(requester, one) for one in tokens])
+
+
+def _id_in(reference: Mapping[str, Any], kind: str, base: str) -> str:
+    """Return the id in a reference to one of this endpoint's resources, or an empty string."""
+    found = RELATIVE.fullmatch(text(reference.get("reference")).removeprefix(f"{base}/"))
+    return found[2] if found is not None and found[1] == kind else ""

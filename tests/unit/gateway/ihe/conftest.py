@@ -1,0 +1,54 @@
+"""An endpoint with the IHE profiles, the real ingestion queue and the gate, on a network in memory."""
+
+from dataclasses import replace
+from unittest import mock
+
+import pytest
+from aiohttp.test_utils import TestServer
+
+from consilium.gateway.app.server import routes_of
+from consilium.gateway.bulk.match.network_match import nobody
+from consilium.gateway.bulk.routes import matching
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.charts import records
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.ledger_limits import LedgerLimits
+from consilium.gateway.ihe.wiring import ExchangeProfiles
+from consilium.gateway.rest.app import application
+from consilium.gateway.rest.senders import SENDERS
+from consilium.gateway.search.routes import PATIENT_FINDER
+from consilium.gateway.writes import routes
+from consilium.gateway.writes.changes import ResourceWriter
+from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.gateway.writes.targets import TargetFinder
+from consilium.ingest.matching.journal import IntakeJournal
+from tests.unit.gateway.writes.desk import open_desk, read_as_author
+
+
+@pytest.fixture
+async def desk(tmp_path):
+    async with open_desk(tmp_path) as desk:
+        writes, tokens, north = desk.writes, desk.endpoint.askers, desk.care.north
+        ids, journal, gate = (
+            SenderIds(writes),
+            IntakeJournal(writes.store.database),
+            Gate(LedgerLimits(north)),
+        )
+        writer = ResourceWriter(ids, TargetFinder(ids, journal, ()), is_shared=False)
+        exchange = ExchangeProfiles(ids, writer, gate, ())
+        dependencies = RouteDependencies(tokens, writes.charts, writes.clock_ms, known=journal)
+        parts = (
+            exchange.routes(tokens),
+            matching.routes(dependencies, nobody, exchange.directory.describe),
+            routes.routes(tokens, ids, exchange.writer),
+        )
+        app = application(routes_of(tokens, writes.charts, mock.AsyncMock(), *parts), gate=gate)
+        app[SENDERS], app[PATIENT_FINDER] = ids, exchange.search
+
+        async def read_as_institution(requester, patient, wanted):
+            return await read_as_author(replace(requester, session=north), patient, wanted)
+
+        with mock.patch.object(records, "_own", read_as_institution):
+            async with TestServer(app) as server:
+                desk.log_in("source")
+                yield replace(desk, endpoint=replace(desk.endpoint, url=str(server.make_url("/fhir"))))
