@@ -91,7 +91,9 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     journal = IntakeJournal(database)
     number = RecordNumber(BOB, "a system's mark")
     confirmed = Confirmation(FILE, "Patient.name", "the reason that somebody typed", 12)
-    journal.note_known(KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD), confirmed)
+    journal.note_known(
+        KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD), confirmed, b'{"name": [{"family": "Northfield"}]}'
+    )
     journal.note_known(KnownPerson(ACCOUNT, ADA, (number,), None))
     journal.note_known(KnownPerson(OTHER, PatientKey("ef" * 32)))
     journal.begin(FILE, ACCOUNT, BUNDLE)
@@ -107,6 +109,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
 
     personal = [ADA.encode(), BOB.encode(), ACCOUNT, FILE, BUNDLE, b"what Ada signed", *recorded[:3]]
     personal += [
+        b"orthfield",
         NORTHFIELD.salt,
         *NORTHFIELD.born,
         b"a system's mark",
