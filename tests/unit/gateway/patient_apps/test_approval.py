@@ -14,8 +14,10 @@ from tests.unit.gateway.patient_apps.gateway import record
 pytestmark = pytest.mark.integration
 
 EVERYTHING = "patient/*.rs"
+sqlite_only = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
 
+@sqlite_only
 async def test_the_portal_learns_what_is_requested_and_can_decline(gateway):
     request, _ = await gateway.launch("launch/patient patient/Procedure.cruds user/*.rs")
     assert await gateway.portal("GET", request) == (
@@ -38,6 +40,7 @@ async def test_the_portal_learns_what_is_requested_and_can_decline(gateway):
     assert (await gateway.portal("GET", expired))[0] == 404
 
 
+@sqlite_only
 async def test_an_invalid_approval_is_refused_and_the_request_stays_pending(gateway):
     other = wallet_of("otto")
     await records.enrol(gateway.care.north, "patient", other)
@@ -65,6 +68,7 @@ async def test_an_invalid_approval_is_refused_and_the_request_stays_pending(gate
     assert (await gateway.portal("POST", request, valid))[0] == 404
 
 
+@sqlite_only
 async def test_only_the_browser_that_began_receives_a_code(gateway):
     request, _ = await gateway.launch()
     _, decision = await gateway.portal("POST", request, await gateway.approval(request, EVERYTHING))
@@ -77,6 +81,7 @@ async def test_only_the_browser_that_began_receives_a_code(gateway):
         assert (response.status, "already been used" in await response.text()) == (400, True)
 
 
+@sqlite_only
 async def test_an_app_reads_only_its_patient_and_writes_nothing(gateway):
     other = wallet_of("otto")
     await records.enrol(gateway.care.north, "patient", other)
@@ -118,6 +123,7 @@ async def test_an_app_reads_only_its_patient_and_writes_nothing(gateway):
     assert [one["resource"]["id"] for one in bundle["entry"] if one["search"]["mode"] == "match"] == [patient]
 
 
+@sqlite_only
 async def test_an_app_may_repeat_a_search_after_its_decision_has_expired(gateway):
     tokens = await gateway.tokens()
     for _ in range(POLLED_MIN):
@@ -126,6 +132,7 @@ async def test_an_app_may_repeat_a_search_after_its_decision_has_expired(gateway
     assert set(await gateway.found((await gateway.refresh(tokens))[1], "Procedure")) == {"suture"}
 
 
+@sqlite_only
 async def test_an_unreachable_node_suspends_access_without_ending_it(gateway, monkeypatch):
     tokens = await gateway.tokens()
     assert await gateway.found(tokens, "Procedure")

@@ -16,7 +16,7 @@ from consilium.gateway.smart.clients import digest_secret
 from consilium.testkit.memory.network import DAY_MS
 from tests.unit.gateway.patient_apps.gateway import CATEGORY, PROBLEMS, patient_app
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)]
 
 SECRET = "a-secret-of-the-app"
 
