@@ -146,9 +146,7 @@ class PatientDirectory:
         """Return the institution's own Patient, or only the ledger id if the requester cannot read one now."""
         try:
             charts = await self.demographics(requester, await self.findable(requester, [patient]))
-        except Refused as refusal:
-            if refusal.code != "gateway.unreachable":
-                raise
+        except Refused:  # A match must also succeed if the node is unreachable or refuses the read.
             charts = []
         found = charts[0].find("Patient", patient.hex()) if charts else None
         return found or placeholder_patient(patient)

@@ -63,6 +63,7 @@ async def a_hospital_names_its_patients_by_record_number(
     asked = {"resourceType": "Parameters", "parameter": [{"name": "resource", "resource": person}]}
     _, _, found = await ask(endpoint, "POST", "Patient/$match", asked)
     assert found["entry"][0]["resource"]["id"] == ada
+    assert found["entry"][0]["resource"]["name"] == person["name"]
 
 
 async def test_a_clinic_asks_for_the_patients_of_its_list(tmp_path: Path) -> None:
