@@ -53,7 +53,8 @@ def test_links_lead_somewhere(page: Path) -> None:
     assert broken == []
 
 
-def test_the_tests_that_auditors_are_given_exist():
-    named = TEST.findall((PROJECT / "docs/concepts/compliance.md").read_text("utf-8"))
+@for_each("page", ["docs/concepts/compliance.md", "docs/guides/integrators/conformance.md"], ids=str)
+def test_the_tests_that_auditors_are_given_exist(page):
+    named = TEST.findall((PROJECT / page).read_text("utf-8"))
     assert named
     assert [name for file, name in named if f"def {name}(" not in (PROJECT / file).read_text("utf-8")] == []
