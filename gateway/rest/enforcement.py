@@ -11,6 +11,7 @@ from typing import Final
 import structlog
 from aiohttp import hdrs, web
 
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate import disclosures
 from consilium.gateway.gate.gate import Gate
@@ -66,6 +67,7 @@ async def gate_middleware(
     """Check a response before it is sent. A write has already happened, so it keeps its status and loses its body."""
     with disclosures.collecting() as declared:
         response = await handler(request)
+    request_facts.report(patients=[one.patient for one in declared if one.patient])
     requester = request.get(ADMITTED)
     if requester is None:
         if declared or route_of(request) not in OPEN_ROUTES:
