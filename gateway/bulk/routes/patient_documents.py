@@ -74,7 +74,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         found = [] if on_demand or asked.listed("profile") else documents(chart, types, start, end)
         if has_summary(types) and may_read(asker, "Patient"):
             found.append(summary_reference(chart, base, instant(parts.clock_ms())))
-        entries = [bundle_entry(one, base) for one in found]
+        entries = [bundle_entry(one, base) for one in found if asker.scopes.covers(one)]
         bundle = searchset(entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)
 

@@ -112,3 +112,24 @@ async def test_the_derived_resources_are_valid_r4(client, fhir_validator):
     await fhir_validator.check(
         await client.post("Specimen/$validate", {"resourceType": "Specimen", "status": "x"})
     )
+
+
+async def test_docref_omits_a_summary_that_a_granular_scope_excludes(client):
+    client.log_in("patient/Patient.rs patient/DocumentReference.rs?type=18842-5")
+    assert await client.search("DocumentReference/$docref", {"patient": PERSON, "on-demand": "true"}) == []
+
+
+async def test_a_record_outside_a_granular_scope_has_no_provenance(tmp_path):
+    async with open_desk(tmp_path) as desk:
+        _, pulse = await desk.send("POST", "Observation", desk.pulse(), 201)
+        await desk.send("POST", "Observation", desk.pulse(code={"text": "Weight"}), 201)
+        await desk.record()
+        both = await desk.search(f"Patient/{desk.who}/Provenance")
+        desk.log_in(
+            "app", "patient/Provenance.rs patient/Observation.rs?code=http://loinc.org|8867-4", desk.who
+        )
+        (allowed,) = await desk.search("Provenance")
+        assert targets([allowed]) == [f"Observation/{pulse['id']}"]
+        (other,) = [one for one in both if one != allowed]
+        for path in ("", "/$receipt"):
+            await desk.endpoint.get(f"Provenance/{other['id']}{path}", 404)
