@@ -266,7 +266,10 @@ class ChartReader:
 async def read_own_records(
     asker: FhirRequester, patient: bytes, institution: bytes, wanted: Collection[bytes]
 ) -> OpenChart:
-    """Return a chart with only some of the institution's own records. It is not cached, and the node logs the read."""
+    """Return a chart with only some of the institution's own records. It is not cached, and the node logs the read.
+
+    The chart is incomplete if a current record did not open, also if the patient has denied it to the reader.
+    """
     session = asker.session
     lines = await records_of(session.rpc, patient) if wanted else []
     shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
@@ -274,12 +277,13 @@ async def read_own_records(
     own = [one.record for one in shown if one.record in wanted and one.author == institution]
     read = [(one, None) for one in await _own(asker, patient, own)]
 
-    def assembled() -> AssembledChart:
+    def assembled() -> OpenChart:
         standing = {one.record for one in newest_lines(lines, shown)}
-        return assemble_chart(session.chain_id, patient, institution, _written(lines, standing, read))
+        made = assemble_chart(session.chain_id, patient, institution, _written(lines, standing, read))
+        unread = standing.intersection(own).difference(one.record for one, _ in read)
+        return OpenChart(patient, made.entries, session.clock_ms, made.older, is_incomplete=bool(unread))
 
-    chart = await asyncio.to_thread(assembled)
-    return OpenChart(patient, chart.entries, session.clock_ms, chart.older)
+    return await asyncio.to_thread(assembled)
 
 
 async def _uncertified_corrections(

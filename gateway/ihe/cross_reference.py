@@ -111,6 +111,8 @@ class _Lookup:
                 criteria = PatientCriteria((frozenset([term]),))
                 candidates = await self._directory.candidates(requester, criteria, opened)
                 charts = await self._directory.demographics(requester, candidates)
+                if any(one.is_incomplete and not one.entries for one in charts):
+                    raise Refused("gateway.unreachable", "a Patient resource could not be retrieved")
                 charts += [await self._writes.with_writes(requester, one) for one in opened]
             charts = [one for one in charts if term in self._identifiers(one)]
         current = {one.patient: one for one in charts if not _is_replaced(one)}

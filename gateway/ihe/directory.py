@@ -120,6 +120,8 @@ class PatientDirectory:
     async def demographics(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Return charts with only the institution's own Patient resources. Patients without one are omitted.
 
+        If a Patient resource could not be retrieved, its chart is empty and incomplete.
+
         Raises:
             Refused: `gateway.unreachable`.
         """
@@ -136,10 +138,15 @@ class PatientDirectory:
             if not is_transient_error(refusal):
                 raise
             raise Refused("gateway.unreachable", str(refusal)) from None
+        incomplete = {one.patient for one in charts if one.is_incomplete}
+        incomplete -= await self._gate.limited_patients(
+            requester, incomplete
+        )  # A warning would reveal a denial.
         return [
-            OpenChart(one.patient, people, one.until_ms, is_incomplete=one.is_incomplete)
+            OpenChart(one.patient, people, one.until_ms, is_incomplete=one.patient in incomplete)
             for one in charts
             if (people := [entry for entry in one.of_types(["Patient"]) if entry.record])
+            or one.patient in incomplete
         ]
 
     async def describe(self, requester: FhirRequester, patient: bytes) -> Entry:

@@ -84,12 +84,14 @@ class PatientSearch:
     async def _matching(
         self, requester: FhirRequester, query: Query, criteria: PatientCriteria, opened: Sequence[OpenChart]
     ) -> list[OpenChart]:
-        """Return the demographics of the matching patients whose charts are not open."""
+        """Return the demographics of the matching or unreadable patients whose charts are not open."""
         candidates = set(await self._directory.candidates(requester, criteria, opened))
         unread = sorted(candidates.difference(one.patient for one in opened))
         charts, wanted = await self._directory.demographics(requester, unread), _own_criteria(query)
         return await asyncio.to_thread(
-            lambda: [one for one in charts if places(one, index_of(one, "Patient"), wanted)]
+            lambda: [
+                one for one in charts if one.is_incomplete or places(one, index_of(one, "Patient"), wanted)
+            ]
         )
 
     async def _require_domains(

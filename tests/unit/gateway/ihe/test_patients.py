@@ -235,3 +235,10 @@ async def test_a_person_cannot_enumerate_patients(desk):
     await desk.endpoint.get("Patient?identifier=0")
     desk.endpoint.askers.one = replace(desk.endpoint.askers.one, automated=True)
     await desk.endpoint.get("Patient?identifier=another")
+
+
+async def test_a_patient_resource_that_does_not_open_is_not_reported_as_absent(desk, people):
+    with mock.patch.object(chart_records, "_own", mock.AsyncMock(return_value=[])):
+        bundle = await desk.endpoint.get("Patient?given=Nora")
+        assert bundle["entry"][0]["resource"]["issue"][0]["code"] == "incomplete"
+        await desk.endpoint.get(f"{PIX}{RED}|R-94", 503)
