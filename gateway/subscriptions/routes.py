@@ -13,7 +13,7 @@ Source: Subscriptions R5 Backport 1.1.0, operations.html; FHIR R4 http.html#crea
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -26,7 +26,7 @@ from consilium.gateway.core.subscribers import Subscriber, Subscribers
 from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
-from consilium.gateway.rest.bundles import with_full_url
+from consilium.gateway.rest.bundles import ignored_entries, with_full_url
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response, read_resource
 from consilium.gateway.search.query import types_of
@@ -261,7 +261,9 @@ class SubscriptionHandler:
             and (not statuses or one.status in statuses)
             and url in (None, one.asked.endpoint)
         ]
-        return await fhir_response(request, _searchset(request, [shown(one) for one in found]))
+        return await fhir_response(
+            request, _searchset(request, [shown(one) for one in found], wanted.ignored)
+        )
 
     # --- authentication -----------------------------------------------------------------------------------------------
 
@@ -303,11 +305,14 @@ def _full_url(request: web.Request, resource: dict[str, Any]) -> dict[str, str]:
     return {"fullUrl": f"{base_of(request)}/Subscription/{resource['id']}"} if is_stored else {}
 
 
-def _searchset(request: web.Request, found: list[dict[str, Any]]) -> dict[str, Any]:
+def _searchset(
+    request: web.Request, found: list[dict[str, Any]], ignored: Sequence[str] = ()
+) -> dict[str, Any]:
     entries = [
         with_full_url({**_full_url(request, one), "resource": one, "search": {"mode": "match"}})
         for one in found
     ]
+    entries += map(with_full_url, ignored_entries(ignored))
     return {
         "resourceType": "Bundle",
         "type": "searchset",

@@ -1,5 +1,5 @@
-// Serves HAPI FHIR's validator on a loopback port, with base R4 and the given packages and no terminology server.
-// Usage: Validator.java PORT_FILE OWNER_PID PACKAGE...
+// Serves HAPI FHIR's validator on a loopback port, with base R4 and the given definitions and no terminology server.
+// Usage: Validator.java PORT_FILE OWNER_PID FOLDER_OF_DEFINITIONS. The property "port" selects a fixed port.
 // POST a resource as JSON or XML, with an optional Profile header. The response is a JSON list of issues.
 
 import ca.uhn.fhir.context.FhirContext;
@@ -26,28 +26,27 @@ import org.hl7.fhir.common.hapi.validation.support.SnapshotGeneratingValidationS
 import org.hl7.fhir.common.hapi.validation.support.ValidationSupportChain;
 import org.hl7.fhir.common.hapi.validation.validator.FhirInstanceValidator;
 import org.hl7.fhir.utilities.http.ManagedWebAccess;
-import org.hl7.fhir.utilities.npm.NpmPackage;
 
 public class Validator {
   public static void main(String[] arguments) throws IOException {
     ProcessHandle.of(Long.parseLong(arguments[1])).orElseThrow().onExit().thenRun(() -> System.exit(0));
     ManagedWebAccess.setAccessPolicy(ManagedWebAccess.WebAccessPolicy.PROHIBITED);
-    FhirValidator validator = build(Arrays.copyOfRange(arguments, 2, arguments.length));
+    FhirValidator validator = build(Path.of(arguments[2]));
 
-    HttpServer server = HttpServer.create(new InetSocketAddress(InetAddress.getByName("127.0.0.1"), 0), 0);
+    var address = new InetSocketAddress(InetAddress.getByName("127.0.0.1"), Integer.getInteger("port", 0));
+    HttpServer server = HttpServer.create(address, 0);
     server.createContext("/", exchange -> respond(validator, exchange));
     server.start();
     Path partial = Files.writeString(Path.of(arguments[0] + ".partial"), "" + server.getAddress().getPort());
     Files.move(partial, Path.of(arguments[0]), StandardCopyOption.ATOMIC_MOVE);
   }
 
-  static FhirValidator build(String[] archives) throws IOException {
+  static FhirValidator build(Path definitions) throws IOException {
     FhirContext context = FhirContext.forR4();
     var packages = new PrePopulatedValidationSupport(context);
-    for (String archive : archives) {
-      NpmPackage loaded = NpmPackage.fromPackage(Files.newInputStream(Path.of(archive)));
-      for (String name : loaded.listResources("StructureDefinition", "ValueSet", "CodeSystem")) {
-        packages.addResource(context.newJsonParser().parseResource(loaded.loadResource(name)));
+    try (var files = Files.newDirectoryStream(definitions)) {
+      for (Path file : files) {
+        packages.addResource(context.newJsonParser().parseResource(Files.readString(file)));
       }
     }
     var module = new FhirInstanceValidator(new ValidationSupportChain(

@@ -21,11 +21,11 @@ def summary_of(*bundles):
 async def errors_in(validator, summary):
     """Return a summary's errors, without the elements of the Patient that HAPI's offline validator cannot judge.
 
-    It needs HL7's extensions package to slice `extension`, treats the preferred binding of `communication.language`
-    as required, and cannot resolve the versioned target profiles of the two references.
+    It treats the preferred binding of `communication.language` as required, and cannot resolve the versioned target
+    profiles of the two references.
     """
     bundle = decode(summary)
-    for name in ("extension", "communication", "generalPractitioner", "managingOrganization"):
+    for name in ("communication", "generalPractitioner", "managingOrganization"):
         bundle["entry"][1]["resource"].pop(name, None)
     return await validator.errors(encode(bundle), IPS_BUNDLE)
 

@@ -93,6 +93,7 @@ async def test_writes_reads_and_searches(gateway, responses):
         f"Flag?patient={who}&_summary=true",
         f"Flag?patient={who}&_elements=period",
         "Flag/a?_summary=true",
+        f"Patient/{who}/$summary",
         f"DocumentReference/$docref?patient={who}",
         f"Flag?patient={who}&_revinclude=Provenance:target&_include:iterate=Provenance:agent",
         "Flag/a/_history?_count=1",

@@ -96,12 +96,18 @@ async def test_an_unsupported_parameter_or_format_is_named_and_changes_nothing(g
 
 
 async def test_lenient_handling_reports_what_it_ignored(gateway):
+    await gateway.send(
+        "PUT", "Group/ward", {"resourceType": "Group", "id": "ward", "type": "person", "actual": True}, 201
+    )
     who = gateway.patient
     await gateway.send("PUT", "Flag/a", flag(who, id="a"), 201)
     for path in (
         f"Flag?patient={who}&",
         f"Flag?patient={who}&_summary=count&",
         f"Patient/{who}/$everything?",
+        f"DocumentReference/$docref?patient={who}&",
+        "Group/ward/$everything?",
+        "Subscription?",
     ):
         assert "colour" in json.dumps(outcomes(await gateway.get(f"{path}colour=red", **LENIENT))), path
     history = await gateway.get("Flag/a/_history?colour=red&_count=5", **LENIENT)

@@ -10,9 +10,11 @@ import base64
 import fcntl
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import sys
+import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -21,8 +23,17 @@ from scripts import _portal
 HERE = Path(__file__).parent
 INSTALL_TIMEOUT_S = 600
 COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
-IPS = "hl7.fhir.uv.ips@2.0.0"
-IPS_SHA512 = "4PWToJ9b1FgXsm9DIvHiU6HO9Z5m75jxk0e0MXOmhFlf2m2slk/d6RoiSYIChKJlvmtJ7GbRftt7PphlwmZcbQ=="
+FHIR_PACKAGES = {
+    "hl7.fhir.uv.ips@2.0.0": (
+        "4PWToJ9b1FgXsm9DIvHiU6HO9Z5m75jxk0e0MXOmhFlf2m2slk/d6RoiSYIChKJlvmtJ7GbRftt7PphlwmZcbQ==",
+        r"(StructureDefinition|ValueSet)-[\w-]+",
+    ),
+    "hl7.fhir.uv.extensions.r4@5.3.0-ballot-tc1": (
+        "mhPmWj0dZvIC7JQLkqxT42/UpoIyYwFtSiIZbhX/ArfX96hR5oTqNvAUvMD+dMH45m4mGMQ19WyCZFpP1OLEbQ==",
+        r"StructureDefinition-(allergyintolerance-abatement|flag-priority|individual-(genderIdentity|pronouns))",
+    ),
+}
+"""Each package's SHA-512 digest, and the definitions that the International Patient Summary needs from it."""
 JVM_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xss4m", "-Xmx3g", "-Dfile.encoding=UTF-8")
 """The programs are short-lived, so the optimising compiler would cost more than it saves."""
 
@@ -68,19 +79,25 @@ def node_environment() -> dict[str, str]:
     return {**os.environ, "NODE_PATH": str(node_modules())}
 
 
-def ips_package() -> Path:
-    """Return the archive of the International Patient Summary's profiles.
+def profiles() -> Path:
+    """Return the folder that holds the definitions from FHIR_PACKAGES.
 
-    It cannot be in package.json, because it declares FHIR packages as dependencies that npm does not have.
+    They cannot be in package.json, because they declare FHIR packages as dependencies that npm does not have.
     """
-    name = f"{IPS.replace('@', '-')}.tgz"
 
     def install(folder: Path) -> None:
-        _npm(folder, "pack", "--ignore-scripts", IPS)
-        if base64.b64encode(hashlib.sha512((folder / name).read_bytes()).digest()).decode() != IPS_SHA512:
-            raise InstallationError(f"The archive of {IPS} does not have the pinned digest.")
+        for package, (digest, wanted) in FHIR_PACKAGES.items():
+            _npm(folder, "pack", "--ignore-scripts", package)
+            path = folder / f"{package.replace('@', '-')}.tgz"
+            if base64.b64encode(hashlib.sha512(path.read_bytes()).digest()).decode() != digest:
+                raise InstallationError(f"The archive of {package} does not have the pinned digest.")
+            with tarfile.open(path) as archive:
+                for member in archive:
+                    if re.fullmatch(rf"package/{wanted}\.json", member.name):
+                        (folder / Path(member.name).name).write_bytes(archive.extractfile(member).read())
+            path.unlink()
 
-    return _cached("ips", IPS_SHA512.encode(), install) / name
+    return _cached("profiles", repr(FHIR_PACKAGES).encode(), install)
 
 
 def _cached(name: str, pins: bytes, install: Callable[[Path], None]) -> Path:
@@ -115,7 +132,7 @@ def main() -> int:
     """Install every tool that this machine can run."""
     try:
         node_modules()
-        ips_package()
+        profiles()
         if reason := missing_java():
             print(f"The conformance tests that need Java will be skipped. {reason}", file=sys.stderr)
         else:

@@ -75,7 +75,7 @@ def shared(folder: Path, owner_pid: int) -> FhirValidator:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not port_file.exists():
             command = tools.java_command(
-                tools.HERE / "Validator.java", port_file, owner_pid, tools.ips_package()
+                tools.HERE / "Validator.java", port_file, owner_pid, tools.profiles()
             )
             _wait_for_port(_spawn(command, log), port_file, log)
     return FhirValidator(f"http://127.0.0.1:{port_file.read_text()}/")

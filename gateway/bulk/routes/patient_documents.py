@@ -20,7 +20,7 @@ from consilium.gateway.gate.token_limits import (
     require_scope,
 )
 from consilium.gateway.rest.addresses import ID, ROOT, base_of, patient_of, self_of
-from consilium.gateway.rest.bundles import bundle_entry, declare_entry, raw, searchset
+from consilium.gateway.rest.bundles import bundle_entry, declare_entry, ignored_entries, raw, searchset
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.rest.parameters import OperationParameters, read_parameters
 from consilium.gateway.rest.responses import fhir_response
@@ -75,7 +75,8 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         if has_summary(types) and may_read(asker, "Patient"):
             found.append(summary_reference(chart, base, instant(parts.clock_ms())))
         entries = [bundle_entry(one, base) for one in found if asker.scopes.covers(one)]
-        bundle = searchset(entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
+        shown = [*entries, *ignored_entries(asked.ignored)]
+        bundle = searchset(shown, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)
 
     async def read_reference(request: web.Request) -> web.StreamResponse:

@@ -22,7 +22,7 @@ from consilium.gateway.gate.token_limits import (
     require_all_patients,
 )
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
-from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.bundles import bundle_entry, ignored_entries, searchset
 from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response, read_resource
@@ -100,7 +100,8 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
                 ),
             )
             entries = [bundle_entry(one, base_of(request)) for one in found]
-            return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
+            entries += ignored_entries(asked.ignored)
+            return await fhir_response(request, searchset(entries, self_of(request), len(found)))
 
         path = f"{ROOT}/{kind}/{LIST_ID}"
         return [
