@@ -46,7 +46,7 @@ async def log_in(http: aiohttp.ClientSession, fhir: str, scope: str) -> dict:
         return await answer.json()
 
 
-async def test_the_ledger_names_who_logged_in() -> None:
+async def test_the_ledger_names_who_logged_in(tmp_path) -> None:
     provider = Provider(subject="lee")
     async with LocalCluster(nodes=4) as cluster, serving(provider.routes()) as provider.issuer:
         ward = Ward(cluster)
@@ -59,12 +59,26 @@ async def test_the_ledger_names_who_logged_in() -> None:
         await gateway_command(
             "staff", "add", "lee", ward.lee.identity.hex(), "--node", node, "--name", "Dr Lee", "--yes"
         )
+        secret = tmp_path / "proxy.secret"
+        secret.touch(0o600)
+        secret.write_text("a secret with + and %41\n")
+        proxy = ("--name", "Proxy", "--redirect", BACK, "--secret-file", str(secret), "--checks", "--offline")
+        await gateway_command("clients", "add", "proxy", "--node", node, *proxy)
         login = {"issuer": provider.issuer, "client_id": "consilium"}
         async with endpoint_of(cluster, CLINIC, None, login) as endpoint:
             endpoint.http.cookie_jar._unsafe = True  # type: ignore[attr-defined]
             tokens = await log_in(endpoint.http, endpoint.url, "openid fhirUser user/*.rs")
             endpoint.token = tokens["access_token"]
             assert (await endpoint.get(f"Patient/{ward.who}"))["id"] == ward.who
+            form = {
+                "token": endpoint.token,
+                "client_id": "proxy",
+                "client_secret": secret.read_text().strip(),
+            }
+            async with endpoint.http.post(
+                f"{endpoint.url.removesuffix('/fhir')}/smart/introspect", data=form
+            ) as answer:
+                assert (await answer.json())["client_id"] == "growth"
             await cluster.wait_level()
             (line, *_) = await sdk.history.accesses_of(cluster.clients[0], ward.patient.identity)
             assert line.reader == ward.lee.identity
