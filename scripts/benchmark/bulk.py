@@ -42,7 +42,7 @@ from scripts.benchmark.report import given
 
 NODES: Final = [0, 1, 2, 3]
 TARGET_PER_S: Final = 1_000
-SAMPLE_EVERY_S: Final = 0.5
+SAMPLE_EVERY_S: Final = 2.0
 OPENED_PATIENTS: Final = 3
 REPLICATED: Final = Retry(first_s=0.2, max_s=1.0, within_s=1_800.0)
 MIB: Final = 1024**2
