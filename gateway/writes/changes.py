@@ -290,9 +290,8 @@ def _result(requester: FhirRequester, step: Step, current: CurrentVersion | None
     is_visible = current.is_visible_to(requester) and (
         step.request.method != "PATCH" or step.before is None or step.before.is_visible_to(requester)
     )
-    return WriteResult(
-        step.status, current.entry, is_visible and may_read(requester, step.kind), step.warning
-    )
+    is_readable = is_visible and may_read(requester, step.kind) and requester.scopes.covers(current.entry)
+    return WriteResult(step.status, current.entry, is_readable, step.warning)
 
 
 def _patients(steps: Sequence[Step]) -> set[bytes]:

@@ -152,6 +152,7 @@ class PendingWrites:
             found is None
             or not found.is_visible_to(requester)
             or not covers_patient(requester, found.patient)
+            or not requester.scopes.covers(found.entry)
         ):
             return None
         request_facts.report(patients=[found.patient])

@@ -131,7 +131,8 @@ class _WriteHandler:
             is_found = kept is not None and kept.patient == patient
             record = kept.record if kept is not None and is_found else None
         else:
-            record = newest.entry.record if newest.is_visible_to(requester) else None
+            is_readable = newest.is_visible_to(requester) and requester.scopes.covers(newest.entry)
+            record = newest.entry.record if is_readable else None
         if record is None:
             raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
         if newest is not None and newest.accepted is not None:

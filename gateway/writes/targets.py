@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 from urllib.parse import parse_qsl
 
@@ -20,7 +21,7 @@ from consilium.gateway.bulk.wards.members import KnownPatients
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.shared import opened_anywhere
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
 from consilium.gateway.gate.token_limits import (
     covered_patients,
     covers_patient,
@@ -178,6 +179,8 @@ class TargetFinder:
         named: Sequence[tuple[bytes, str]],
     ) -> list[CurrentVersion]:
         """Search the charts, and check each result and each `named` resource against its newest version."""
+        # A granular scope limits reads. If it hid a match, the write would change or duplicate the wrong resource.
+        requester = replace(requester, scopes=UnrestrictedScopes())
         allowed = covered_patients(requester, patients)
         # Accepted writes with an identifier are among the named resources, so such a search needs no combined chart.
         has_identifier = any(name == "identifier" for name, _ in query.given) and len(query.criteria) == 1

@@ -84,9 +84,10 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         asker = await parts.asker(request, "r", "DocumentReference")
         require_scope(asker, "r", "Patient")
         chart = await charts_of(request, parts.charts).open(asker, patient)
-        return await fhir_response(
-            request, raw(summary_reference(chart, base_of(request), instant(parts.clock_ms())))
-        )
+        found = summary_reference(chart, base_of(request), instant(parts.clock_ms()))
+        if not asker.scopes.covers(found):
+            raise Refused("gateway.not_found", f"the token's scopes exclude {found.type}/{found.id}")
+        return await fhir_response(request, raw(found))
 
     operations = [
         method(path, handler)

@@ -6,7 +6,7 @@ from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.scoped_views import scoped_view
 from consilium.gateway.smart import scopes
 from consilium.gateway.subscriptions.sources import Records
-from tests.unit.gateway.writes.desk import PATCH, open_desk
+from tests.unit.gateway.writes.desk import PATCH, entry, open_desk
 
 LABORATORY = "user/Observation.rs?category=laboratory"
 
@@ -42,10 +42,11 @@ async def test_a_writer_and_a_subscriber_see_only_their_category(tmp_path):
         desk.log_in("app", f"user/Observation.cud user/Patient.rs {LABORATORY}")
         for code in ("laboratory", "survey"):
             written = await desk.put(desk.pulse(id=code, category=category(code)))
-            assert (written is not None) == (code == "laboratory")
+            assert written["resourceType"] == ("Observation" if code == "laboratory" else "OperationOutcome")
         search = f"Observation?patient={desk.who}"
         assert [one["id"] for one in await desk.search(search)] == ["laboratory"]
-        await desk.endpoint.get("Observation/survey", 403)
+        for path in ("Observation/survey", "Observation/survey/_history/1", "Observation/survey/$anchor"):
+            await desk.endpoint.get(path, 404)
         await desk.record()
         assert [one["id"] for one in await desk.search(search)] == ["laboratory"]
 
@@ -61,9 +62,29 @@ async def test_a_writer_and_a_subscriber_see_only_their_category(tmp_path):
         news = await Records(desk.writes.charts, Ledger()).news(
             desk.endpoint.askers.one, desk.patient, b"bundle"
         )
-        assert [entry.resource["category"] for entry, _ in news] == [category("laboratory")]
+        assert [one.resource["category"] for one, _ in news] == [category("laboratory")]
 
         probe = [{"op": "test", "path": "/valueInteger", "value": 61}]
         await desk.send("PATCH", "Observation/survey", probe, 403, PATCH)
         await desk.send("DELETE", f"{search}&value-concept=positive", None, 403)
         await desk.put(desk.pulse(62, id="survey", category=category("survey")), 200)
+
+
+@pytest.mark.integration
+async def test_a_granular_read_scope_does_not_change_what_a_write_does(tmp_path):
+    async with open_desk(tmp_path) as desk:
+        desk.log_in("app", f"user/Observation.cud {LABORATORY}", desk.who)
+        entries = [
+            entry("PUT", f"Observation/{code}", desk.pulse(id=code, category=category(code)))
+            for code in ("laboratory", "survey")
+        ]
+        response = await desk.bundle("batch", *entries, Prefer="return=representation")
+        assert [(one["response"]["status"], "resource" in one) for one in response["entry"]] == [
+            ("201 Created", True),
+            ("201 Created", False),
+        ]
+        await desk.record()
+        await desk.endpoint.get("Observation/laboratory/$anchor")
+        await desk.endpoint.get("Observation/survey/$anchor", 404)
+        # Two resources match, although the token may read only one of them.
+        await desk.send("DELETE", f"Observation?patient={desk.who}", None, 412)
