@@ -31,6 +31,13 @@ class Scopes(Protocol):
         """Return whether the scopes allow an interaction (`c`, `r`, `u`, `d` or `s`) on a resource type."""
         ...
 
+    def narrowed_to(self, scope: str) -> Scopes | None:
+        """Return the scopes in a text, or None if they allow reading anything that these scopes do not.
+
+        An empty text stands for unknown scopes, which only granular scopes fail to include.
+        """
+        ...
+
 
 class UnrestrictedScopes:
     """`Scopes` that allow every interaction."""
@@ -48,6 +55,13 @@ class UnrestrictedScopes:
     def may(self, interaction: str, resource_type: str) -> bool:
         """Return True."""
         return True
+
+    def narrowed_to(self, scope: str) -> Scopes | None:
+        """Return these scopes."""
+        return self
+
+    def __str__(self) -> str:
+        return ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,8 @@ from consilium.gateway.core.requester import FhirRequester
 class Subscriber(msgspec.Struct, frozen=True):
     """A subscribing practitioner (16 bytes) and application, optionally restricted to one patient.
 
-    `scope` is that of the token that created the subscription, if it was granular. It limits every notification.
+    `scope` is that of the token that last wrote the subscription, and limits every notification. It is empty for
+    a development token, and for a subscription of release ef180154.
     """
 
     practitioner: bytes

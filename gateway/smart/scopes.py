@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from consilium.contracts.kernel.purposes import PURPOSES
@@ -135,6 +135,22 @@ class ScopeSet:
         rights = [one for one in self.rights if one.whose == SYSTEM or not needs_system]
         return any(interaction in one.letters and one.type in (ALL, resource_type) for one in rights)
 
+    def narrowed_to(self, scope: str) -> ScopeSet | None:
+        """Return the scopes in a text, or None if they allow reading anything that this set does not.
+
+        An empty text stands for unknown scopes, which only granular scopes fail to include.
+        """
+        if not scope:
+            return None if self.restrictions else self
+        narrower = read(scope)
+        is_included = all(
+            any(given.includes(replace(one, whose=given.whose, letters=letter)) for given in self.rights)
+            for one in narrower.rights
+            for letter in one.letters
+            if letter in READS
+        )
+        return narrower if is_included else None
+
     def concerns(self, whose: str) -> bool:
         """Return whether any resource scope has this context: `patient`, `user` or `system`."""
         return any(one.whose == whose for one in self.rights)
@@ -187,14 +203,8 @@ def grant(asked: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATME
         raise BadScope(f"{PURPOSE}{purpose}: the application is not registered for this purpose.")
     wanted = (ONLINE if one == OFFLINE and one not in allowed.plain else one for one in asked.plain)
     plain = tuple(one for one in dict.fromkeys(wanted) if one in allowed.plain)
-    return ScopeSet(plain, intersection(asked, allowed), purpose)
-
-
-def intersection(asked: ScopeSet, allowed: ScopeSet) -> tuple[ResourceScope, ...]:
-    """Return the resource scopes that both sets include. Raises BadScope if there are too many."""
-    return _without_redundant(
-        right for one in asked.rights for given in allowed.rights for right in _common(one, given)
-    )
+    rights = (right for one in asked.rights for given in allowed.rights for right in _common(one, given))
+    return ScopeSet(plain, _without_redundant(rights), purpose)
 
 
 def beyond(asked: ScopeSet, granted: ScopeSet) -> list[str]:

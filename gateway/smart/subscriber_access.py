@@ -1,12 +1,12 @@
 """Authorise subscribers after their original access token has expired.
 
 A user stays authorised while they have an active login through the same application. A backend service stays
-authorised while it is registered for the same practitioner.
+authorised while it is registered for the same practitioner. The login or registration must include the subscription's
+read scopes, so that no event is lost silently.
 """
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Final
 
 from consilium.gateway.core.requester import TREATMENT, FhirRequester
@@ -45,16 +45,13 @@ class SubscriberAccess:
         """Return a current requester for the subscriber, or None if their access has ended."""
         if (access := await self._store.database.query(self._access, who)) is None:
             return None
-        client, scope = access
+        client, granted = access
         try:
             session = await self._shifts.session(who.practitioner)
         except Refused as refusal:
             if not refusal.code.startswith(GONE):
                 raise
             return None
-        granted = scopes.read(scope)
-        if who.scope:
-            granted = replace(granted, rights=scopes.intersection(scopes.read(who.scope), granted))
         return FhirRequester(
             session=session,
             purpose=granted.purpose or TREATMENT,
@@ -64,18 +61,15 @@ class SubscriberAccess:
             automated=True,
         )
 
-    def _access(self, who: Subscriber) -> tuple[Client, str] | None:
-        """Return the subscriber's client and current scope, or None if their access has ended."""
+    def _access(self, who: Subscriber) -> tuple[Client, scopes.ScopeSet] | None:
+        """Return the subscriber's client and scopes, or None if no registration or login includes these any longer."""
         client = self._clients.find(who.client)
         if client is None:
             return None
         if client.is_service:
-            return (client, client.scope) if client.answers == who.practitioner.hex() else None
-        return next(
-            (
-                (client, one.scope)
-                for one in self._store.grants_of(who.practitioner)
-                if (one.client, one.patient) == (who.client, who.patient)
-            ),
-            None,
-        )
+            current = [client.scope] if client.answers == who.practitioner.hex() else []
+        else:
+            grants = self._store.grants_of(who.practitioner)
+            current = [one.scope for one in grants if (one.client, one.patient) == (who.client, who.patient)]
+        narrowed = (scopes.read(one).narrowed_to(who.scope) for one in current)
+        return next(((client, one) for one in narrowed if one is not None), None)

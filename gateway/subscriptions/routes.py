@@ -14,6 +14,7 @@ Source: Subscriptions R5 Backport 1.1.0, operations.html; FHIR R4 http.html#crea
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -127,14 +128,15 @@ class SubscriptionHandler:
 
     async def update(self, request: web.Request) -> web.StreamResponse:
         """Update a subscription, or restart one in error. Omitted headers are kept if the webhook URL is unchanged."""
-        asker, _, known = await self._own(request)
+        asker, who, known = await self._own(request)
+        _as_subscriber(asker, known)
         resource = await read_resource(request)
         wanted = self._read(resource, asker, base_of(request))
         if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
             wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
         status = OFF if resource.get("status") == OFF else _begun(wanted)
         since = str(await self._hearing.position()) if known.status == OFF else known.since
-        made = await self._database.run(self._store.change, known.id, wanted, status, since)
+        made = await self._database.run(self._store.change, known.id, wanted, status, since, who.scope)
         if made is None:
             raise _unknown()
         self._sending.changed(made.id)
@@ -147,6 +149,7 @@ class SubscriptionHandler:
         if wanted.plain_type:
             require_scope(asker, "r", wanted.plain_type)
         for query in requests.queries(wanted, base):
+            require_scope(asker, "r", query.type)
             for kind in types_of(query) - {query.type}:  # A chain reveals the content of other types.
                 require_scope(asker, "s", kind)
         if wanted.channel == requests.HOOK:
@@ -187,6 +190,7 @@ class SubscriptionHandler:
     async def events(self, request: web.Request) -> web.StreamResponse:
         """Return a subscription's past and pending events that the requester may still see."""
         asker, _, known = await self._own(request)
+        asker = _as_subscriber(asker, known)
         wanted = await read_parameters(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
         since, until = (
             wanted.number("eventsSinceNumber", EVENT_DIGITS_MAX) or 0,
@@ -213,14 +217,16 @@ class SubscriptionHandler:
 
     async def bind(self, request: web.Request) -> web.StreamResponse:
         """Issue a WebSocket binding token for the specified subscriptions, or for all of the requester's."""
-        _, who = await self._who(request)
+        asker, who = await self._who(request)
         wanted = await read_parameters(request, {"id", "ids"})
         one = request.match_info.get("id")
         ids = {one} if one else {*wanted.listed("id"), *wanted.listed("ids")}
-        own = [known.id for known in await self._owned_by(who)]
-        found = [known for known in own if known in ids or not ids]
+        own = [known for known in await self._owned_by(who) if known.id in ids or not ids]
+        found = [known.id for known in own]
         if not found or not ids <= {*found}:
             raise _unknown()
+        for each in own:
+            _as_subscriber(asker, each)
         base = base_of(request)
         parameters = [
             {"name": "token", "valueString": await self._lines.word(found)},
@@ -238,12 +244,15 @@ class SubscriptionHandler:
 
         async def owns(identifier: str) -> bool:
             try:
-                _, who = await self._who(request)
+                asker, who = await self._who(request)
             except Refused as refusal:
                 if refusal.code != "gateway.unauthorised":
                     raise
                 return False
-            return any(one.id == identifier for one in await self._owned_by(who))
+            return any(
+                one.id == identifier and asker.scopes.narrowed_to(one.who.scope) is not None
+                for one in await self._owned_by(who)
+            )
 
         return await self._lines.open(owns)
 
@@ -271,7 +280,7 @@ class SubscriptionHandler:
         asker = await authenticate_request(request, self._askers)
         token = request.headers[hdrs.AUTHORIZATION].partition(" ")[2].strip()
         client = await self._subscribers.client_of(token)
-        scope = str(asker.scopes) if asker.scopes.restrictions else ""
+        scope = str(asker.scopes)
         return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose, scope)
 
     async def _owned_by(self, who: Subscriber) -> list[Subscription]:
@@ -285,6 +294,16 @@ class SubscriptionHandler:
         if known is None or known.who.owner != who.owner:
             raise _unknown()
         return asker, who, known
+
+
+def _as_subscriber(asker: FhirRequester, one: Subscription) -> FhirRequester:
+    """Return the requester with a subscription's scopes. Raises Refused `gateway.out_of_scope` if it lacks any.
+
+    A narrower token could otherwise receive the subscription's notifications, or discard its events.
+    """
+    if (scopes := asker.scopes.narrowed_to(one.who.scope)) is None:
+        raise Refused("gateway.out_of_scope", f"the scopes with which {TYPE}/{one.id} was written")
+    return replace(asker, scopes=scopes)
 
 
 def _begun(wanted: requests.Asked) -> str:

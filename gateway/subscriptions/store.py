@@ -127,11 +127,16 @@ class Store:
                 delete_subscription(transaction, oldest)
             save_subscription(transaction, one)
 
-    def change(self, identifier: str, asked: Asked, status: str, since: str) -> Subscription | None:
-        """Replace a subscription's settings and return it, or return None if it no longer exists."""
+    def change(
+        self, identifier: str, asked: Asked, status: str, since: str, scope: str = ""
+    ) -> Subscription | None:
+        """Replace a subscription's settings and scope and return it, or return None if it no longer exists."""
         with self.database.write() as transaction:
             if (known := self.find(identifier)) is not None:
-                known = msgspec.structs.replace(known, asked=asked, status=status, error="", since=since)
+                who = msgspec.structs.replace(known.who, scope=scope)
+                known = msgspec.structs.replace(
+                    known, who=who, asked=asked, status=status, error="", since=since
+                )
                 save_subscription(transaction, known)
         return known
 

@@ -71,3 +71,17 @@ async def test_the_granular_scope_of_a_subscription_limits_a_wider_registration(
     scope = "system/Observation.rs?category=laboratory"
     found = await standing.again(Subscriber(LEE, "night", scope=scope))
     assert str(found.scopes) == scope
+
+
+async def test_another_login_neither_widens_nor_narrows_a_subscription(database) -> None:
+    clients, store = Clients(database), Store(database, lambda: 0)
+    clients.add(Client("app", "App", redirects=("https://app.example/back",)))
+    standing = SubscriberAccess(clients, store, FakeShifts())  # type: ignore[arg-type]
+    logins = ("user/Patient.rs", "user/*.rs", "user/Condition.rs")
+    for scope in logins:
+        grant = Grant(scope.encode(), "app", LEE, scope, None, 1_000, subject="lee")
+        store.add_tokens(grant, {ACCESS: (scope, scope, 1_000)}, None)
+    for scope in (*logins, "user/Observation.rs"):
+        assert str((await standing.again(Subscriber(LEE, "app", scope=scope))).scopes) == scope
+    store.end(store.token("user/*.rs").grant)
+    assert not await standing.stands(Subscriber(LEE, "app", scope="user/Observation.rs"))
