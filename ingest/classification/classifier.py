@@ -32,6 +32,7 @@ from consilium.contracts.kernel.classes import (
     RESTRICTED,
     SUBSTANCE_USE,
 )
+from consilium.formats.fhir.values import parts
 from consilium.ingest.classification.links import (
     SourcedResource as SourcedResource,
     is_document,
@@ -47,6 +48,7 @@ from consilium.ingest.validation.periods import data_period, moment
 CONFIDENTIALITY: Final = ("U", "L", "M", "N", "R", "V")
 """Codes of v3-Confidentiality, from unrestricted to very restricted."""
 _RESTRICTING: Final = ("R", "V")
+_UNRESTRICTING: Final = ("U", "L", "M", "N")
 INLINE_LABEL: Final = (
     "http://hl7.org/fhir/uv/security-label-ds4p/StructureDefinition/extension-inline-sec-label"
 )
@@ -162,8 +164,7 @@ def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
 def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
     """Return whether a resource's own security labels make it sensitive."""
     found = _Evidence()
-    for label in _labels(_objects(resource, [])):
-        _label(found, label, table)
+    _by_labels(found, _objects(resource, []), table)
     return bool(found.classes) or found.confidentiality in _RESTRICTING
 
 
@@ -184,8 +185,7 @@ def _settled(found: _Evidence) -> Classified:
 
 def _by_content(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     objects = _objects(resource, [])
-    for label in _labels(objects):
-        _label(found, label, table)
+    _by_labels(found, objects, table)
     kind = resource.get("resourceType")
     if kind != _ALLERGY:
         classes_of = table.classes_of_diagnosis if kind in DIAGNOSED else table.classes_of_code
@@ -208,6 +208,17 @@ def _words(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
             for class_, word in words.items():
                 if class_ not in found.classes:
                     found.add("word", [class_], word, firm=False)
+
+
+def _by_labels(found: _Evidence, objects: Sequence[Mapping[str, Any]], table: Table) -> None:
+    for label in _labels(objects):
+        _label(found, label, table)
+    # Many systems fill in `securityLabel` with N by default, so it can restrict a document but does not clear it.
+    is_labelled = found.labelled
+    for label in _document_labels(objects):
+        if label.get("system") != table.confidentiality_system or label.get("code") not in _UNRESTRICTING:
+            _label(found, label, table)
+    found.labelled = is_labelled
 
 
 def _label(found: _Evidence, label: Mapping[str, Any], table: Table) -> None:
@@ -254,6 +265,13 @@ def _labels(objects: Sequence[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]
             yield from (label for label in meta.get("security", []) if isinstance(label, dict))
         if value.get("url") == INLINE_LABEL and isinstance(value.get("valueCoding"), dict):
             yield value["valueCoding"]
+
+
+def _document_labels(objects: Sequence[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
+    """Yield the codings in `DocumentReference.securityLabel`."""
+    for value in objects:
+        if "securityLabel" in value and value.get("resourceType") == "DocumentReference":
+            yield from (one for label in parts(value["securityLabel"]) for one in parts(label.get("coding")))
 
 
 def codings_of(value: Any) -> Iterator[tuple[str, str]]:

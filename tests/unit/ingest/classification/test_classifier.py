@@ -24,6 +24,7 @@ from consilium.ingest.classification.classifier import (
     SourcedResource,
     classify,
     count_rules,
+    is_withheld_by_label,
 )
 from consilium.ingest.classification.table import extended_table, network_table
 from consilium.ingest.payloads import prepare
@@ -514,3 +515,22 @@ def test_a_text_that_only_begins_with_a_timestamp_is_searched() -> None:
 
     assert noted("2020-03-19T11:39:00Z") == ("general",)
     assert noted("2020-03-19T11:39:00Z schizophrenia") == noted("schizophrenia") != ("general",)
+
+
+@pytest.mark.parametrize(
+    ("document_type", "label", "category", "level"),
+    [
+        ("11502-2", ("ActCode", "HIV"), "hiv", "R"),
+        ("11502-2", ("Confidentiality", "V"), "restricted", "V"),
+        ("11502-2", ("Confidentiality", "U"), "general", "N"),
+        ("18842-5", ("Confidentiality", "N"), "restricted", "R"),
+    ],
+)
+def test_a_security_label_restricts_a_document_but_does_not_clear_it(document_type, label, category, level):
+    document = {
+        "resourceType": "DocumentReference",
+        "type": {"coding": [{"system": "http://loinc.org", "code": document_type}]},
+        "securityLabel": [{"coding": labelled(label)["meta"]["security"]}],
+    }
+    assert (one(document).names, one(document).confidentiality) == ((category,), level)
+    assert is_withheld_by_label(document, network_table()) is (label[1] in ("HIV", "V"))
