@@ -77,6 +77,8 @@ class ProfileWriter:
                 require_well_formed(requester, request)
         await require_valid(requests)
         checked = await asyncio.to_thread(checked_submission, requests)
+        # A source may build every submission from one template, with the same URNs and ids.
+        checked = [replace(one, keeps_urn=False) for one in checked]
         added = await self._replacements(requester, checked, base)
         try:
             return (await self._writer.write(requester, [*checked, *added], base))[: len(requests)]

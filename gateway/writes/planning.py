@@ -349,7 +349,7 @@ class WritePlanner:
             is_local = step.request.method == "POST" and reference_names.is_urn(step.request.full_url)
             step.address = (
                 step.request.full_url
-                if is_local and not step.is_account_known
+                if is_local and step.request.keeps_urn and not step.is_account_known
                 else f"{own}/{step.kind}/{name}"
             )
         for step in (one for one in self._steps if one.record):

@@ -74,7 +74,7 @@ def _link(value: Mapping[str, Any], path: str, *, is_subject: bool) -> FoundLink
         return FoundLink(f"?{identifier.get('system', '')}|{identifier['value']}", path, is_subject=True)
     if (
         isinstance(url, str)
-        and url.startswith(("urn:uuid:", "urn:oid:", "Binary/"))
+        and (url.startswith(("urn:uuid:", "urn:oid:", "Binary/")) or ("://" in url and "/Binary/" in url))
         and "xtension[" not in path
     ):
         return FoundLink(url, path, is_url=True)

@@ -31,6 +31,8 @@ class WriteRequest:
         patch: The parsed patch. An object is a merge patch if `merges` is set.
         index: The entry's position in a transaction, or None for a request of its own.
         bundle_profiles: The profiles that its Bundle claims.
+        keeps_urn: Whether a created resource is recorded under its `urn:` full URL. If it is not, a later request
+            that reuses the URN or the resource's id cannot be mistaken for a new version.
     """
 
     method: str
@@ -45,6 +47,7 @@ class WriteRequest:
     full_url: str = ""
     index: int | None = None
     bundle_profiles: tuple[str, ...] = ()
+    keeps_urn: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import json
 import uuid
 
 import pytest
@@ -234,3 +235,35 @@ async def test_a_faulty_submission_gets_its_xds_error_and_stores_nothing(desk, f
         assert xds_code(outcome) == code, outcome
     await fhir_validator.check(outcome)
     assert [one["resourceType"] for one in await desk.search("Patient/p1/$everything")] == ["Patient"]
+
+
+@pytest.mark.parametrize("form", ["urn", "urn and id", "absolute"])
+async def test_submissions_from_one_template_keep_their_own_documents(desk, form):
+    await desk.put(person("p1", "81221"))
+    for number in (1, 2):
+        entries = submission(attachment={"size": 1}, masterIdentifier={"value": str(number)})
+        del entries[1]["resource"]["content"][0]["attachment"]["hash"]
+        entries[2]["resource"]["data"] = base64.b64encode(b"%d" % number).decode()
+        for one in entries if form == "urn and id" else ():
+            one["resource"]["id"] = one["fullUrl"].removeprefix("urn:uuid:")
+        if form == "absolute":
+            url = "http://source.example/fhir/Binary/1"
+            entries = json.loads(json.dumps(entries).replace(entries[2]["fullUrl"], url))
+        await provide(desk, entries)
+    await desk.record()
+    retrieved = {}
+    for one in await desk.search("DocumentReference?patient=p1"):
+        _, content = await desk.endpoint.ask("GET", one["content"][0]["attachment"]["url"])
+        retrieved[one["masterIdentifier"]["value"]] = content
+    assert retrieved == {"1": b"1", "2": b"2"}
+
+
+async def test_submissions_from_one_template_can_bring_different_patients(desk):
+    patient, accounts = uuid.UUID(int=1, version=4).urn, []
+    for given, number in (("Nora", "81221"), ("Nina", "81222"), ("Nina", "81222")):
+        twin = {**person("x", number), "name": [{"family": "Udall", "given": [given]}]}
+        response = await provide(
+            desk, [*submission(subject=patient), entry("POST", "Patient", twin, patient)]
+        )
+        accounts.append(locations(response)[-1])
+    assert accounts[0] != accounts[1] == accounts[2]
