@@ -266,14 +266,17 @@ class ChartReader:
 async def read_own_records(
     asker: FhirRequester, patient: bytes, institution: bytes, wanted: Collection[bytes]
 ) -> OpenChart:
-    """Return a chart with only some of the institution's own records. It is not cached, and the node logs the read.
+    """Return a chart with only some of the institution's own records and their later versions.
 
-    The chart is incomplete if a current record did not open, also if the patient has denied it to the reader.
+    The chart is not cached, and the node logs the read. It is incomplete if a current record did not open, also if the
+    patient has denied it to the reader.
     """
     session = asker.session
     lines = await records_of(session.rpc, patient) if wanted else []
     shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
     shown = [one for one in shown if not one.is_placeholder]
+    later = {one.record: one.later for one in lines}
+    wanted = {version for one in wanted for version in _chain(one, later)}
     own = [one.record for one in shown if one.record in wanted and one.author == institution]
     read = [(one, None) for one in await _own(asker, patient, own)]
 

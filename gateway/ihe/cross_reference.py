@@ -74,6 +74,7 @@ class _Lookup:
     async def parameters(self, system: str, value: str, targets: set[str]) -> list[dict[str, Any]]:
         """Return the output parameters. Raises Refused with the status and text that the profile prescribes."""
         opened = await opened_anywhere(self._writes.charts, self._requester)
+        opened = await self._directory.findable_charts(self._requester, opened)
         chart = await self._find(system, value, opened)
         if chart is None:
             if await self._unknown({system}, opened):

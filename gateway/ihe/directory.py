@@ -38,18 +38,6 @@ DOMAIN_SAMPLE_MAX: Final = 50
 _MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
 
 
-class TooManyPatients(HttpError):
-    """The error for a search that has more than CANDIDATES_MAX candidates."""
-
-    def __init__(self) -> None:
-        super().__init__(
-            "gateway.too_costly",
-            f"more than {CANDIDATES_MAX} patients may match",
-            ErrorStatus(400, "too-costly"),
-            remedy="Add an identifier, a date of birth or another part of the name.",
-        )
-
-
 class PatientDirectory:
     """The institution's own patients. `systems` are its medical record number systems."""
 
@@ -82,14 +70,18 @@ class PatientDirectory:
         numbered = await self._query(self._by_record_number, criteria.identifiers)
         found = await self.findable(requester, [*indexed, *numbered])
         is_known = bool(found) and {one.patient for one in opened}.issuperset(found)
-        if (
-            not is_known and not requester.automated
-        ):  # A backend service acts for a whole institution or region.
+        # A backend service acts for a whole institution or region.
+        if not is_known and not requester.automated:
             self._lookups.take_numbers(requester.session.identity, [criteria.groups])
         # A patient who has denied any category does not count, because their Patient resource may be in it.
         limited = await self._gate.limited_patients(requester, found)
         if len(found) - len(limited) > CANDIDATES_MAX or len(indexed) >= SCANNED_MAX:
-            raise TooManyPatients
+            raise HttpError(
+                "gateway.too_costly",
+                f"more than {CANDIDATES_MAX} patients may match",
+                ErrorStatus(400, "too-costly"),
+                remedy="Add an identifier, a date of birth or another part of the name.",
+            )
         return found
 
     async def findable(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[bytes]:
@@ -97,6 +89,11 @@ class PatientDirectory:
         covered = covered_patients(requester, patients)
         hidden = await self._gate.hidden_patients(requester, covered)
         return sorted(set(covered) - hidden)
+
+    async def findable_charts(self, requester: FhirRequester, charts: Sequence[OpenChart]) -> list[OpenChart]:
+        """Return the charts of findable patients. A chart can still be cached after a denial has begun."""
+        findable = set(await self.findable(requester, [one.patient for one in charts]))
+        return [one for one in charts if one.patient in findable]
 
     async def unknown_domains(
         self, requester: FhirRequester, domains: Collection[str], charts: Sequence[OpenChart]
@@ -139,9 +136,8 @@ class PatientDirectory:
                 raise
             raise Refused("gateway.unreachable", str(refusal)) from None
         incomplete = {one.patient for one in charts if one.is_incomplete}
-        incomplete -= await self._gate.limited_patients(
-            requester, incomplete
-        )  # A warning would reveal a denial.
+        # A warning would reveal a denial.
+        incomplete -= await self._gate.limited_patients(requester, incomplete)
         return [
             OpenChart(one.patient, people, one.until_ms, is_incomplete=one.patient in incomplete)
             for one in charts

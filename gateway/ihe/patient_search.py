@@ -15,13 +15,14 @@ from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.ihe.criteria import PatientCriteria, criteria_of, requested_domains
-from consilium.gateway.ihe.directory import PatientDirectory, TooManyPatients
+from consilium.gateway.ihe.directory import PatientDirectory
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
 from consilium.gateway.search.pages import Page
 from consilium.gateway.search.projection import SUBSETTED
-from consilium.gateway.search.query import Comparison, Missing, Query, parse
+from consilium.gateway.search.query import Comparison, Criterion, Missing, Query, parse
+from consilium.ledger.errors import Refused
 
 TRANSACTIONS: Final[Mapping[str, str]] = {
     "DocumentReference": "ITI-67",
@@ -29,6 +30,8 @@ TRANSACTIONS: Final[Mapping[str, str]] = {
     "Patient": "ITI-78",
 }
 _PATIENT_IDENTIFIER: Final = re.compile(r"(?:patient|subject|beneficiary)(?::Patient)?\.identifier")
+_LIMITS: Final = ("gateway.too_costly", "gateway.too_often", "gateway.unreachable")
+"""The errors that keep a search from covering more than the open charts."""
 
 
 class PatientSearch:
@@ -50,48 +53,52 @@ class PatientSearch:
         Raises:
             Refused: `gateway.not_found` for an unknown identifier domain, or as `PatientDirectory.candidates`.
         """
-        if query.type == "Patient":
-            criteria = criteria_of(query.given)
-            return None if criteria is None else await self._patients(requester, query, criteria, opened)
-        given = [("identifier", value) for name, value in query.given if _PATIENT_IDENTIFIER.fullmatch(name)]
-        if (criteria := criteria_of(given)) is None or not criteria.is_selective:
+        is_direct = query.type == "Patient"
+        chained = [
+            ("identifier", value) for name, value in query.given if _PATIENT_IDENTIFIER.fullmatch(name)
+        ]
+        criteria = criteria_of(query.given if is_direct else chained)
+        if criteria is not None and not is_direct and not criteria.is_selective:
+            criteria = None
+        if criteria is None and not (is_direct and opened):
             return None
-        found = await self._matching(requester, parse("Patient", given), criteria, opened)
-        return [*opened, *await self._charts.open_many(requester, [one.patient for one in found])]
+        opened = await self._directory.findable_charts(requester, opened)
+        if criteria is None:
+            return list(opened)
+        wanted = _own_criteria(query if is_direct else parse("Patient", chained))
+        if is_direct:
+            await self._require_domains(requester, requested_domains(query.given), opened)
+        try:
+            found = await self._matching(requester, wanted, criteria, opened)
+        except Refused as refusal:
+            if refusal.code not in _LIMITS or not await asyncio.to_thread(
+                _can_answer, opened, wanted, criteria
+            ):
+                raise
+            # Earlier releases searched only the open charts, so a search that they can answer must still succeed.
+            return [replace(one, is_incomplete=True) for one in opened]
+        if not is_direct or query.including or len(wanted) < len(query.criteria):
+            found = await self._charts.open_many(requester, [one.patient for one in found])
+        return [*opened, *found]
 
     def restricted(self, page: Page) -> Page:
         """Remove the identifiers outside the domains that a Patient search has asked for, if it has."""
         domains = requested_domains(page.query.given) if page.query.type == "Patient" else set()
         return replace(page, matches=[_in_domains(one, domains) for one in page.matches]) if domains else page
 
-    async def _patients(
-        self, requester: FhirRequester, query: Query, criteria: PatientCriteria, opened: Sequence[OpenChart]
-    ) -> list[OpenChart]:
-        await self._require_domains(requester, requested_domains(query.given), opened)
-        findable = set(await self._directory.findable(requester, [one.patient for one in opened]))
-        opened = [one for one in opened if one.patient in findable]
-        try:
-            found = await self._matching(requester, query, criteria, opened)
-        except TooManyPatients:
-            if criteria.is_selective or not opened:
-                raise
-            # Earlier releases searched only the open charts, so such a search must still succeed.
-            return [replace(one, is_incomplete=True) for one in opened]
-        if query.including or len(_own_criteria(query)) < len(query.criteria):
-            found = await self._charts.open_many(requester, [one.patient for one in found])
-        return sorted([*opened, *found], key=lambda one: one.patient)  # Every page needs the same order.
-
     async def _matching(
-        self, requester: FhirRequester, query: Query, criteria: PatientCriteria, opened: Sequence[OpenChart]
+        self,
+        requester: FhirRequester,
+        wanted: Sequence[Criterion],
+        criteria: PatientCriteria,
+        opened: Sequence[OpenChart],
     ) -> list[OpenChart]:
         """Return the demographics of the matching or unreadable patients whose charts are not open."""
         candidates = set(await self._directory.candidates(requester, criteria, opened))
         unread = sorted(candidates.difference(one.patient for one in opened))
-        charts, wanted = await self._directory.demographics(requester, unread), _own_criteria(query)
+        charts = await self._directory.demographics(requester, unread)
         return await asyncio.to_thread(
-            lambda: [
-                one for one in charts if one.is_incomplete or places(one, index_of(one, "Patient"), wanted)
-            ]
+            lambda: [one for one in charts if one.is_incomplete or _has_match(one, wanted)]
         )
 
     async def _require_domains(
@@ -103,7 +110,16 @@ class PatientSearch:
             raise HttpError("gateway.not_found", detail, status, remedy="targetSystem not found")
 
 
-def _own_criteria(query: Query) -> list[Comparison | Missing]:
+def _has_match(chart: OpenChart, wanted: Sequence[Criterion]) -> bool:
+    return bool(places(chart, index_of(chart, "Patient"), wanted))
+
+
+def _can_answer(opened: Sequence[OpenChart], wanted: Sequence[Criterion], criteria: PatientCriteria) -> bool:
+    """Return whether the open charts are worth searching alone. An empty result could suggest that a patient is new."""
+    return any(not criteria.is_selective or _has_match(one, wanted) for one in opened)
+
+
+def _own_criteria(query: Query) -> list[Criterion]:
     """Return the criteria that the Patient resource alone decides."""
     return [one for one in query.criteria if isinstance(one, Comparison | Missing)]
 

@@ -202,6 +202,8 @@ class _Searcher:
             charts += opened if writes is None else [await writes.with_writes(asker, one) for one in opened]
         found = None if named or finder is None else await finder.charts_for(asker, query, charts)
         charts = charts if found is None else found
+        if not named:  # The cache's order changes with every read, but all pages need the same order.
+            charts = sorted(charts, key=lambda one: one.patient)
         request_facts.report(patients=[chart.patient for chart in charts])
         if not named and not charts and not asked.is_by_name and found is None:
             raise Refused("search.no_patient")

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats.fhir.values import parts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import covers_patient
@@ -18,7 +19,7 @@ from consilium.gateway.rest.senders import TranslatedSearch
 from consilium.gateway.search.parameters import parameters
 from consilium.gateway.search.predicates import remove_escapes, split
 from consilium.gateway.search.query import PARAMETERS_MAX, VALUES_MAX
-from consilium.gateway.writes.pending_writes import PendingWrites
+from consilium.gateway.writes.pending_writes import LEDGER_ID, PendingWrites
 from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name
 
 RELATIVE: Final = re.compile(r"([A-Z][A-Za-z]{1,63})/([A-Za-z0-9.-]{1,64})(/_history/[A-Za-z0-9.-]{1,64})?")
@@ -58,6 +59,7 @@ class SenderIds:
         """Replace the sender's own ids in search parameters, and find the patients of its ids and identifiers."""
         if len(given) > PARAMETERS_MAX or sum(value.count(",") for _, value in given) > VALUES_MAX:
             return TranslatedSearch(list(given))  # The parser rejects it.
+        given = [_with_ledger_id(name, value) for name, value in given]
         names = {
             (name, item): list(_names_in(kind, name, item.removeprefix(f"{base}/")))
             for name, value in given
@@ -123,6 +125,15 @@ def identifier_names(kind: str, resource: Mapping[str, Any]) -> list[Name]:
         for token in (f"{one.get('system', '')}|{one['value']}", one["value"])
     ]
     return list(dict.fromkeys(found))
+
+
+def _with_ledger_id(parameter: str, value: str) -> tuple[str, str]:
+    """Replace a chain to a patient's ledger id with a reference, because a stored Patient lacks that identifier."""
+    system, _, account = value.partition("|")
+    is_chain = _OF_PATIENT.fullmatch(parameter) and parameter.endswith(".identifier")
+    if is_chain and system == IDENTITY_SYSTEM and LEDGER_ID.fullmatch(account):
+        return parameter.removesuffix(".identifier").removesuffix(":Patient"), f"Patient/{account}"
+    return parameter, value
 
 
 def _names_in(kind: str, parameter: str, value: str) -> Iterator[Name]:

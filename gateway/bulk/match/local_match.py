@@ -7,28 +7,37 @@ patient.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from consilium.gateway.bulk.wards.members import KnownPatients, Person
 from consilium.ingest.validation.demographics import differences, read_traits, something_agrees
-from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ingest.validation.patient_identifiers import RecordNumber, says_who
+
+Hidden = Callable[[Collection[bytes]], Awaitable[set[bytes]]]
+"""Returns those of the accounts that the requester may not find."""
 
 
-def find_own(patient: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]) -> bytes | None:
-    """Return the account of a valid Patient, or None without exactly one certain match. Blocks on disk I/O.
+async def find_own(
+    patient: Mapping[str, Any], known: KnownPatients, systems: Sequence[str], hidden: Hidden
+) -> bytes | None:
+    """Return the account of a valid Patient, or None without exactly one certain match.
 
-    `systems` are the institution's medical record number systems.
+    `systems` are the institution's medical record number systems. A hidden account has no effect on the result.
     """
-    said = says_who(patient, systems=systems)
+    said = await asyncio.to_thread(says_who, patient, systems=systems)
     for numbers in (said.numbers, said.former):
-        found = {
-            one.identity: one for number in numbers for one in known.known_by(number.key) if one.identity
-        }
-        if found:
-            sure = [identity for identity, person in found.items() if _is_sure(person, patient)]
-            return sure[0] if len(found) == 1 and sure else None
+        people = await asyncio.to_thread(_with_numbers, known, numbers)
+        if found := people.keys() - await hidden(people.keys()):
+            account = found.pop()
+            is_sure = not found and await asyncio.to_thread(_is_sure, people[account], patient)
+            return account if is_sure else None
     return None
+
+
+def _with_numbers(known: KnownPatients, numbers: Sequence[RecordNumber]) -> dict[bytes, Person]:
+    return {one.identity: one for number in numbers for one in known.known_by(number.key) if one.identity}
 
 
 def _is_sure(person: Person, patient: Mapping[str, Any]) -> bool:

@@ -15,6 +15,7 @@ from consilium.client.operations.identity.patients import Member, Shown
 from consilium.client.session import Session
 from consilium.formats.fhir.values import parts, text
 from consilium.formats.national_identifiers import number_of_identifier
+from consilium.gateway.bulk.match.local_match import Hidden
 from consilium.ledger.errors import Refused
 
 CARD_SYSTEM: Final = "urn:consilium:card"
@@ -56,8 +57,14 @@ class NetworkMatchResult:
     notes: tuple[str, ...] = ()
 
 
-async def find_others(patient: Mapping[str, Any], session: Session, members: Members) -> NetworkMatchResult:
-    """Find a patient by the identifiers of a valid Patient. Raises Refused `patients.*`, `genesis.wrong_network`."""
+async def find_others(
+    patient: Mapping[str, Any], session: Session, members: Members, hidden: Hidden
+) -> NetworkMatchResult:
+    """Find a patient by the identifiers of a valid Patient. A national identifier finds no hidden account.
+
+    Raises:
+        Refused: `patients.*` or `genesis.wrong_network`.
+    """
     numbers = []
     for one in parts(patient.get("identifier")):
         system, value = text(one.get("system")), text(one.get("value"))
@@ -80,6 +87,7 @@ async def find_others(patient: Mapping[str, Any], session: Session, members: Mem
         found |= {one.patient for one in answer.matches}
         if answer.faults or asked.silent:
             notes[MISSING] = None
+    found -= await hidden(found)
     if len(found) == 1:
         return NetworkMatchResult(found.pop(), (COMPARE, *notes))
     return NetworkMatchResult(None, (*([SEVERAL] if found else []), *notes))

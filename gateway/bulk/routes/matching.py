@@ -8,8 +8,8 @@ Source: FHIR R4 patient-operation-match.html, extension-match-grade.html; IHE PD
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 import structlog
@@ -29,6 +29,7 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.outcomes import outcome_of
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response
@@ -69,10 +70,9 @@ def routes(parts: RouteDependencies, members: Members, describe: Describe = only
             raise Refused("gateway.bad_request", f"the Patient must not have {min(modifiers)}")
         parts.lookups.take(asker.session.identity)
         patient = with_systems(patient, parts.systems)
-        own = await asyncio.to_thread(find_own, patient, parts.known, parts.systems)
-        found = (
-            NetworkMatchResult(own) if own is not None else await find_others(patient, asker.session, members)
-        )
+        hidden = partial(request.app[GATE].hidden_patients, asker)
+        own = await find_own(patient, parts.known, parts.systems, hidden)
+        found = NetworkMatchResult(own) if own else await find_others(patient, asker.session, members, hidden)
         if not covers_patient(asker, found.patient):
             found = NetworkMatchResult()
         request_facts.report(patients=filter(None, [found.patient]))

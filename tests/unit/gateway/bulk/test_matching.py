@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -14,6 +15,7 @@ from consilium.gateway.bulk.match import lookup_limit
 from consilium.gateway.bulk.match.identifier_input import with_systems
 from consilium.gateway.bulk.match.network_match import CARD_SYSTEM, KEY_SYSTEM, ReachableInstitutions, nobody
 from consilium.gateway.bulk.routes import matching
+from consilium.gateway.gate.gate import Gate
 from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.testkit.memory.network import network
@@ -140,7 +142,10 @@ async def test_who_is_new_here_is_found_by_number_card_and_key(desk, tmp_path: P
         assert found_in(entries) == [patient.hex()]
         assert "compare name and birth date" in str(entries[-2])
         other = {**NHS, "value": "401 023 2137"}
-        assert found_in(await asked(client, {"resourceType": "Patient", "identifier": [other]})) == []
+        absent = await asked(client, {"resourceType": "Patient", "identifier": [other]})
+        assert found_in(absent) == []
+        with mock.patch.object(Gate, "hidden_patients", mock.AsyncMock(return_value={patient})):
+            assert await asked(client, {"resourceType": "Patient", "identifier": [NHS]}) == absent
 
         petra = three.by(ward.petra)
         card = patients.card(petra)

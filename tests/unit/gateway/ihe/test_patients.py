@@ -12,12 +12,15 @@ from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.access.consent import Provision
 from consilium.gateway.bulk.match import lookup_limit
 from consilium.gateway.charts import records as chart_records
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.ihe import directory
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.search_terms import MAIDEN_NAME
 from consilium.ingest.review.store import ReviewQueue
+from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.endpoints import chart_of
-from tests.unit.gateway.writes.desk import MRN, person, pulse
+from tests.unit.gateway.writes.desk import FHIR, MRN, person, pulse
 
 pytestmark = pytest.mark.integration
 
@@ -215,17 +218,75 @@ async def test_a_patient_who_denies_the_caller_changes_no_response(desk, monkeyp
             f"DocumentReference?patient.identifier={MRN}|81221",
         ]
         answers = [await desk.endpoint.ask("GET", one) for one in paths]
+        for asked in (NORA, {**BEN, "identifier": [*BEN["identifier"], *NORA["identifier"]]}):
+            answers.append(
+                await desk.endpoint.ask("POST", "Patient/$match", FHIR, json.dumps(asked).encode())
+            )
         desk.endpoint.askers.one = colleague
         desk.writes.charts.close_all()
         return [(answer.status, body) for answer, body in answers]
 
     before = await responses()
-    assert [status for status, _ in before] == [200, 200, 404, 200, 400, 404, 403, 200]
+    assert [status for status, _ in before] == [200, 200, 404, 200, 400, 404, 403, 200, 200, 200]
     await desk.put({**NORA, "id": desk.who}, 200)
     await desk.record()
     assert await responses() == before
     assert await found(desk, "given=Nora") == {desk.who}
     assert issue(await desk.endpoint.get("Patient?family=Garcia", 400))[1] == "too-costly"
+
+
+async def test_a_cached_chart_does_not_reveal_a_patient_who_is_now_hidden(desk, people):
+    await desk.endpoint.get(f"Patient/{people[0]}")
+
+    async def hidden_patients(gate, requester, patients):
+        return {bytes.fromhex(people[0])}.intersection(patients)
+
+    with mock.patch.object(Gate, "hidden_patients", hidden_patients):
+        for query in ("Patient?", "Patient?given=Nora&", f"Observation?patient.identifier={RED}|R-94&"):
+            assert (await desk.endpoint.get(f"{query}_summary=count"))["total"] == 0, query
+        await desk.endpoint.get(f"Patient?identifier={RED}|", 404)
+        await desk.endpoint.get(f"{PIX}{RED}|R-94", 400)
+
+
+@pytest.mark.parametrize("query", ["Patient?", f"Observation?patient.identifier={MRN}|81221,{MRN}|70115&"])
+async def test_pages_across_patients_repeat_and_skip_nothing(desk, people, query):
+    desk.log_in("source")
+    await desk.send("POST", "Observation", pulse(f"Patient/{people[1]}"), 201)
+    await desk.record()
+    await desk.search(f"Patient?_id={','.join(people)}")
+    first = await desk.endpoint.get(f"{query}_count=1")
+    second = await desk.search(first["link"][1]["url"].removeprefix(f"{desk.endpoint.url}/"))
+    assert len({first["entry"][0]["resource"]["id"], *(one["id"] for one in second)}) == 2
+
+
+@pytest.mark.parametrize("status", [400, 429])
+async def test_a_limit_does_not_fail_a_search_that_an_open_chart_answers(desk, people, monkeypatch, status):
+    if status == 400:
+        monkeypatch.setattr(directory, "CANDIDATES_MAX", 0)
+    else:
+        monkeypatch.setattr(
+            lookup_limit.LookupLimit, "take", mock.Mock(side_effect=Refused("gateway.too_often"))
+        )
+    await desk.endpoint.get(f"Patient/{people[0]}")
+    bundle = await desk.endpoint.get("Patient?family=Garcia")
+    assert [one["resource"]["id"] for one in bundle["entry"][:2]] == [people[0], "incomplete"]
+    assert len(await desk.search(f"Observation?patient.identifier={MRN}|81221,{MRN}|70115")) == 1
+    await desk.endpoint.get("Patient?given=Ben", status)
+
+
+async def test_the_ledger_id_from_a_cross_reference_finds_the_records(desk, people):
+    assert len(await desk.search(f"Observation?patient.identifier={IDENTITY_SYSTEM}|{people[0]}")) == 1
+    assert await desk.search(f"Observation?subject:Patient.identifier={IDENTITY_SYSTEM}|{people[1]}") == []
+
+
+async def test_a_correction_that_the_journal_does_not_know_keeps_a_patient_findable(desk, people):
+    known = IntakeJournal(desk.writes.store.database).recorded(bytes.fromhex(people[0]))
+    desk.log_in("source")
+    await feed(desk, {**NORA, "active": False}, 200)
+    await desk.record()
+    desk.log_in("consumer", "user/*.rs")
+    with mock.patch.object(IntakeJournal, "recorded", return_value=known):
+        assert [one["active"] for one in await desk.search("Patient?given=Nora")] == [False]
 
 
 async def test_a_person_cannot_enumerate_patients(desk):
