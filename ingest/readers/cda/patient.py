@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from consilium.formats.fhir.languages import language_tag
 from consilium.ingest.readers.cda.concepts import HL7, coded, concept, human_name, identifiers
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.times import Times
@@ -114,6 +115,6 @@ def _language(node: Node) -> Json:
         return {}
     preferred = node.child("preferenceInd").take("value")
     return {
-        "language": coded("urn:ietf:bcp:47", code),
+        "language": coded("urn:ietf:bcp:47", language_tag(code)),
         "preferred": preferred == "true" if preferred else None,
     }

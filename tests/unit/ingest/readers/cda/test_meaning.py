@@ -56,6 +56,15 @@ def only(kind, entry, code=None):
     return found
 
 
+def test_a_three_letter_language_becomes_a_bcp_47_tag():
+    spoken = '<languageCommunication><languageCode code="spa"/></languageCommunication></patient>'
+    resources, _ = read(document([]).replace("</patient>", spoken))
+    (patient,) = (one for one in resources if one["resourceType"] == "Patient")
+    assert patient["communication"] == [
+        {"language": {"coding": [{"system": "urn:ietf:bcp:47", "code": "es"}]}}
+    ]
+
+
 def negated(entry):
     return entry.replace(OBSERVATION, f'{OBSERVATION} negationInd="true"')
 

@@ -1,0 +1,21 @@
+"""Language codes become BCP 47 tags."""
+
+import pytest
+
+from consilium.formats.fhir.languages import language_tag
+
+
+@pytest.mark.parametrize(
+    ("code", "tag"),
+    [
+        ("eng", "en"),
+        ("SPA", "es"),
+        ("eng-US", "en-US"),
+        ("ger", "de"),
+        ("deu", "de"),
+        ("en-US", "en-US"),
+        ("haw", "haw"),
+    ],
+)
+def test_a_tag_has_the_shortest_code_of_its_language(code, tag):
+    assert language_tag(code) == tag
