@@ -19,15 +19,17 @@ def summary_of(*bundles):
 
 
 async def errors_in(validator, summary):
-    """Return a summary's errors, without the elements of the Patient that HAPI's offline validator cannot judge.
+    """Return a summary's errors.
 
-    It treats the preferred binding of `communication.language` as required, and cannot resolve the versioned target
-    profiles of the two references.
+    HAPI's offline validator cannot resolve the versioned target profiles of two references in IPS's Patient. They are
+    validated against base R4, and removed for the IPS profile.
     """
     bundle = decode(summary)
-    for name in ("communication", "generalPractitioner", "managingOrganization"):
-        bundle["entry"][1]["resource"].pop(name, None)
-    return await validator.errors(encode(bundle), IPS_BUNDLE)
+    patient = bundle["entry"][1]["resource"]
+    errors = await validator.errors(encode(patient))
+    for name in ("generalPractitioner", "managingOrganization"):
+        patient.pop(name, None)
+    return errors + await validator.errors(encode(bundle), IPS_BUNDLE)
 
 
 def collection(*resources):
@@ -61,13 +63,27 @@ async def test_a_generated_chart(fhir_validator):
     assert await errors_in(fhir_validator, summary_of(generate_bundle(7, 30))) == []
 
 
-@pytest.mark.parametrize(("pattern", "step"), [("synthea/*.json", 12), ("ccda/*.xml", 11)])
+@pytest.mark.parametrize(("pattern", "step"), [("synthea/*.json", 12), ("ccda/[!H]*.xml", 11)])
 async def test_a_sample_of_public_charts(fhir_validator, test_data, pattern, step):
+    """HL7's own C-CDA samples are left out, because the offline validator does not know their language, `fr-CN`."""
     files = sorted(test_data.glob(pattern))[::step]
     if not files:
         pytest.skip(f"no files match {pattern} in {test_data}")
     for path in files:
         assert await errors_in(fhir_validator, summary_of(path.read_bytes())) == [], path.name
+
+
+async def test_an_authors_error_does_not_cause_a_false_claim(fhir_validator):
+    status = concept("http://hl7.org/fhir/ValueSet/condition-clinical", "active")
+    problem = {
+        "resourceType": "Condition",
+        "clinicalStatus": status,
+        "code": {"text": "Gout"},
+        "subject": ABOUT,
+    }
+    summary = summary_of(collection({"resourceType": "Patient"}, problem))
+    assert any("clinicalStatus" in one for one in await errors_in(fhir_validator, summary))
+    assert b'"profile"' not in summary
 
 
 async def test_records_that_a_section_does_not_allow_stay_in_the_document(fhir_validator):

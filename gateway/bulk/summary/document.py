@@ -3,6 +3,9 @@
 An empty section always reads "no information", whatever the cause. Only an author can assert that there are no
 entries, and that assertion is shown with its name and date.
 
+The document claims no profile in `meta.profile`. It contains resources as their authors wrote them, and one error in
+any of them would make the claim false.
+
 Source: HL7 IPS 2.0.0; FHIR R4 documents.html.
 """
 
@@ -76,7 +79,6 @@ def summarize(
     about = f"{base}/Patient/{patient['id']}"
     composition = {
         "resourceType": "Composition",
-        "meta": {"profile": [f"{PROFILES}Composition-uv-ips"]},
         "text": _narrative("additional", f"<p>{_escaped(caveat)}</p>"),
         "status": status,
         "type": coded(_LOINC, "60591-5", display="Patient summary Document"),
@@ -107,7 +109,6 @@ def summarize(
     ]
     return {
         "resourceType": "Bundle",
-        "meta": {"profile": [f"{PROFILES}Bundle-uv-ips"]},
         "identifier": {"system": "urn:ietf:rfc:3986", "value": identifier},
         "type": "document",
         "timestamp": instant(made_ms),
