@@ -49,7 +49,10 @@ _IPA_TYPES: Final = (
         "PractitionerRole",
     ),
 )
-_CAVEAT: Final = "Records are served as their authors wrote them, and are not checked against these profiles."
+_CAVEAT: Final = (
+    "The server stores, searches and returns records of the supported profiles with all their elements. It does not "
+    "check or convert records, so a record meets a profile only if its author wrote it that way."
+)
 
 
 def _profiles(kind: str) -> list[str]:
@@ -59,6 +62,10 @@ def _profiles(kind: str) -> list[str]:
 
 SERVED: Final = DeclaredCapabilities(
     instantiates=(f"{_US_CORE}/CapabilityStatement/us-core-server", f"{_IPA}/CapabilityStatement/ipa-server"),
+    implementation_guides=(
+        f"{_US_CORE}/ImplementationGuide/hl7.fhir.us.core|6.1.0",
+        f"{_IPA}/ImplementationGuide/hl7.fhir.uv.ipa|1.0.0",
+    ),
     profiles={kind: _profiles(kind) for kind in (*_US_CORE_PROFILES, *_IPA_TYPES)},
     details={kind: {"documentation": _CAVEAT} for kind in (*_US_CORE_PROFILES, *_IPA_TYPES)},
 )

@@ -40,6 +40,7 @@ from consilium.gateway.search import routes as searching
 from consilium.ledger.errors import Refused
 
 _OPERATION: Final = "urn:consilium:operation:"
+_NO_HISTORY: Final = "Vread and history cover only the resources that were imported into patients' charts."
 
 SERVED: Final = DeclaredCapabilities(
     interactions={"Consent": ("create", "delete")},
@@ -47,6 +48,10 @@ SERVED: Final = DeclaredCapabilities(
         "Consent": {"to-sign": f"{_OPERATION}to-sign"},
         "AuditEvent": {"receipt": f"{_OPERATION}receipt", "proof": f"{_OPERATION}proof"},
         "Patient": {"break-the-glass": f"{_OPERATION}break-the-glass"},
+    },
+    details={
+        "Consent": {"documentation": f"Create and delete apply only to proposals. {_NO_HISTORY}"},
+        "AuditEvent": {"documentation": _NO_HISTORY},
     },
 )
 

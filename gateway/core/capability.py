@@ -28,7 +28,8 @@ class DeclaredCapabilities:
 
     All mappings are keyed by resource type, and `""` means system level. `operations` maps names to canonical URLs,
     `parameters` holds `searchParam` elements, `profiles` holds the URLs for `supportedProfile`, and `details` holds
-    other elements such as `searchInclude`. If several components give a list for one element, the lists are merged.
+    other elements such as `searchInclude`. If several components give a list or `documentation` for one
+    element, the values are merged.
     """
 
     interactions: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -92,12 +93,15 @@ def _of_type(name: str, served: Sequence[DeclaredCapabilities]) -> dict[str, Any
         "interaction": [{"code": code} for code in codes],
     }
     if "read" in codes:
-        found |= {"versioning": "versioned", "readHistory": "vread" in codes, "updateCreate": False}
+        versioning = "versioned" if "vread" in codes else "no-version"
+        found |= {"versioning": versioning, "readHistory": "vread" in codes, "updateCreate": False}
     for part in served:
         for key, value in part.details.get(name, {}).items():
             if isinstance(value, list | tuple):
                 earlier = found.get(key, [])
                 found[key] = [*earlier, *(one for one in value if one not in earlier)]
+            elif key == "documentation" and key in found:
+                found[key] += f" {value}"
             else:
                 found[key] = value
     parameters = {one["name"]: dict(one) for part in served for one in part.parameters.get(name, ())}

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from aiohttp import hdrs, web
 
+from consilium.formats.fhir import definitions
 from consilium.formats.fhir.values import parts
 from consilium.gateway.rest.responses import read_resource
 from consilium.ingest.validation.periods import Interval, moment
@@ -41,6 +42,13 @@ class OperationParameters:
         """Return all values of a repeated or comma-separated parameter."""
         return [part for text in self.texts.get(name, []) for part in text.split(",") if part]
 
+    def resource_types(self, name: str) -> frozenset[str]:
+        """Return the resource types that a parameter lists. Raises Refused `gateway.bad_request`."""
+        found = frozenset(self.listed(name))
+        if unknown := found - definitions.resource_types():
+            raise Refused("gateway.bad_request", f"{name}={min(unknown)[:100]}: FHIR R4 has no such type")
+        return found
+
     def flag(self, name: str) -> bool | None:
         """Return a boolean parameter, or None if absent. Raises Refused `gateway.bad_request`."""
         text = self.one(name)
@@ -70,17 +78,19 @@ class OperationParameters:
             raise Refused("gateway.bad_request", f"{name} is not a valid FHIR date or dateTime") from None
 
 
-async def read_parameters(request: web.Request, known: Collection[str]) -> OperationParameters:
-    """Read a request's operation parameters.
+async def read_parameters(
+    request: web.Request, known: Collection[str], form: Sequence[tuple[str, str]] | None = None
+) -> OperationParameters:
+    """Read a request's operation parameters. `form` is the parsed body of a search by POST.
 
     Raises:
         Refused: `gateway.bad_request` for a parameter not in `known`, unless handling is lenient, or
             `gateway.unsupported_media`.
     """
     found = OperationParameters()
-    for name, text in request.query.items():
+    for name, text in (*request.query.items(), *(form or ())):
         found.texts.setdefault(name, []).append(text)
-    if request.method == hdrs.METH_POST and request.body_exists:
+    if form is None and request.method == hdrs.METH_POST and request.body_exists:
         _take(await read_resource(request), found, known)
     count = len(found.resources) + sum(map(len, found.texts.values()))
     if count > VALUES_MAX:

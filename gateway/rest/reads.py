@@ -45,7 +45,9 @@ from consilium.ingest.validation.periods import data_period
 from consilium.ledger.errors import Refused
 
 SERVED: Final = DeclaredCapabilities(
-    interactions=dict.fromkeys(sorted(definitions.resource_types()), ("read", "vread", "history-instance")),
+    interactions=dict.fromkeys(
+        sorted(definitions.resource_types() - {"Subscription"}), ("read", "vread", "history-instance")
+    ),
     operations={
         "Patient": {"everything": "http://hl7.org/fhir/OperationDefinition/Patient-everything"},
         PROVENANCE: {"receipt": "urn:consilium:operation:receipt"},
@@ -244,9 +246,7 @@ async def _binary(request: web.Request, asker: FhirRequester, binary: Entry) -> 
 
 def _wanted(chart: OpenChart, asked: OperationParameters) -> Iterator[Entry]:
     """Yield the entries that match `_type`, `_since`, `start` and `end`. Undated entries pass the care date filter."""
-    types = set(asked.listed("_type"))
-    if unknown := types - definitions.resource_types():
-        raise Refused("gateway.bad_request", f"_type={min(unknown)[:100]}: FHIR R4 has no such type")
+    types = asked.resource_types("_type")
     since, start, end = (asked.time(name) for name in ("_since", "start", "end"))
     for entry in chart:
         if (types and entry.type not in types) or (since and entry.recorded_ms < (since.start_ms or 0)):

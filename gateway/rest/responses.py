@@ -46,6 +46,8 @@ PRIVATE: Final = {hdrs.CACHE_CONTROL: "no-store", "X-Content-Type-Options": "nos
 
 OUTCOME_AS_TAG: Final = web.RequestKey("outcome as tag", bool)
 """Whether the client's registration moves the standard warning of search results to `Bundle.meta.tag`."""
+FORM_FORMAT: Final = web.RequestKey("form format", str)
+"""The `_format` in the body of a search by POST."""
 SUBSET: Final = web.AppKey[Callable[[Entry, Iterable[tuple[str, str]]], dict[str, Any] | None]]("subset")
 """Applies the `_summary` and `_elements` of a read. The search package implements it."""
 
@@ -79,7 +81,7 @@ def decode(raw: bytes) -> Any:
 
 def format_of(request: web.Request) -> str:
     """Choose JSON or XML from `_format` or the Accept header. Raises Refused `gateway.no_format`."""
-    asked = request.query.get("_format")
+    asked = request.query.get("_format", request.get(FORM_FORMAT))
     if asked is not None:
         # An unescaped plus arrives as a space.
         found = _format(asked.strip().replace(" ", "+"))

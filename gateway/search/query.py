@@ -414,6 +414,18 @@ def patients_of(query: Query) -> list[bytes]:
     return []
 
 
+def untyped_subjects(query: Query) -> list[bytes]:
+    """Return the ledger ids in `subject=[id]`. Without a type, each may be a patient or another resource."""
+    names = (
+        str(wanted.exact[1])
+        for one in query.criteria
+        if isinstance(one, Comparison) and one.parameter.name == "subject" and one.aspect == index.PLAIN
+        for wanted in one.wanted
+        if "Patient" in one.parameter.leads_to and isinstance(wanted.exact, tuple) and not wanted.exact[0]
+    )
+    return _identities(filter(_IDENTITY.fullmatch, names))
+
+
 def _is_person(kind: object, parameter: Parameter) -> bool:
     return kind == "Patient" or (kind == "" and parameter.leads_to == {"Patient"})
 

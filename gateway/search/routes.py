@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, Protocol
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, urlencode
 
 from aiohttp import hdrs, web
 
@@ -30,13 +30,21 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.gateway.rest.addresses import ROOT, TYPE, base_of, patient_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
-from consilium.gateway.rest.responses import fhir_response
+from consilium.gateway.rest.responses import FORM_FORMAT, fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
 from consilium.gateway.search.cursors import Cursors, Place
 from consilium.gateway.search.pages import Page, search
 from consilium.gateway.search.parameters import Parameter, parameters, types
-from consilium.gateway.search.query import IGNORED, PARAMETERS_MAX, Query, parse, patients_of, types_of
+from consilium.gateway.search.query import (
+    IGNORED,
+    PARAMETERS_MAX,
+    Query,
+    parse,
+    patients_of,
+    types_of,
+    untyped_subjects,
+)
 from consilium.ledger.errors import Refused
 
 FORM: Final = "application/x-www-form-urlencoded"
@@ -80,15 +88,17 @@ def _declared(parameter: Parameter) -> dict[str, str]:
     return {"name": parameter.name, **definition, "type": parameter.type}
 
 
+_SEARCHED: Final = sorted(definitions.resource_types() - {"Subscription"})
+"""Subscriptions are not in charts, and have their own search."""
 SERVED: Final = DeclaredCapabilities(
-    interactions=dict.fromkeys(sorted(definitions.resource_types()), ("search-type",)),
-    parameters={name: [_declared(one) for one in parameters(name).values()] for name in types()},
+    interactions=dict.fromkeys(_SEARCHED, ("search-type",)),
+    parameters={name: [_declared(one) for one in parameters(name).values()] for name in _SEARCHED},
     details={
         name: {
             "searchInclude": [f"{name}:{one.name}" for one in parameters(name).values() if one.leads_to],
             "searchRevInclude": _referring(name),
         }
-        for name in types()
+        for name in _SEARCHED
     },
 )
 
@@ -124,7 +134,7 @@ class _Searcher:
         return await self._answer(request, list(request.query.items()))
 
     async def search_by_form(self, request: web.Request) -> web.StreamResponse:
-        return await self._answer(request, [*request.query.items(), *await _form(request)])
+        return await self._answer(request, [*request.query.items(), *await read_form(request)])
 
     async def _answer(self, request: web.Request, given: Sequence[tuple[str, str]]) -> web.StreamResponse:
         asker = await authenticate_request(request, self._askers)
@@ -157,6 +167,8 @@ class _Searcher:
         provenances = Provenances(self._institutions, base, lambda one: one == kind or may(one))
         page = await asyncio.to_thread(search, charts, query, after=after, may=may, provenances=provenances)
         cursor = None if page.further is None else cursors.write(page.further, mark)
+        if cursor is not None and (encoding := [one for one in given if one[0] in IGNORED]):
+            cursor += f"&{urlencode(encoding)}"
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
         page = page if finder is None else finder.restricted(page)
         is_incomplete = any(chart.is_incomplete for chart in charts)
@@ -200,6 +212,7 @@ class _Searcher:
                 one for one in await opened_anywhere(self._charts, asker) if one.patient not in asked.patients
             ]
             charts += opened if writes is None else [await writes.with_writes(asker, one) for one in opened]
+            charts += await _open_subjects(source, asker, query, charts)
         found = None if named or finder is None else await finder.charts_for(asker, query, charts)
         charts = charts if found is None else found
         if not named:  # The cache's order changes with every read, but all pages need the same order.
@@ -210,7 +223,21 @@ class _Searcher:
         return charts
 
 
-async def _form(request: web.Request) -> list[tuple[str, str]]:
+async def _open_subjects(
+    source: Charts | OwnWrites, asker: FhirRequester, query: Query, opened: Sequence[OpenChart]
+) -> list[OpenChart]:
+    """Open the charts of `subject=[id]`. An id is taken for a patient unless an open chart has it as a subject."""
+    subjects = untyped_subjects(query)
+    kinds = parameters(query.type)["subject"].leads_to if subjects else ()
+    patients = [
+        one for one in subjects if not any(chart.find(kind, one.hex()) for chart in opened for kind in kinds)
+    ]
+    if len(subjects) == 1 and patients:
+        return [await source.open(asker, patients[0])]
+    return await source.open_many(asker, patients) if patients else []
+
+
+async def read_form(request: web.Request) -> list[tuple[str, str]]:
     """Parse a form body. An unreadable one is an error, because ignoring it would change the search.
 
     Raises:
@@ -228,7 +255,10 @@ async def _form(request: web.Request) -> list[tuple[str, str]]:
         raise Refused(
             "search.over_limit", f"the search has {number} parameters; the limit is {PARAMETERS_MAX}"
         )
-    return parse_qsl(raw.decode(charset, "replace").strip(), keep_blank_values=True, encoding=charset)
+    form = parse_qsl(raw.decode(charset, "replace").strip(), keep_blank_values=True, encoding=charset)
+    if asked_format := dict(form).get("_format"):
+        request[FORM_FORMAT] = asked_format
+    return form
 
 
 def _mark(asker: FhirRequester) -> bytes:

@@ -31,6 +31,7 @@ from consilium.gateway.rest.bundles import ignored_entries, with_full_url
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response, read_resource
 from consilium.gateway.search.query import types_of
+from consilium.gateway.search.routes import read_form
 from consilium.gateway.subscriptions import notifications, requests
 from consilium.gateway.subscriptions.event_collector import EventCollector
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
@@ -54,10 +55,12 @@ _WORD: Final = "$get-ws-binding-token"
 _PATH: Final = f"{ROOT}/{TYPE}"
 _ONE: Final = f"{_PATH}/{{id:[0-9a-f]{{32}}}}"
 _OPERATION: Final = "http://hl7.org/fhir/uv/subscriptions-backport/OperationDefinition/backport-subscription-"
+_SEARCH_PARAMETERS: Final = {"_id": "token", "status": "token", "url": "uri"}
 
 SERVED: Final = DeclaredCapabilities(
     interactions={TYPE: ("create", "read", "update", "delete", "search-type")},
     operations={TYPE: {name: f"{_OPERATION}{name}" for name in ("status", "events", _WORD[1:])}},
+    parameters={TYPE: [{"name": name, "type": kind} for name, kind in _SEARCH_PARAMETERS.items()]},
     details={
         TYPE: {
             "extension": [
@@ -102,6 +105,7 @@ class SubscriptionHandler:
         return [
             web.post(_PATH, self.create),
             web.get(_PATH, self.search),
+            web.post(f"{_PATH}/_search", self.search_by_form),
             web.get(WEBSOCKET_PATH, self.connect),
             *(make(f"{_PATH}/$status", self.statuses) for make in (web.get, web.post)),
             *(make(f"{_PATH}/{_WORD}", self.bind) for make in (web.get, web.post)),
@@ -173,6 +177,10 @@ class SubscriptionHandler:
     async def search(self, request: web.Request) -> web.StreamResponse:
         """List the requester's subscriptions."""
         return await self._listed(request, _resource)
+
+    async def search_by_form(self, request: web.Request) -> web.StreamResponse:
+        """List the requester's subscriptions that match the parameters in the URL and in a form."""
+        return await self._listed(request, _resource, has_form=True)
 
     async def statuses(self, request: web.Request) -> web.StreamResponse:
         """Return the status of the requester's subscriptions."""
@@ -257,10 +265,11 @@ class SubscriptionHandler:
         return await self._lines.open(owns)
 
     async def _listed(
-        self, request: web.Request, shown: Callable[[Subscription], dict[str, Any]]
+        self, request: web.Request, shown: Callable[[Subscription], dict[str, Any]], *, has_form: bool = False
     ) -> web.StreamResponse:
         _, who = await self._who(request)
-        wanted = await read_parameters(request, {"id", "_id", "status", "url"})
+        form = await read_form(request) if has_form else None
+        wanted = await read_parameters(request, {"id", *_SEARCH_PARAMETERS}, form)
         ids, statuses = {*wanted.listed("id"), *wanted.listed("_id")}, wanted.listed("status")
         url = wanted.one("url")
         found = [

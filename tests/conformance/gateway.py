@@ -27,6 +27,7 @@ from consilium.gateway.charts import records as chart_records
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.smart.requesters import TokenAskers
+from consilium.gateway.smart.subscriber_access import SubscriberAccess
 from consilium.ingest.queue import wiring
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
@@ -97,6 +98,7 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
     async with AsyncExitStack() as stack:
         for owner, name, value in (
             (TokenAskers, "asker", resolve),
+            (SubscriberAccess, "client_of", mock.AsyncMock(return_value="ehr")),
             (server, "application", lambda *a, **k: apps.append(build(*a, **k)) or apps[0]),
             (server, "BEGINNING_S", 0),
             (server.RevocationWatcher, "run", idle),

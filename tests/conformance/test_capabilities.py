@@ -1,11 +1,18 @@
 """The CapabilityStatement is true in both directions: it declares all that the routes serve, and nothing else."""
 
+import json
+from urllib.parse import urlencode
+
 import pytest
 from aiohttp import web
 
+from consilium.gateway.app import server
 from consilium.gateway.core.capability import Capability, DeclaredCapabilities, statement
 from consilium.gateway.rest.route_capabilities import capabilities_of
+from consilium.gateway.search.parameters import parameters
 from consilium.gateway.search.query import parse
+from consilium.gateway.subscriptions import routes as subscriptions
+from tests.unit.gateway.subscriptions.desk import desk
 
 UNDECLARABLE = {
     "/fhir/.well-known/smart-configuration": "SMART defines this discovery document.",
@@ -13,8 +20,12 @@ UNDECLARABLE = {
     "/fhir/$export/": "The response to an export gives the URLs of its status and files.",
 }
 """Prefixes of the routes for which a CapabilityStatement has no interaction or operation."""
-REFUSED = {Capability("Patient", "delete")}
-"""A route matches these, but only to explain why it refuses them."""
+REFUSED = {
+    Capability("Patient", "delete"),
+    Capability("Subscription", "vread"),
+    Capability("Subscription", "history-instance"),
+}
+"""A route matches these, but always returns an error."""
 VALUES = {"date": "2020", "number": "1", "quantity": "1", "uri": "urn:a", "reference": "Patient/a"}
 
 
@@ -43,10 +54,13 @@ async def test_the_statement_lists_exactly_what_the_routes_serve(gateway):
 
 
 @pytest.mark.integration
-async def test_every_declared_search_parameter_is_accepted(gateway):
+async def test_the_declared_search_parameters_are_the_accepted_ones(gateway):
     (rest,) = (await gateway.get("metadata"))["rest"]
     checked = 0
     for resource in rest["resource"]:
+        if resource["type"] == "Subscription":
+            continue
+        assert {one["name"] for one in resource["searchParam"]} == set(parameters(resource["type"]))
         given = [
             (one["name"], VALUES.get(one["type"], "a"))
             for one in resource.get("searchParam", ())
@@ -58,6 +72,23 @@ async def test_every_declared_search_parameter_is_accepted(gateway):
             assert parse(resource["type"], [one]).given == [one]
         checked += len(given)
     assert checked > 1_000
+
+
+@pytest.mark.integration
+async def test_subscriptions_are_searched_as_declared(database, monkeypatch):
+    (rest,) = statement([*server.SERVED, subscriptions.SERVED], "", "")["rest"]
+    (declared,) = (one for one in rest["resource"] if one["type"] == "Subscription")
+    assert (declared["versioning"], declared["readHistory"]) == ("no-version", False)
+    async with desk(database, monkeypatch) as one:
+        created = await one.until(await one.subscribe(), "active")
+        values = {"_id": created["id"], "status": "active", "url": created["channel"]["endpoint"]}
+        assert [parameter["name"] for parameter in declared["searchParam"]] == list(values)
+        form = {"Content-Type": "application/x-www-form-urlencoded"}
+        for name, value in values.items():
+            for query, total in ((urlencode({name: value}), 1), (f"{name}=other", 0)):
+                _, posted = await one.endpoint.ask("POST", "Subscription/_search", form, query)
+                found = await one.endpoint.get(f"Subscription?{query}")
+                assert (found["total"], json.loads(posted)["total"]) == (total, total), query
 
 
 @pytest.mark.parametrize(

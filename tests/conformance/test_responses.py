@@ -115,6 +115,28 @@ async def test_writes_reads_and_searches(gateway, responses):
     responses.assert_valid()
 
 
+async def test_derived_resources_patches_and_conflicts(gateway, responses):
+    who = gateway.patient
+    await gateway.send("PUT", "Flag/a", flag(who, id="a"), 201)
+    await gateway.record()
+    await gateway.get(f"Patient/{who}")
+    found = await responses.get("Provenance?target:Flag._id:missing=false")
+    provenance = found["entry"][0]["resource"]
+    for path in (
+        f"Provenance/{provenance['id']}",
+        f"Provenance/{provenance['id']}/_history",
+        f"Binary/{provenance['id'].removeprefix('ledger-')}?_format=json",
+        f"DocumentReference/summary-{who}",
+        f"Flag?patient={who}&_summary=text",
+        f"Flag?patient={who}&_summary=data&_total=none",
+    ):
+        await responses.get(path)
+    change = [{"op": "replace", "path": "/status", "value": "inactive"}]
+    await responses.send("PATCH", "Flag/a", change, Content_Type="application/json-patch+json")
+    await responses.send("PUT", "Flag/a", flag(who, id="a"), 412, If_Match='W/"1"')
+    responses.assert_valid()
+
+
 async def test_errors(gateway, responses):
     who = gateway.patient
     gateway.tokens["narrow"] = replace(gateway.tokens[TOKEN], scopes=scopes.read("user/Flag.rs"))
@@ -192,14 +214,19 @@ async def test_consents_and_audit_events(gateway, responses):
 async def test_subscriptions_and_notifications(database, monkeypatch, fhir_validator):
     responses = Responses(None, fhir_validator)
     async with desk(database, monkeypatch) as one:
-        for number, content in enumerate(("empty", "id-only")):
+        for number, content in enumerate(("empty", "id-only", "full-resource")):
             created = await one.subscribe(content=content)
             await responses.check("handshake", (await one.hook.next("handshake"))["bundle"])
             await responses.check("Subscription", await one.until(created, "active"))
             await one.happens(one.record(number))
             await responses.check(content, (await one.hook.next())["bundle"])
             path = f"Subscription/{created['id']}"
-            for query in ("Subscription", f"{path}/$status", f"{path}/$events"):
+            for query in (
+                "Subscription",
+                f"{path}/$status",
+                f"{path}/$events",
+                f"{path}/$get-ws-binding-token",
+            ):
                 await responses.check(query, await one.endpoint.get(query))
             await one.endpoint.ask("DELETE", path)
     responses.assert_valid()

@@ -31,7 +31,13 @@ SERVED: Final = DeclaredCapabilities(
     operations={
         "Patient": {"summary": "http://hl7.org/fhir/uv/ips/OperationDefinition/summary"},
         "DocumentReference": {"docref": "http://hl7.org/fhir/us/core/OperationDefinition/docref"},
-    }
+    },
+    details={
+        "DocumentReference": {
+            "documentation": "$docref returns the stored documents of any of the requested types, newest first, and a "
+            "reference to the patient summary. It does not generate C-CDA."
+        }
+    },
 )
 _SUMMARY_PROFILES: Final = frozenset(
     f"{PROFILES}{name}-uv-ips{version}" for name in ("Bundle", "Composition") for version in ("", "|2.0.0")

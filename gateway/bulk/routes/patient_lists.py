@@ -31,10 +31,14 @@ from consilium.ledger.errors import Refused
 
 LIST_ID: Final = r"{id:(?![0-9a-f]{32}(?:/|$))[A-Za-z0-9.\-]{1,64}}"
 """Matches any id except a record id, so that a List inside a chart is left to the chart routes."""
+_LIMITS: Final = (
+    "Update and delete apply to the institution's patient lists, which have no history and are listed by $lists. "
+    "Search, vread and history cover only the resources in patients' charts."
+)
 
 SERVED: Final = DeclaredCapabilities(
     interactions=dict.fromkeys(KINDS, ("read", "update", "delete")),
-    details={kind: {"updateCreate": True} for kind in KINDS},
+    details={kind: {"updateCreate": True, "documentation": _LIMITS} for kind in KINDS},
     operations={
         "Group": {"everything": "http://hl7.org/fhir/OperationDefinition/Group-everything"},
         "List": {"everything": "urn:consilium:operation:everything"},
@@ -86,10 +90,10 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
         async def everything(request: web.Request) -> web.StreamResponse:
             asker = await parts.asker(request, "r", kind)
             asked = await read_parameters(request, {"_type", "_since"})
-            types, since = frozenset(asked.listed("_type")), asked.time("_since")
+            types, since = asked.resource_types("_type"), asked.time("_since")
             since_ms = 0 if since is None else since.start_ms or 0
             patients = await patients_on(parts, lists, kind, request.match_info["id"])
-            found = await entries_of(
+            found, is_incomplete = await entries_of(
                 parts.charts,
                 asker,
                 patients,
@@ -101,7 +105,8 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
             )
             entries = [bundle_entry(one, base_of(request)) for one in found]
             entries += ignored_entries(asked.ignored)
-            return await fhir_response(request, searchset(entries, self_of(request), len(found)))
+            bundle = searchset(entries, self_of(request), len(found), is_incomplete=is_incomplete)
+            return await fhir_response(request, bundle)
 
         path = f"{ROOT}/{kind}/{LIST_ID}"
         return [

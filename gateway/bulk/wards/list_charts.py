@@ -37,14 +37,18 @@ async def open_readable_charts(
 
 async def entries_of(
     charts: Charts, asker: FhirRequester, patients: Sequence[bytes], takes: Callable[[Entry], bool]
-) -> list[Entry]:
-    """Return the entries of these charts that `takes` accepts. Raises Refused `gateway.too_costly`."""
+) -> tuple[list[Entry], bool]:
+    """Return the entries of these charts that `takes` accepts, and whether any chart is incomplete.
+
+    Raises Refused `gateway.too_costly`.
+    """
     found: list[Entry] = []
-    size = 0
+    size, is_incomplete = 0, False
     async for some in open_readable_charts(charts, asker, patients):
         taken = [one for chart in some for one in chart if takes(one)]
         found += taken
+        is_incomplete |= any(chart.is_incomplete for chart in some)
         size += sum(len(one.body or one.original) for one in taken)
         if len(found) > ENTRIES_MAX or size > BYTES_MAX:
             raise Refused("gateway.too_costly", f"over {ENTRIES_MAX} resources, or {BYTES_MAX} bytes")
-    return found
+    return found, is_incomplete

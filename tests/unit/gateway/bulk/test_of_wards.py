@@ -130,6 +130,21 @@ async def test_an_application_writes_lists_if_it_was_let(serve, lists):
             assert answer.status == status
 
 
+@pytest.mark.parametrize("is_incomplete", [False, True])
+async def test_everything_warns_if_readable_records_are_missing(ward, is_incomplete):
+    chart = a_chart(patient=BEN)
+    chart.is_incomplete = is_incomplete
+    client = await ward(FakeCharts(a_chart(), chart), ADA, BEN)
+    async with client.get(EVERYTHING) as response:
+        assert ("could not be retrieved" in await response.text()) == is_incomplete
+
+
+async def test_everything_rejects_an_unknown_type(ward):
+    client = await ward(FakeCharts(a_chart()), ADA)
+    async with client.get(f"{EVERYTHING}?_type=Allergy") as response:
+        assert (response.status, "_type=Allergy" in await response.text()) == (400, True)
+
+
 async def test_a_list_of_fhir_is_a_list(serve, lists):
     client = await serve(FakeCharts(a_chart()), partial(patient_lists.routes, lists=lists))
     entries = [

@@ -273,11 +273,12 @@ REQUIREMENTS = {
         ("medication",),
     ),
     "MedicationRequest": Requirement(
-        "patient patient+intent patient+intent+status patient+intent+encounter patient+intent+authoredon",
+        "patient category patient+intent patient+intent+status patient+intent+encounter patient+intent+authoredon",
         MEDICATION | {"requester": to("Practitioner")},
         {
             "intent": code("intent", "CodeSystem/medicationrequest-intent", "order", "plan"),
             "status": code("status", "CodeSystem/medicationrequest-status", "active", "stopped"),
+            "category": tokens("category", f"{TERMS}/medicationrequest-category", "community", "inpatient"),
             "encounter": ENCOUNTER,
             "authoredon": date("authoredOn"),
         },
@@ -378,7 +379,7 @@ PERSON = {
 }
 PATIENT_SEARCHES = (
     "identifier name birthdate+name gender+name birthdate+family family+gender "
-    "death-date+family given race ethnicity"
+    "death-date+family birthdate family gender given race ethnicity"
 )
 PATIENT_VALUES = {
     "identifier": ("urn:oid:2.999.7.2|A-1001", "urn:oid:2.999.7.2|A-1002"),
@@ -405,9 +406,9 @@ def resources():
             yield example | {"id": name, parameter.element: parameter.other}
 
 
-def bundle():
+def bundle(chosen=()):
     entries = [
         {"fullUrl": f"https://ehr.example/fhir/{one['resourceType']}/{one['id']}", "resource": one}
-        for one in resources()
+        for one in chosen or resources()
     ]
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()

@@ -1,18 +1,24 @@
 """The single-patient requirements of US Core 6.1.0 and IPA 1.0, checked over HTTP."""
 
 from itertools import product
+from xml.etree import ElementTree
 
 import pytest
 
 from consilium.formats.fhir.values import references
-from tests.unit.gateway.endpoints import PATIENT
+from tests.unit.gateway.endpoints import PATIENT, chart_of
 from tests.unit.gateway.us_core.requirements import (
     BETWEEN,
     PATIENT_SEARCHES,
     PATIENT_VALUES,
+    PERSON as EXAMPLE_PATIENT,
     REQUIREMENTS,
+    RXNORM,
     US_CORE,
+    bundle,
+    concept,
     resources,
+    to,
 )
 
 pytestmark = pytest.mark.integration
@@ -48,6 +54,13 @@ def cases(client, kind, names):
         if parameter.is_date:
             for prefix, expected in {"gt": matching, "ge": matching, "lt": {name}, "le": {name}}.items():
                 yield query | {name: f"{prefix}{BETWEEN}"}, expected
+            for prefix, expected in {
+                "gt": set(),
+                "ge": matching,
+                "lt": {name},
+                "le": matching | {name},
+            }.items():
+                yield query | {name: f"{prefix}{parameter.text}"}, expected
             yield [*(query | {name: f"lt{BETWEEN}"}).items(), (name, "ge2011")], set()
 
 
@@ -77,6 +90,43 @@ async def test_patient_searches(client):
             assert (
                 await client.search("Patient", query | {name: PATIENT_VALUES[name][1]}, method=method) == []
             )
+
+
+async def test_medications_are_found_by_an_inline_code(client):
+    order = {"resourceType": "MedicationRequest", "status": "active", "intent": "order"}
+    orders = [
+        order | {"id": code, "subject": to("Patient"), "medicationCodeableConcept": concept(RXNORM, code)}
+        for code in ("197361", "7980")
+    ]
+    client.endpoint.charts.by_patient[PATIENT] = chart_of(bundle([EXAMPLE_PATIENT, *orders]))
+    client.log_in("patient/*.rs")
+    for code, method in product(("7980", f"{RXNORM}|7980"), ("GET", "POST")):
+        (found,) = await client.search("MedicationRequest", {"code": code}, method=method)
+        assert found["medicationCodeableConcept"] == concept(RXNORM, "7980")
+
+
+async def test_a_subject_without_a_type_opens_the_patients_chart(client):
+    client.log_in("user/*.rs", patient=None)
+    unknown = "0" * 32
+    await client.endpoint.get(f"Specimen?subject={unknown}", 403)
+    for value in (PERSON, PERSON, f"{PERSON},{unknown}"):
+        assert addresses(await client.search("Specimen", {"subject": value})) == [
+            client.ids["Specimen/example"]
+        ]
+    device = client.ids["Device/example"].partition("/")[2]
+    assert await client.search("Specimen", {"subject": device}) == []
+
+
+async def test_the_format_applies_in_a_form_and_on_later_pages(client):
+    client.log_in("patient/*.rs")
+    form = {"Content-Type": "application/x-www-form-urlencoded"}
+    response, raw = await client.endpoint.ask("POST", "Goal/_search", form, "_format=xml&_count=1")
+    assert response.content_type == "application/fhir+xml"
+    link = ElementTree.fromstring(raw).findall("{*}link/{*}url")[-1].get("value")
+    response, _ = await client.endpoint.ask("GET", link.removeprefix(f"{client.endpoint.url}/"))
+    assert (response.status, response.content_type) == (200, "application/fhir+xml")
+    response, raw = await client.endpoint.ask("POST", "Goal/_search", form, "_format=ttl")
+    assert (response.status, b"_format=ttl" in raw) == (406, True)
 
 
 async def test_includes_and_chains(client):
@@ -139,6 +189,7 @@ async def test_an_unknown_parameter_is_named(client):
 async def test_the_capability_statement_declares_the_guides(client):
     statement = await client.endpoint.get("metadata")
     assert f"{US_CORE}/CapabilityStatement/us-core-server" in statement["instantiates"]
+    assert f"{US_CORE}/ImplementationGuide/hl7.fhir.us.core|6.1.0" in statement["implementationGuide"]
     declared = {one["type"]: one for one in statement["rest"][0]["resource"]}
     assert f"{US_CORE}/StructureDefinition/us-core-patient" in declared["Patient"]["supportedProfile"]
     for kind, requirement in REQUIREMENTS.items():
