@@ -232,13 +232,25 @@ async def test_a_post_selects_patients_and_its_time_starts_the_next_export(clien
     assert (await (await client.complete(response.headers["Content-Location"])).json())["output"] == []
 
 
+async def test_a_former_member_or_a_type_without_a_scope_is_a_warning(client):
+    query = f"?patient={STRANGER.hex()},{BEN.hex()}"
+    assert [one["id"] for one in of_type(await client.export(query), "Patient")] == [BEN.hex()]
+    assert STRANGER.hex() in json.dumps(await client.export(query, part="error"))
+    assert await client.export(f"?patient={STRANGER.hex()}") == []
+    strict = await client.send("GET", EXPORT + query, 400, {"Prefer": "respond-async, handling=strict"})
+    assert STRANGER.hex() in await strict.text()
+
+    client.token = (await client.authorize(scope="system/Group.rs system/Patient.rs"))[1]["access_token"]
+    notes = json.dumps(await client.export("?_type=Patient,Observation", part="error"))
+    assert ("_type: Observation is outside" in notes, "_type: Patient" in notes) == (True, False)
+
+
 async def test_what_is_unsupported_is_named(client):
     for query, named, may_be_ignored in (
         ("_until=2024-01-01", "_until", True),
         ("_type=Patient,Patients", "Patients", True),
         ("_elements=Patient.name.family", "Patient.name.family", True),
         ("includeAssociatedData=LatestProvenanceResources", "includeAssociatedData", True),
-        (f"patient=Patient/{STRANGER.hex()}", STRANGER.hex(), True),
         ("_type=", "_type", False),
         ("_since=lately", "_since", False),
         ("_outputFormat=text/csv", "_outputFormat", False),
@@ -253,7 +265,6 @@ async def test_what_is_unsupported_is_named(client):
             assert named in (await response.json())["issue"][0]["details"]["text"]
         if may_be_ignored:
             assert named in json.dumps(await client.export(f"?{query}", LENIENT, "error"))
-    assert of_type(await client.export(f"?patient={STRANGER.hex()}", LENIENT), "Patient") == []
     assert "respond-async" in await (await client.send("GET", EXPORT, 400)).text()
     for url in (f"{BASE}/$export", f"{BASE}/Patient/$export", f"{BASE}/Group/unknown/$export"):
         assert (await (await client.send("GET", url, 404, KICK_OFF)).json())[

@@ -3,7 +3,8 @@
 Times alone cannot chain exports. A record becomes readable some time after it is recorded, a custodian can be
 unavailable, and the gateway's clock differs from the ledger's. The store therefore remembers, for each *series* (one
 requester's exports of one list), the `transactionTime` of each export, and which export first found each version. If
-`_since` is such a `transactionTime`, the changes are the versions that a later export found first.
+`_since` is such a `transactionTime`, the changes are the versions that a later export found first. If that export did
+not cover a patient, for example between two admissions, the patient's whole chart counts as changed.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ from consilium.gateway.shared import rows
 
 TRANSACTION_TIMES_MAX: Final = 10_000
 """The number of `transactionTime` values that a series keeps. An older one is treated as any other time."""
+READINGS_MAX: Final = 256
+"""The number of exports that a chart remembers. Any older export is assumed to have covered it."""
 DIGEST_BYTES: Final = 12
 
 
@@ -37,10 +40,22 @@ class _Version(NamedTuple):
 
 
 class _Chart(msgspec.Struct, array_like=True):
-    """A chart's versions by reference, and the latest `transactionTime` among the exports that have read it."""
+    """A chart's versions by reference, and the `transactionTime` of each export that has read it, in ascending order."""
 
-    latest_ms: int = 0
+    times_ms: list[int] = []
     versions: dict[str, _Version] = {}
+
+    def was_skipped_by(self, time_ms: int) -> bool:
+        """Return whether other exports have read the chart, but the one with this `transactionTime` has not."""
+        is_forgotten = len(self.times_ms) >= READINGS_MAX and time_ms < self.times_ms[0]
+        return bool(self.times_ms) and time_ms not in self.times_ms and not is_forgotten
+
+
+class Baseline(NamedTuple):
+    """The `_since` that applies to one chart, and the `transactionTime` at which each reference was first found."""
+
+    since_ms: int
+    found_ms: dict[str, int]
 
 
 class ExportSeries:
@@ -61,10 +76,10 @@ class ExportSeries:
         """Return whether an export of this series had this `transactionTime`."""
         return await self._database.query(self._has, time_ms)
 
-    async def found_times(
+    async def baseline(
         self, patient: bytes, current: Sequence[ExportableEntry], since_ms: int, transaction_ms: int
-    ) -> dict[str, int]:
-        """Remember a chart's versions, and map each reference to the `transactionTime` at which it was first found.
+    ) -> Baseline:
+        """Remember a chart's versions, and return what is needed to compare them with the export at `since_ms`.
 
         If this export should have had a version that is absent now, the export that finds it again counts it as new.
         """
@@ -92,20 +107,25 @@ class ExportSeries:
 
     def _note(
         self, patient: bytes, digests: dict[str, bytes], since_ms: int, transaction_ms: int
-    ) -> dict[str, int]:
+    ) -> Baseline:
         with self._database.write():
             known = self._read(patient)
+            if known.was_skipped_by(since_ms) and self._has(since_ms):
+                since_ms = 0
+            latest_ms = max(known.times_ms, default=0)
             # If a later export has overtaken this one, it lacks these versions, so its successor must include them.
-            found_ms = transaction_ms if transaction_ms >= known.latest_ms else known.latest_ms + 1
+            found_ms = transaction_ms if transaction_ms >= latest_ms else latest_ms + 1
             versions = {name: one for name, one in known.versions.items() if one.found_ms <= since_ms}
             for name, digest in digests.items():
                 earlier = known.versions.get(name)
                 versions[name] = (
                     earlier if earlier and earlier.digest == digest else _Version(digest, found_ms)
                 )
-            if versions or known.latest_ms:
-                self._save(patient, _Chart(max(known.latest_ms, transaction_ms), versions))
-        return {name: versions[name].found_ms for name in digests}
+            if versions or latest_ms:
+                self._save(
+                    patient, _Chart(sorted({*known.times_ms, transaction_ms})[-READINGS_MAX:], versions)
+                )
+        return Baseline(since_ms, {name: versions[name].found_ms for name in digests})
 
     def _forget(self, patient: bytes, references: Collection[str]) -> None:
         with self._database.write():

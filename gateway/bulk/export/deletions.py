@@ -37,13 +37,12 @@ class _Copy(NamedTuple):
 
 
 class DeletionTracker:
-    """Tracks the resources of one export, which began at `begun_ms` and covers the changes from `since_ms`."""
+    """Tracks the resources of one export, which began at `begun_ms`."""
 
-    def __init__(self, database: Database, requester: FhirRequester, begun_ms: int, since_ms: int) -> None:
+    def __init__(self, database: Database, requester: FhirRequester, begun_ms: int) -> None:
         self._database = database
         self._requester = requester
         self._begun_ms = begun_ms
-        self._since_ms = since_ms
         identity, purpose, application = requester.whose
         self._key = database.lookup(
             "exports.requester", identity, purpose, application or b"", requester.client
@@ -55,6 +54,7 @@ class DeletionTracker:
         chart: OpenChart | None,
         exported: Sequence[ExportableEntry],
         deletions: Sequence[ExportableEntry],
+        since_ms: int,
     ) -> list[str]:
         """Remember a patient's exported resources, and return the references of those to remove.
 
@@ -69,9 +69,8 @@ class DeletionTracker:
         changed = new | {name: _Copy(earlier[name].record, self._begun_ms) for name in gone}
         if any(copies.get(name) != one for name, one in changed.items()):
             await self._database.run(self._save, patient, changed)
-        names = {*gone, *(name for name, one in earlier.items() if one.gone_ms > self._since_ms)}
-        if self._since_ms:
-            names |= {reference(one.entry) for one in deletions}
+        names = {*gone, *(name for name, one in earlier.items() if one.gone_ms > since_ms)}
+        names |= {reference(one.entry) for one in deletions}
         return sorted(one for one in names if may_read(self._requester, one.partition("/")[0]))
 
     async def _gone(self, patient: bytes, chart: OpenChart | None, copies: Mapping[str, _Copy]) -> list[str]:
@@ -93,8 +92,16 @@ class DeletionTracker:
             self._requester, list(filter(None, current.values()))
         )
         awaited = readable - {one.record for one in chart or ()}
+
+        def has_left_scope(name: str) -> bool:
+            """Return whether only granular scopes can have kept the new version out of the chart."""
+            is_whole = chart is not None and not chart.is_incomplete
+            return is_whole and self._requester.scopes.restricts(name.partition("/")[0])
+
         return gone + [
-            name for name, record in absent.items() if record in current and current[record] not in awaited
+            name
+            for name, record in absent.items()
+            if record in current and (current[record] not in awaited or has_left_scope(name))
         ]
 
     def _read(self, patient: bytes) -> dict[str, _Copy]:

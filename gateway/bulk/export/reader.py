@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from consilium.database import Database
-from consilium.gateway.bulk.export.changes import ExportSeries, reference
+from consilium.gateway.bulk.export.changes import Baseline, ExportSeries, reference
 from consilium.gateway.bulk.export.copies import ExportableEntry, ExportPolicy
 from consilium.gateway.bulk.export.deletions import DeletionTracker
 from consilium.gateway.bulk.export.selection import Selection
@@ -34,7 +34,7 @@ class ExportReader:
         self._since_ms, self._transaction_ms = order.since_ms, transaction_ms
         self._policy = ExportPolicy(requester, transaction_ms)
         self._series = ExportSeries(database, requester, order.group)
-        self._tracker = DeletionTracker(database, requester, transaction_ms, order.since_ms)
+        self._tracker = DeletionTracker(database, requester, transaction_ms)
         self._selection = Selection(order.types, order.filters, order.elements, order.base, transaction_ms)
         self._provenances = Provenances(institutions, order.base, self._may_read)
         self._institutions = institutions
@@ -50,12 +50,12 @@ class ExportReader:
             [] if chart is None else [*await self._policy.of(chart), *await self._policy.deletions(chart)]
         )
         current = [one for one in current if with_others or one.entry.decision is None]
-        changed = await self._changed(patient, current)
+        baseline = await self._series.baseline(patient, current, self._since_ms, self._transaction_ms)
+        changed = await self._changed(current, baseline)
         readable = [one for one in changed if not one.entry.deleted and self._may_read(one.entry.type)]
         taken = [] if chart is None else await asyncio.to_thread(self._selection.of, chart, readable)
-        deleted = await self._tracker.update(
-            patient, chart, taken, [one for one in changed if one.entry.deleted]
-        )
+        deletions = [one for one in changed if one.entry.deleted] if self._since_ms else []
+        deleted = await self._tracker.update(patient, chart, taken, deletions, baseline.since_ms)
         if absent := set(deleted).difference(reference(one.entry) for one in current):
             await self._series.forget(patient, absent)
 
@@ -65,13 +65,12 @@ class ExportReader:
 
         return await asyncio.to_thread(complete), deleted
 
-    async def _changed(self, patient: bytes, current: list[ExportableEntry]) -> list[ExportableEntry]:
+    async def _changed(self, current: list[ExportableEntry], baseline: Baseline) -> list[ExportableEntry]:
         since_ms = self._since_ms
         if self._is_chained is None:
             self._is_chained = await self._series.has_transaction_time(since_ms)
-        found_ms = await self._series.found_times(patient, current, since_ms, self._transaction_ms)
         if self._is_chained:
-            return [one for one in current if found_ms[reference(one.entry)] > since_ms]
+            return [one for one in current if baseline.found_ms[reference(one.entry)] > baseline.since_ms]
         return [one for one in current if not since_ms or one.since_ms > since_ms]
 
     def _derived(self, patient: bytes, targets: list[ExportableEntry]) -> list[ExportableEntry]:

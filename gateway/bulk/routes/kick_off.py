@@ -15,7 +15,7 @@ from consilium.gateway.bulk.export.selection import is_root_element, split_filte
 from consilium.gateway.bulk.export.store import ExportRequest
 from consilium.gateway.bulk.export.tables import format_of
 from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.gate.token_limits import require_patient, require_scope
+from consilium.gateway.gate.token_limits import may_read, require_patient, require_scope
 from consilium.gateway.rest.addresses import base_of, patient_of, self_of
 from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
@@ -35,7 +35,8 @@ VALUE_CHARS_MAX: Final = 100
 async def read_kick_off(request: web.Request, asker: FhirRequester, members: list[bytes]) -> ExportRequest:
     """Return the export that a request describes. `members` are the list's patients.
 
-    An unsupported value is an error, or a warning in the manifest if the client prefers lenient handling.
+    An unsupported value is an error, or a warning in the manifest if the client prefers lenient handling. A patient who
+    is not a member is a warning unless the client prefers strict handling, because a list can change at any time.
 
     Raises:
         Refused: `gateway.bad_request`, `gateway.no_format`, `gateway.denied`, `gateway.out_of_scope` or `search.*`.
@@ -49,17 +50,27 @@ async def read_kick_off(request: web.Request, asker: FhirRequester, members: lis
     if misplaced := sorted(PARAMETERS & asked.resources.keys()):
         raise Refused("gateway.bad_request", f"{misplaced[0]} must have a value, not a resource")
 
-    def checked(name: str, is_supported: Callable[[str], bool], reason: str) -> Sequence[str]:
+    def checked(
+        name: str,
+        is_supported: Callable[[str], bool],
+        reason: str,
+        is_error: bool = "handling=lenient" not in preferences,
+    ) -> Sequence[str]:
         values = asked.listed(name)
         if name in asked.texts and not values:
             raise Refused("gateway.bad_request", f"{name} has no value")
         for value in (one for one in values if not is_supported(one)):
             warnings.append(f"{name}: {value[:VALUE_CHARS_MAX]} {reason}")
-            if "handling=lenient" not in preferences:
+            if is_error:
                 raise HttpError("gateway.bad_request", warnings[-1], NOT_SUPPORTED)
         return values
 
     types = checked("_type", definitions.resource_types().__contains__, "is not a FHIR R4 resource type")
+    warnings += [
+        f"_type: {one} is outside the token's scopes"
+        for one in sorted(set(types))
+        if one in definitions.resource_types() and not may_read(asker, one)
+    ]
     elements = checked("_elements", is_root_element, "is not a root element of a resource")
     checked("includeAssociatedData", lambda value: False, "is not supported")
     base, filters = base_of(request), split_filters(asked.texts.get("_typeFilter", ()))
@@ -74,11 +85,13 @@ async def read_kick_off(request: web.Request, asker: FhirRequester, members: lis
         require_patient(asker, patient)
     # A member whom the list hides from this requester must look like any other non-member.
     visible = {*members} - await request.app[GATE].hidden_patients(asker, set(named.values()))
-    checked("patient", lambda value: named[value] in visible, "is not a member of the group")
+    is_strict = "handling=strict" in preferences
+    checked("patient", lambda value: named[value] in visible, "is not a member of the group", is_strict)
+    wanted = visible.intersection(named.values())
     since = asked.time("_since")
     return ExportRequest(
         request=self_of(request),
-        patients=[one for one in members if not named or one in named.values()],
+        patients=[one for one in members if not named or one in wanted],
         format=format_of(asked.one("_outputFormat")).media_type,
         types=frozenset(types),
         since_ms=0 if since is None else since.start_ms or 0,

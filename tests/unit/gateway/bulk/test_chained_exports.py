@@ -6,6 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from consilium.gateway.bulk.export import deletions as tracking
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.smart import scopes
 from tests.unit.gateway.bulk import test_exporting
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeCharts, a_chart, an_entry
 from tests.unit.gateway.bulk.test_exporting import (  # noqa: F401 (`exports_of` is a fixture)
@@ -105,6 +108,42 @@ async def test_a_record_that_only_an_overtaken_export_finds_is_not_lost(exports_
     resume.set()
     _, later = [await finished(made, one) for one in addresses]
     assert list((await changes(made, await since(made, later)))[0]) == ["o2"]
+
+
+async def test_a_returning_member_loses_nothing_that_only_a_lost_export_found(exports_of):  # noqa: F811
+    def list_only(patient):
+        members = [{"entity": {"reference": f"Patient/{patient.hex()}"}}]
+        PatientListStore(made.database).write("Group", "ward-3", {"resourceType": "Group", "member": members})
+
+    charts = FakeCharts(a_chart(a_result(1)))
+    made = await exports_of(charts)
+    first = await since(made)
+    older = {("Observation", "o1"): [replace(an_entry(a_result(1)), deleted=True)]}
+    charts.charts[ADA] = replace(a_chart(a_result(2)), older=older)
+    await since(made, first)  # The client loses this export.
+    list_only(BEN)
+    second = await since(made, first)
+    list_only(ADA)
+    third = await since(made, second)
+    assert await changes(made, third) == ({"o2": 140.5}, ["o1"])
+    assert await changes(made, await since(made, third)) == ({}, [])
+
+
+async def test_a_correction_that_leaves_a_granular_scope_is_listed_as_deleted(exports_of, monkeypatch):  # noqa: F811
+    async def all_readable(self, requester, wanted):
+        return set(wanted)
+
+    result = an_entry(a_result(1))
+    charts = FakeCharts(a_chart(result))
+    made = await exports_of(charts, scopes=scopes.read("user/Group.rs user/Observation.rs?code=2951-2"))
+    made.askers.one.session.rpc = None
+    monkeypatch.setattr(tracking, "records_of", lambda rpc, patient: asyncio.sleep(0))
+    monkeypatch.setattr(tracking, "successors", lambda lines, records: {result.record: b"2" * 16})
+    monkeypatch.setattr(tracking.LedgerAccessPredictor, "readable", all_readable)
+    first = await since(made)
+    for is_incomplete, deleted in ((True, []), (False, ["o1"])):
+        charts.charts[ADA] = replace(a_chart(), is_incomplete=is_incomplete)
+        assert await changes(made, await since(made, first)) == ({}, deleted)
 
 
 async def test_any_other_time_selects_what_was_recorded_after_it(exports_of):  # noqa: F811
