@@ -30,6 +30,11 @@ _LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
 _log = structlog.get_logger("gateway")
 
 
+def _target(request: web.Request) -> str:
+    """Return a request's path and query string, or an empty string if they contain a credential."""
+    return "" if "access_token" in request.query else request.raw_path
+
+
 class AuditFeed:
     """The audit feed of one gateway. Creating it blocks on the database.
 
@@ -78,7 +83,14 @@ class AuditFeed:
                 raise
             finally:
                 audited = AuditedRequest(
-                    request.method, route, status, request.remote or "", base_of(request), wall_ms(), facts
+                    request.method,
+                    route,
+                    status,
+                    request.remote or "",
+                    base_of(request),
+                    wall_ms(),
+                    facts,
+                    _target(request),
                 )
                 await self.trail.store(
                     audit_events(audited, self.trail.institution), is_anonymous=facts.requester is None

@@ -1,7 +1,8 @@
 """Describe requests to the endpoint as AuditEvents that follow IHE Basic Audit Log Patterns.
 
-An event has the route, and never the query string or a body, because those can contain names. It claims a profile only
-if the request succeeded and the event has every element that the profile requires.
+A query can contain names. An event therefore has it only if the event belongs to the request's only patient, whose
+erasure deletes it, and the feed gets only the route (`without_query`). An event never has a body. It claims a profile
+only if the request succeeded and the event has every element that the profile requires.
 
 Source: IHE ITI BALP 1.1, the Create, Read, Update, Delete and Query patterns; the audit sections of PIXm, PDQm and MHD.
 """
@@ -85,6 +86,7 @@ class AuditedRequest(NamedTuple):
     """A finished request.
 
     `route` is a template, such as `/fhir/Observation/{id}`. `address` is the caller's, and `base` the endpoint's URL.
+    `target` is the path and query string as they were received.
     """
 
     method: str
@@ -94,6 +96,13 @@ class AuditedRequest(NamedTuple):
     base: str
     at_ms: int
     facts: RequestFacts
+    target: str = ""
+
+    @property
+    def raw_query(self) -> str:
+        """The request line of a search, or an empty string if no event may have it."""
+        is_whole = self.method == "GET" and self.status < 400 and self.target
+        return f"GET {self.target}" if is_whole and len(self.facts.patients) == 1 else ""
 
 
 def audit_events(request: AuditedRequest, institution: bytes) -> Iterator[dict[str, Any]]:
@@ -115,12 +124,26 @@ def audit_events(request: AuditedRequest, institution: bytes) -> Iterator[dict[s
         "source": source_of(institution),
     }
     may_claim = pattern.profile and request.status < 400 and kind["code"] == "rest" and request.address
+    may_claim = may_claim and (pattern is not _QUERY or request.raw_query)
     for one in with_entities(event, facts.patients, _data(request, pattern)):
         roles = [each["role"]["code"] for each in one.get("entity", ())]
         if may_claim and len(roles) - roles.count("1") == 1:
             name = f"IHE.BasicAudit.{'Patient' if '1' in roles else ''}{pattern.profile}"
             one["meta"] = {"profile": [PROFILES + name]}
         yield one
+
+
+def without_query(event: dict[str, Any]) -> dict[str, Any]:
+    """Return an event with the route in place of its query. Such an event does not meet the Query profiles."""
+    if not any("query" in one for one in event.get("entity", ())):
+        return event
+    route = _base64(event["outcomeDesc"].rpartition(" ")[0])
+    entities = [one | {"query": route} if "query" in one else one for one in event["entity"]]
+    return {name: value for name, value in event.items() if name != "meta"} | {"entity": entities}
+
+
+def _base64(text: str) -> str:
+    return base64.b64encode(text.encode(errors="backslashreplace")).decode()
 
 
 def _interaction(request: AuditedRequest) -> str:
@@ -162,7 +185,7 @@ def _data(request: AuditedRequest, pattern: _Pattern) -> list[dict[str, Any]]:
     """Return the entities other than patients: the query, or else the records."""
     facts = request.facts
     if pattern is _QUERY:
-        query = base64.b64encode(f"{request.method} {request.route}".encode()).decode()
+        query = _base64(request.raw_query or f"{request.method} {request.route}")
         return [{**entity("2", "24"), "query": query}]
     role = "3" if facts.transaction == "ITI-68" else "4"
     if facts.records:

@@ -72,7 +72,10 @@ class AuditLogRoutes:
             pass
 
     def _is_officer(self, asker: FhirRequester) -> bool:
-        return asker.patient is None and asker.session.identity.hex() in self._officers
+        """Return whether an officer has logged in. A backend service for which an officer is responsible is not one."""
+        return (
+            not asker.automated and asker.patient is None and asker.session.identity.hex() in self._officers
+        )
 
     def _or_else(self, accounting: Handler) -> Handler:
         async def search(request: web.Request) -> web.StreamResponse:

@@ -15,6 +15,7 @@ from consilium.gateway.audit import syslog
 from consilium.gateway.audit.events import Activity, activity_events
 from consilium.gateway.audit.log import AuditLog
 from consilium.gateway.audit.outbox import AuditOutbox
+from consilium.gateway.audit.requests import without_query
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.rate_limit import RateLimiter
@@ -77,7 +78,10 @@ class AuditTrail:
         """Store events for the feed and for the log. Return the reason for a loss, or an empty string."""
         reason = ""
         if self._has_feed:
-            messages = [syslog.message(event["recorded"], msgspec.json.encode(event)) for event in events]
+            messages = [
+                syslog.message(event["recorded"], msgspec.json.encode(without_query(event)))
+                for event in events
+            ]
             reason = "" if self.outbox.add(messages) else "the queue is full"
         if self._log is not None and logged:
             self._log.add(logged)

@@ -9,7 +9,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from consilium.gateway.app.server import routes_of
 from consilium.gateway.audit import feed, log, routes, search, trail
-from consilium.gateway.audit.requests import AuditedRequest, audit_events
+from consilium.gateway.audit.requests import AuditedRequest, audit_events, without_query
 from consilium.gateway.consent import routes as consent_routes
 from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import Drafts
@@ -37,15 +37,15 @@ TOKENS = {
     "doctor": requester(DOCTOR, application=APP),
     "officer": requester(OFFICER),
     "officer-for-ada": requester(OFFICER, patient=ADA),
+    "officers-service": requester(OFFICER, automated=True),
     "officer-without-scope": requester(OFFICER, scopes=scopes.read("user/Patient.rs")),
 }
 
 
 def events_of(line, status=200, patients=(ADA,), records=(), transaction=""):
     facts = RequestFacts(TOKENS["doctor"], set(patients), set(records), transaction)
-    return list(
-        audit_events(AuditedRequest(*line.split(), status, "192.0.2.7", BASE, DAY_1, facts), HOSPITAL)
-    )
+    request = AuditedRequest(*line.split(), status, "192.0.2.7", BASE, DAY_1, facts, "/fhir/Flag?code=a%7Cb")
+    return list(audit_events(request, HOSPITAL))
 
 
 QUERY, WRITE = ("E", "110153 IRCP 110152", "1 24"), "110153 INF 110152"
@@ -66,7 +66,7 @@ PATTERNS = [
     ("PATCH /fhir/Observation/{id}", "", "PatientUpdate", "patch", "U", WRITE, "1 4"),
     ("DELETE /fhir/Observation/{id}", "", "PatientDelete", "delete", "D", "110150 INF custodian", "1 4"),
     ("GET /fhir/Patient/{patient}/Observation", "", "PatientQuery", "search-type", *QUERY),
-    ("POST /fhir/Observation/_search", "", "PatientQuery", "search-type", *QUERY),
+    ("POST /fhir/Observation/_search", "", "", "search-type", *QUERY),
     ("GET /fhir/Patient/{id}/$everything", "", "", "operation", "E", "110153 IRCP 110152", "1 4"),
     ("POST /fhir", "ITI-65", "", "transaction", "C", WRITE, "1 4"),
     ("GET /fhir/List", "ITI-66", "PatientQuery", "search-type", *QUERY),
@@ -75,7 +75,7 @@ PATTERNS = [
     ("GET /fhir/Patient", "ITI-78", "PatientQuery", "search-type", *QUERY),
     ("GET /fhir/Patient/$ihe-pix", "ITI-83", "PatientQuery", "search", *QUERY),
     ("PUT /fhir/Patient", "ITI-104", "PatientUpdate", "update", "U", WRITE, "1 4"),
-    ("POST /fhir/Patient/$match", "ITI-119", "PatientQuery", "search", *QUERY),
+    ("POST /fhir/Patient/$match", "ITI-119", "", "search", *QUERY),
 ]
 
 
@@ -99,13 +99,24 @@ def test_each_interaction_follows_its_pattern(pattern):
     assert [one["role"]["code"] for one in event["entity"]] == roles.split()
 
 
-def test_a_search_has_one_event_for_each_patient_and_only_the_route_as_its_query():
+def test_only_the_log_has_a_query_and_only_an_event_with_it_claims_the_profile():
+    (logged,) = events_of("GET /fhir/Flag")
+    assert [
+        (base64.b64decode(one["entity"][1]["query"]), "meta" in one)
+        for one in (logged, without_query(logged))
+    ] == [
+        (b"GET /fhir/Flag?code=a%7Cb", True),
+        (b"GET /fhir/Flag", False),
+    ]
+
+
+def test_a_search_of_several_patients_has_one_event_for_each_and_only_the_route_as_its_query():
     events = events_of("GET /fhir/Observation", patients=[ADA, BEN])
     assert [one["entity"][0]["what"]["reference"] for one in events] == [
         f"Patient/{one.hex()}" for one in (ADA, BEN)
     ]
     assert {base64.b64decode(one["entity"][1]["query"]) for one in events} == {b"GET /fhir/Observation"}
-    assert events_of("GET /fhir/Observation", patients=[])[0]["meta"]["profile"][0].endswith("Audit.Query")
+    assert not [one for one in (*events, *events_of("GET /fhir/Observation", patients=[])) if "meta" in one]
 
 
 def test_a_failure_or_an_event_without_its_data_claims_no_profile():
@@ -175,6 +186,8 @@ async def test_the_officer_searches_by_every_parameter(database, monkeypatch):
             "_sort=date": [READ, SEARCH, DENIED],
             "date=2023-11-14": [READ],
             "date=gt2023-11-14": [DENIED, SEARCH],
+            "date=ge2023-11-15T23:00:00+01:00": [DENIED, SEARCH],
+            "date=lt2023-11-15T22:13:20.001Z": [SEARCH, READ],
             f"patient.identifier=urn:consilium:identity|{BEN.hex()}": [SEARCH],
             f"entity.identifier={ADA.hex()}": [READ],
             f"agent.identifier={DOCTOR.hex()}": [DENIED, SEARCH, READ],
@@ -190,7 +203,10 @@ async def test_the_officer_searches_by_every_parameter(database, monkeypatch):
         }.items():
             found = await north.get(f"{FIRST_TWO_DAYS}&{criteria}")
             assert (lines(found), found["total"]) == (expected, len(expected)), criteria
-        assert (await north.get(f"{FIRST_TWO_DAYS}&_summary=count"))["total"] == 3
+        for count_only in ("_summary=count", "_count=0"):
+            assert (await north.get(f"{FIRST_TWO_DAYS}&{count_only}"))["total"] == 3
+        (query,) = matches(await north.get(f"{FIRST_TWO_DAYS}&entity-role=24"))
+        assert base64.b64decode(query["entity"][1]["query"]).endswith(b"&code=canary")
         (entry, *_) = (await north.get(FIRST_TWO_DAYS))["entry"]
         assert await north.get(entry["fullUrl"]) == entry["resource"]
         (own, *_) = matches(
@@ -226,9 +242,10 @@ async def test_nobody_else_searches_across_patients_and_bad_input_is_named(datab
     async with hospital(database, monkeypatch) as north:
         page = await north.get(f"{FIRST_TWO_DAYS}&_count=1")
         for path in (FIRST_TWO_DAYS, page["link"][1]["url"]):
-            assert (await north.get(path, "doctor", 400))["resourceType"] == "OperationOutcome"
+            for token in ("doctor", "officers-service"):
+                assert (await north.get(path, token, 400))["resourceType"] == "OperationOutcome"
         await north.get(FIRST_TWO_DAYS, "officer-without-scope", 403)
-        for token in ("doctor", "officer-for-ada"):
+        for token in ("doctor", "officer-for-ada", "officers-service"):
             await north.get(page["entry"][0]["fullUrl"], token, 404)
         for path, named in {
             "AuditEvent?outcome=0": "date",
