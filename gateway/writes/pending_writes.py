@@ -291,8 +291,8 @@ class PendingWrites:
         """Store several requests' effects together, or separately if one of them is rejected."""
         try:
             await self._database.write_grouped(self.store.save, effects)
-        except Refused as refusal:
-            if len(effects) == 1 or refusal.code not in _OF_ONE_PATIENT:
+        except Exception as error:
+            if len(effects) == 1 or (isinstance(error, Refused) and error.code not in _OF_ONE_PATIENT):
                 raise
             separate = (self._database.write_grouped(self.store.save, [one]) for one in effects)
             return cast("list[Exception | None]", await asyncio.gather(*separate, return_exceptions=True))
