@@ -75,7 +75,10 @@ class EventEvaluator:
             news = await source.news(asker, waiting.patient, waiting.about)
             queries = requests.queries(one.asked, self._base, self._clock_ms())
             if news and queries:
-                news = await filter_matching(await source.chart(asker, waiting.patient), queries, news)
+                # The scopes may have shrunk since the subscription was created.
+                allowed = [query for query in queries if not requests.missing_scopes(query, asker)]
+                chart = await source.chart(asker, waiting.patient)
+                news = await filter_matching(chart, allowed, news) if allowed else []
         except Refused as refusal:
             if refusal.code not in DENIED:
                 raise

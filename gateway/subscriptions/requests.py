@@ -15,9 +15,10 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from consilium.formats.fhir.values import parts, text
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.responses import JSON_TYPES, XML_TYPES
 from consilium.gateway.search.criteria import parse_criteria
-from consilium.gateway.search.query import Query, parse, patients_of
+from consilium.gateway.search.query import Query, parse, patients_of, types_of
 from consilium.gateway.subscriptions.topics import ACCESS, CONSENT, RECORD, TOPICS, Topic
 from consilium.ingest.validation.periods import moment
 from consilium.ledger.errors import Refused
@@ -112,6 +113,10 @@ def _with_topic(asked: Asked, channel: Mapping[str, Any]) -> Asked:
         raise _bad("channel.payload.extension", f"expected {EMPTY}, {ID_ONLY} or {FULL}")
     if len(asked.filters) > FILTERS_MAX:
         raise _bad("criteria.extension", f"{len(asked.filters)} filters; the limit is {FILTERS_MAX}")
+    for one in asked.filters:
+        for name, value in parse_qsl(one.partition("?")[2], keep_blank_values=True):
+            if not value:  # A search ignores such a parameter, so `patient=` would select all patients.
+                raise _bad("criteria.extension", f"{name[:60]} has no value")
     return msgspec.structs.replace(asked, content=content[0])
 
 
@@ -158,6 +163,12 @@ def queries(asked: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
             )
         found.append(parse(kind, parse_qsl(given, keep_blank_values=True), base=base, now_ms=now_ms))
     return found
+
+
+def missing_scopes(query: Query, asker: FhirRequester) -> list[str]:
+    """Return the types whose content a filter's chains would reveal, but that the requester may not read or search."""
+    chained = types_of(query) - {query.type}
+    return sorted(one for one in chained if not (asker.scopes.may("r", one) or asker.scopes.may("s", one)))
 
 
 @lru_cache(maxsize=REMEMBERED_MAX)

@@ -30,7 +30,6 @@ from consilium.gateway.rest.authentication import TokenResolver, authenticate_re
 from consilium.gateway.rest.bundles import ignored_entries, with_full_url
 from consilium.gateway.rest.parameters import read_parameters
 from consilium.gateway.rest.responses import fhir_response, read_resource
-from consilium.gateway.search.query import types_of
 from consilium.gateway.search.routes import read_form
 from consilium.gateway.subscriptions import notifications, requests
 from consilium.gateway.subscriptions.event_collector import EventCollector
@@ -122,9 +121,10 @@ class SubscriptionHandler:
     async def create(self, request: web.Request) -> web.StreamResponse:
         """Create a subscription. The webhook handshake follows asynchronously."""
         asker, who = await self._who(request)
-        wanted = self._read(await read_resource(request), asker, base_of(request))
+        resource = await read_resource(request)
+        wanted = self._read(resource, asker, base_of(request))
         since = str(await self._hearing.position())
-        made = Subscription(new_id().hex(), who, wanted, _begun(wanted), "", since)
+        made = Subscription(new_id().hex(), who, wanted, _initial_status(resource, wanted), "", since)
         await self._database.run(self._store.add, made)
         self._sending.changed(made.id)
         place = f"{base_of(request)}/{TYPE}/{made.id}"
@@ -138,7 +138,7 @@ class SubscriptionHandler:
         wanted = self._read(resource, asker, base_of(request))
         if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
             wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
-        status = OFF if resource.get("status") == OFF else _begun(wanted)
+        status = _initial_status(resource, wanted)
         since = str(await self._hearing.position()) if known.status == OFF else known.since
         made = await self._database.run(self._store.change, known.id, wanted, status, since, who.scope)
         if made is None:
@@ -154,7 +154,7 @@ class SubscriptionHandler:
             require_scope(asker, "r", wanted.plain_type)
         for query in requests.queries(wanted, base):
             require_scope(asker, "r", query.type)
-            for kind in types_of(query) - {query.type}:  # A chain reveals the content of other types.
+            for kind in requests.missing_scopes(query, asker):
                 require_scope(asker, "s", kind)
         if wanted.channel == requests.HOOK:
             self._hooks.require(wanted.endpoint)
@@ -315,8 +315,10 @@ def _as_subscriber(asker: FhirRequester, one: Subscription) -> FhirRequester:
     return replace(asker, scopes=scopes)
 
 
-def _begun(wanted: requests.Asked) -> str:
+def _initial_status(resource: dict[str, Any], wanted: requests.Asked) -> str:
     """Return a subscription's initial status. Only the webhook of a topic needs a handshake first."""
+    if resource.get("status") == OFF:
+        return OFF
     return REQUESTED if wanted.channel == requests.HOOK and not wanted.plain_type else ACTIVE
 
 

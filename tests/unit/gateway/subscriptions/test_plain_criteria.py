@@ -14,6 +14,7 @@ from aiohttp.test_utils import TestServer
 from consilium.contracts.writing import corrections
 from consilium.gateway.smart import scopes
 from consilium.gateway.subscriptions import requests
+from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
 from consilium.ledger.execution import Event
 from tests.unit.gateway.endpoints import PATIENT, RECORDED_MS, chart_of
 from tests.unit.gateway.subscriptions.desk import END_S, desk
@@ -49,10 +50,10 @@ async def subscriber(database, monkeypatch):
         yield one
 
 
-async def subscribe(one, criteria=POTASSIUM, status=201, **channel):
+async def subscribe(one, criteria=POTASSIUM, status=201, state="requested", **channel):
     resource = {
         "resourceType": "Subscription",
-        "status": "requested",
+        "status": state,
         "reason": "Potassium results",
         "criteria": criteria,
         "channel": {"type": "rest-hook", "endpoint": one.address, **channel},
@@ -121,6 +122,32 @@ async def test_a_websocket_binds_by_id_only_with_the_owners_token(database, monk
             assert await socket.receive_str() == f"bound {made['id']}"
             await one.happens(*one.chart.of_types(["Observation"])[:2])
             assert await socket.receive_str(timeout=END_S) == f"ping {made['id']}"
+
+
+async def test_a_subscription_that_is_created_as_off_stays_off(database, monkeypatch):
+    async with subscriber(database, monkeypatch) as one:
+        made = await subscribe(one, state="off")
+        assert (await one.endpoint.get(f"Subscription/{made['id']}"))["status"] == "off"
+
+
+async def test_a_chain_matches_only_while_the_subscriber_has_its_scope(database, monkeypatch):
+    checked, matching = asyncio.Queue(), EventEvaluator._matching
+
+    async def recorded(*arguments):
+        checked.put_nowait(found := await matching(*arguments))
+        return found
+
+    monkeypatch.setattr(EventEvaluator, "_matching", recorded)
+    async with subscriber(database, monkeypatch) as one:
+        subject = {"reference": f"Patient/{PATIENT.hex()}"}
+        one.endpoint.charts.by_patient[PATIENT] = chart_of([result(b"K", subject=subject)])
+        askers = one.endpoint.askers
+        askers.one = replace(askers.one, scopes=scopes.read("user/Observation.r user/Patient.r"))
+        await subscribe(one, "Observation?patient.deceased:not=true")
+        for expected in ([FIRST], []):
+            await one.happens(*one.chart.of_types(["Observation"]))
+            assert list(await asyncio.wait_for(checked.get(), END_S)) == expected
+            askers.one = replace(askers.one, scopes=scopes.read("user/Observation.r"))
 
 
 async def test_what_is_unsupported_is_named_and_creates_nothing(database, monkeypatch):

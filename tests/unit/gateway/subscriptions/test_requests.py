@@ -45,6 +45,11 @@ def test_what_is_written_reads_back() -> None:
             subscription() | {"_criteria": {"extension": [{"url": requests.FILTER, "valueString": "?"}]}},
             "criteria",
         ),
+        (
+            subscription()
+            | {"_criteria": {"extension": [{"url": requests.FILTER, "valueString": "Flag?patient="}]}},
+            "patient has no value",
+        ),
         (subscription(type="email"), "channel.type"),
         (subscription(payload="text/plain"), "channel.payload"),
         (subscription(endpoint=7), "channel.endpoint"),
