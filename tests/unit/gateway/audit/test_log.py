@@ -223,6 +223,13 @@ async def test_the_officer_searches_by_every_parameter(database, monkeypatch):
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
+async def test_a_page_of_the_log_is_valid_fhir(database, monkeypatch, fhir_validator):
+    async with hospital(database, monkeypatch) as north:
+        assert await fhir_validator.errors(await north.get(f"{FIRST_TWO_DAYS}&_count=2")) == []
+
+
+@pytest.mark.integration
 @pytest.mark.parametrize("scanned_max", [1, 100])
 async def test_pages_lose_and_repeat_nothing(database, monkeypatch, scanned_max):
     monkeypatch.setattr(search, "BATCH_EVENTS", 1)
