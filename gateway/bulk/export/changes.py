@@ -40,7 +40,7 @@ class _Version(NamedTuple):
 
 
 class _Chart(msgspec.Struct, array_like=True):
-    """A chart's versions by reference, and the `transactionTime` of each export that has read it, in ascending order."""
+    """A chart's versions by reference, and the `transactionTime` of each export that has read it, oldest first."""
 
     times_ms: list[int] = []
     versions: dict[str, _Version] = {}

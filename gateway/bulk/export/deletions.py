@@ -11,12 +11,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+import sqlalchemy as sa
+
 from consilium.client.operations.network.history import records_of
 from consilium.database import Database
 from consilium.formats.fhir.values import parts
 from consilium.gateway.bulk.export.changes import reference
 from consilium.gateway.bulk.export.copies import ExportableEntry
-from consilium.gateway.bulk.export.schema import EXPORTED
+from consilium.gateway.bulk.export.schema import EXPORTED, TRANSACTION_TIMES
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.prediction import LedgerAccessPredictor
 from consilium.gateway.charts.successors import successors
@@ -30,7 +32,7 @@ IN_ERROR: Final = "entered-in-error"
 
 
 class _Copy(NamedTuple):
-    """An exported version, and the start of the export that first found the resource gone, or 0."""
+    """An exported version, and the time at which an export first found the resource gone, or 0."""
 
     record: bytes
     gone_ms: int = 0
@@ -66,7 +68,8 @@ class DeletionTracker:
         gone = await self._gone(
             patient, chart, {name: one for name, one in earlier.items() if not one.gone_ms}
         )
-        changed = new | {name: _Copy(earlier[name].record, self._begun_ms) for name in gone}
+        gone_ms = await self._database.query(self._gone_ms) if gone else 0
+        changed = new | {name: _Copy(earlier[name].record, gone_ms) for name in gone}
         if any(copies.get(name) != one for name, one in changed.items()):
             await self._database.run(self._save, patient, changed)
         names = {*gone, *(name for name, one in earlier.items() if one.gone_ms > since_ms)}
@@ -103,6 +106,12 @@ class DeletionTracker:
             for name, record in absent.items()
             if record in current and (current[record] not in awaited or has_left_scope(name))
         ]
+
+    def _gone_ms(self) -> int:
+        """Return the time of a removal that is found now. A later export may have missed it, so it comes after all."""
+        with self._database.read() as transaction:
+            latest_ms = transaction.execute(sa.select(sa.func.max(TRANSACTION_TIMES.c.time_ms))).scalar() or 0
+        return self._begun_ms if latest_ms <= self._begun_ms else int(latest_ms) + 1
 
     def _read(self, patient: bytes) -> dict[str, _Copy]:
         is_own = (

@@ -26,6 +26,8 @@ from tests.unit.gateway.bulk.test_exporting import (  # noqa: F401 (`exports_of`
 
 pytestmark = pytest.mark.integration
 
+FINAL = {"_typeFilter": "Observation?status=final"}
+
 
 async def changes(made, manifest):
     """Return an export's results as ids and values, and the ids of its deleted results."""
@@ -86,7 +88,7 @@ async def test_an_old_record_that_an_export_could_not_read_is_in_the_next_one(ex
     assert await changes(made, await since(made, second)) == ({}, [])
 
 
-async def test_a_record_that_only_an_overtaken_export_finds_is_not_lost(exports_of):  # noqa: F811
+async def test_a_change_that_only_an_overtaken_export_finds_is_not_lost(exports_of):  # noqa: F811
     charts = FakeCharts(a_chart(a_result(1)))
     open_many, stalled, resume = charts.open_many, asyncio.Event(), asyncio.Event()
 
@@ -100,14 +102,15 @@ async def test_a_record_that_only_an_overtaken_export_finds_is_not_lost(exports_
     made = await exports_of(charts)
     addresses = []
     for _ in range(2):
-        async with made.client.get(EXPORT, headers=ASYNC) as response:
+        async with made.client.get(EXPORT, params=FINAL, headers=ASYNC) as response:
             addresses.append(response.headers["Content-Location"].removeprefix("https://north.example"))
         await stalled.wait()
     await asyncio.wait(list(made.exports._runs.values()), return_when=asyncio.FIRST_COMPLETED)
-    charts.charts[ADA] = a_chart(a_result(1), a_result(2))
+    charts.charts[ADA] = a_chart(a_result(1, status="entered-in-error"), a_result(2))
     resume.set()
     _, later = [await finished(made, one) for one in addresses]
-    assert list((await changes(made, await since(made, later)))[0]) == ["o2"]
+    _, following = await exported(made, _since=later["transactionTime"], **FINAL)
+    assert await changes(made, following) == ({"o2": 140.5}, ["o1"])
 
 
 async def test_a_returning_member_loses_nothing_that_only_a_lost_export_found(exports_of):  # noqa: F811
