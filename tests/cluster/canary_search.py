@@ -13,6 +13,7 @@ import msgspec
 
 from consilium.cli.demo.canaries import STEM, files_below, forms_of
 from consilium.client.crypto import boxes, records, texts
+from consilium.client.crypto.envelope import envelope_digest
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
 from consilium.database import open_database
@@ -221,6 +222,9 @@ def _vault_rows(value):
         match row:
             case [bytes(name), bytes(stored)] if len(name) == 33 and name.startswith(schema.ENVELOPE):
                 yield name[1:], stored
+            case [bytes(name), bytes(stored)] if name == schema.piece_key(name[1:9], 0):
+                # A small envelope that arrived in bulk is a stream of one chunk.
+                yield envelope_digest(stored), stored
 
 
 def _offsets(raw, needle):
