@@ -38,6 +38,7 @@ from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.ihe import cross_reference
+from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
@@ -63,6 +64,8 @@ SWEPT_S: Final = 1.0
 """The interval between evictions of expired charts."""
 EXPIRY_INTERVAL_S: Final = 30.0
 """The interval between deletions of expired rows. No request sees such a row meanwhile."""
+BACKFILL_INTERVAL_S: Final = 2.0
+"""The pause before the backfill of the patient index starts, or resumes after an outage."""
 BEGINNING_S: Final = 5.0
 """How long start-up waits for a quorum to confirm that the node is in sync."""
 SHUTDOWN_S: Final = 5.0
@@ -241,7 +244,9 @@ async def serve(
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     watch = RevocationWatcher(session.rpc, session.chain_id, charts)
+    backfill = IndexBackfill(exchange.journal, session)
     own_tasks = [
+        asyncio.create_task(periodically(BACKFILL_INTERVAL_S, backfill.run), name="gateway.patient_index"),
         asyncio.create_task(_sweep(charts), name="gateway.sweep"),
         asyncio.create_task(watch.run(), name="gateway.watch"),
         asyncio.create_task(subscriptions.run(), name="gateway.subscriptions"),

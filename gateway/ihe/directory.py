@@ -24,6 +24,7 @@ from consilium.gateway.ihe.criteria import PatientCriteria
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.patient_index import indexed_records
 from consilium.ingest.matching.search_terms import Term, identifier_term
 from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.errors import Refused
@@ -157,6 +158,7 @@ class PatientDirectory:
     async def _read(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         recorded = await self._query(self._journal.recorded, patient)
         wanted = {one.record for one in recorded if one.kind == "Patient"}
+        wanted = wanted or await self._query(indexed_records, self._journal.database, patient)
         # Earlier releases did not note the types of records, so any of theirs can be the Patient.
         wanted = wanted or {one.record for one in recorded if not one.kind}
         return await read_own_records(requester, patient, self._writes.institution, wanted)

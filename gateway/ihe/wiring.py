@@ -24,6 +24,7 @@ class ExchangeProfiles:
     """The parts that the profiles add to the endpoint. The constructor blocks, and raises Refused `database.*`.
 
     Attributes:
+        journal: The import journal, which has the patient index.
         directory: The institution's own patients.
         search: The extension of the search routes.
         writer: The writer that the write routes must use.
@@ -31,7 +32,7 @@ class ExchangeProfiles:
 
     def __init__(self, ids: SenderIds, writer: Writer, gate: Gate, systems: Sequence[str]) -> None:
         database = ids.writes.store.database
-        journal = IntakeJournal(database)
+        self.journal = journal = IntakeJournal(database)
         self._ids = ids
         self.directory = PatientDirectory(
             journal, ids.writes, gate, LookupLimit(ids.writes.clock_ms), systems

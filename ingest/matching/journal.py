@@ -15,7 +15,7 @@ from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
-from consilium.ingest.matching.patient_index import accounts_query, add_terms
+from consilium.ingest.matching.patient_index import accounts_query, add_terms, unindexed_query
 from consilium.ingest.matching.search_terms import Term
 from consilium.ingest.matching.tables import (
     ACCOUNTS,
@@ -157,10 +157,17 @@ class IntakeJournal:
 
     def search(self, groups: Sequence[Collection[Term]], limit: int) -> list[bytes]:
         """Return at most `limit` accounts that have a term of each group. Pass the most selective group first."""
+        return sorted(self._accounts(accounts_query(self.database, groups, limit)))
+
+    def unindexed(self, after: bytes, limit: int) -> list[bytes]:
+        """Return at most `limit` accounts without terms, ordered by their `PatientRef`, which must follow `after`."""
+        return self._accounts(unindexed_query(after, limit))
+
+    def _accounts(self, query: sa.Executable) -> list[bytes]:
         with self.database.read() as transaction:
-            rows = transaction.execute(accounts_query(self.database, groups, limit)).all()
+            rows = transaction.execute(query).all()
             transaction.load_keys([row.patient for row in rows])
-            return sorted(transaction.unpack(row.person, KnownPerson).identity for row in rows)
+            return [transaction.unpack(row.person, KnownPerson).identity for row in rows]
 
     def note_known(
         self, known: KnownPerson, confirmed: Confirmation | None = None, resource: bytes = b""

@@ -10,7 +10,7 @@ import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.ingest.matching.search_terms import Term, terms_of
-from consilium.ingest.matching.tables import ACCOUNTS, TERMS
+from consilium.ingest.matching.tables import ACCOUNTS, PATIENT_RECORDS, TERMS
 
 _HAS_TERM: Final = sa.select(TERMS.c.term).where(
     TERMS.c.term == sa.bindparam("term"), TERMS.c.patient == sa.bindparam("of")
@@ -22,8 +22,34 @@ def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: b
     database = transaction.database
     marker = database.lookup("intake.indexed", resource)
     if transaction.execute(_HAS_TERM, {"term": marker, "of": patient}).first() is None:
-        hashes = [marker, *_hashes(database, terms_of(json.loads(resource)))]
-        transaction.insert_new(TERMS, [{"term": one, "patient": patient} for one in hashes])
+        # A resource without terms leaves no row, so that the account still counts as not indexed.
+        hashes = _hashes(database, terms_of(json.loads(resource)))
+        if hashes:
+            transaction.insert_new(TERMS, [{"term": one, "patient": patient} for one in (marker, *hashes)])
+
+
+def add_recorded(database: Database, account: bytes, record: bytes, resource: bytes) -> None:
+    """Durably index a Patient record from the ledger, unless the account has been erased meanwhile."""
+    patient = database.patient_ref(account)
+    with database.write() as transaction:
+        if transaction.execute(ACCOUNTS.select().where(ACCOUNTS.c.patient == patient)).first() is not None:
+            add_terms(transaction, patient, resource)
+            transaction.upsert(
+                PATIENT_RECORDS, {"patient": patient, "record": transaction.encrypt(patient, record)}
+            )
+
+
+def indexed_records(database: Database, account: bytes) -> set[bytes]:
+    """Return the id that `add_recorded` has stored for an account, if any."""
+    with database.read() as transaction:
+        return {transaction.decrypt(row.record) for row in transaction.rows_of(PATIENT_RECORDS, account)}
+
+
+def unindexed_query(after: bytes, limit: int) -> sa.Executable:
+    """Return the query for the account rows without terms, in the order of the patient column from `after`."""
+    has_terms = sa.exists().where(TERMS.c.patient == ACCOUNTS.c.patient)
+    rows = ACCOUNTS.select().where(ACCOUNTS.c.patient > after, ~has_terms)
+    return rows.order_by(ACCOUNTS.c.patient).limit(limit)
 
 
 def accounts_query(database: Database, groups: Sequence[Collection[Term]], limit: int) -> sa.Executable:

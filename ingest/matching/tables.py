@@ -76,11 +76,22 @@ TERMS: Final = SCHEMA.table(
     patient_column(primary_key=True),
 )
 """The identifiers and demographics by which a search finds each patient (`search_terms`)."""
+PATIENT_RECORDS: Final = SCHEMA.table(
+    "patient_records",
+    patient_column(primary_key=True),
+    sa.Column("record", sa.LargeBinary, nullable=False),
+)
+"""The id of the Patient record of each account that was indexed from the ledger instead of by an import."""
 
 
 @SCHEMA.migration
 def _add_terms(operations: Operations, transaction: DatabaseTransaction) -> None:
     TERMS.create(transaction.connection)
+
+
+@SCHEMA.migration
+def _add_patient_records(operations: Operations, transaction: DatabaseTransaction) -> None:
+    PATIENT_RECORDS.create(transaction.connection)
 
 
 @SCHEMA.after_restore

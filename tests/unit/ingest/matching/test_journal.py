@@ -15,6 +15,7 @@ from consilium.ingest.matching.journal import (
     RecordFingerprint,
     StartedImport,
 )
+from consilium.ingest.matching.patient_index import add_recorded
 from consilium.ingest.matching.tables import SCHEMA
 from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
@@ -103,6 +104,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     recorded = fingerprint(b"a record's own id")
     journal.note_recorded(ACCOUNT, BUNDLE, [recorded], {recorded.record: b"what was before it"})
     journal.place(ACCOUNT, {"https://ehr.example/Observation/7": 1})
+    add_recorded(database, ACCOUNT, recorded.record, b'{"name": [{"family": "Northfield"}]}')
     assert journal.known(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
     assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.known(ACCOUNT)]
     assert (journal.confirmations(ACCOUNT), journal.marks(ACCOUNT)) == ([confirmed], {b"m" * 16})

@@ -1,0 +1,66 @@
+"""Index the patients whom the import journal knows but the patient index does not.
+
+Earlier releases had no index, and a restore can bring back accounts that are newer than the backup's index.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import structlog
+
+from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.corrections import newest_lines
+from consilium.client.session import Session
+from consilium.ingest.matching import patient_index
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
+
+ACCOUNTS_PER_QUERY: Final = 100
+
+_log = structlog.get_logger("gateway")
+
+
+class IndexBackfill:
+    """One pass over the accounts. `institution` is the session that can decrypt the institution's records."""
+
+    def __init__(self, journal: IntakeJournal, institution: Session) -> None:
+        self._journal = journal
+        self._database = journal.database
+        self._institution = institution
+        self._after = b""
+        self._is_done = False
+
+    async def run(self) -> None:
+        """Continue the pass until it is complete. Raises Refused during an outage, and the next call resumes."""
+        while not self._is_done:
+            accounts = await self._database.query(self._journal.unindexed, self._after, ACCOUNTS_PER_QUERY)
+            for account in accounts:
+                await self._index(account)
+                self._after = self._database.patient_ref(account)
+            self._is_done = not accounts
+
+    async def _index(self, account: bytes) -> None:
+        try:
+            found = await self._newest_patient(account)
+        except Refused as refusal:
+            if is_transient_error(refusal):
+                raise
+            _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
+            return
+        if found is not None:
+            await self._database.run(patient_index.add_recorded, self._database, account, *found)
+
+    async def _newest_patient(self, account: bytes) -> tuple[bytes, bytes] | None:
+        """Return the id and content of the institution's newest Patient record. Only decryption shows a type."""
+        session = self._institution
+        lines = await records_of(session.rpc, account)
+        own = [one for one in lines if one.visible and one.author == session.identity]
+        # A file usually begins with its Patient.
+        for line in sorted(newest_lines(lines, own), key=lambda one: (-one.anchored_ms, one.position)):
+            record = await read_own_record(session, line.record)
+            if record is not None and record.resource.get("resourceType") == "Patient":
+                return line.record, record.raw
+        return None
