@@ -52,9 +52,16 @@ def require_one_method(headers: Mapping[str, str], data: Mapping[str, str]) -> N
 
 
 def by_basic_secret(find: FindClient, request: Request) -> AuthlibClient | None:
-    """Implement `client_secret_basic`. Raises InvalidClientError."""
+    """Implement `client_secret_basic`. Raises InvalidClientError.
+
+    A public client that sends its `client_id` may add a placeholder secret, which earlier releases ignored too.
+    """
     identifier, secrets = basic_credentials(request.headers) or ("", [])
-    return _with_secret(find(identifier), secrets) if any(secrets) else None
+    if not any(secrets):
+        return None
+    client = find(identifier)
+    is_placeholder = client is not None and client.client.is_public and "client_id" in request.form
+    return None if is_placeholder else _with_secret(client, secrets)
 
 
 def by_posted_secret(find: FindClient, request: Request) -> AuthlibClient | None:

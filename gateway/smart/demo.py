@@ -15,6 +15,7 @@ from aiohttp import web
 from consilium.gateway.smart.oauth import EndpointUrls
 from consilium.gateway.smart.provider import Attempt, AuthenticatedUser, LogoutEvent
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
 from consilium.runtime.net.listener import is_loopback
 
 PATH: Final = "demo"
@@ -39,7 +40,7 @@ class DemoLogin:
         subject = returned.get("subject", "")
         if not subject:
             raise Refused("smart.login_failed", "no user was selected")
-        return AuthenticatedUser(subject, subject)
+        return AuthenticatedUser(subject, subject, authenticated_s=int(wall_s()))
 
     async def left(self, token: str) -> LogoutEvent:
         """Raise Refused `smart.login_failed`, because the demo has no back-channel logout."""

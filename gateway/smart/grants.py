@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from authlib.oauth2.rfc6749 import (
+    InvalidGrantError,
     InvalidRequestError,
     InvalidScopeError,
 )
@@ -76,7 +77,13 @@ class CodeGrant(AuthorizationCodeGrant):
         """Do nothing. A used code is kept until it expires, to detect reuse."""
 
     def authenticate_user(self, authorization_code: Code) -> Login:
-        return authorization_code.login
+        """Return the login, unless the operator has since removed or reassigned the staff member."""
+        login = authorization_code.login
+        if not login.guest_key:
+            person = self.server.store.person(login.subject)
+            if person is None or person.practitioner != login.practitioner:
+                raise InvalidGrantError("The user is no longer a member of staff.")
+        return login
 
 
 class RefreshGrant(RefreshTokenGrant):

@@ -11,6 +11,7 @@ errors once its redirect URI has been validated. Each step may reach a different
 from __future__ import annotations
 
 import hmac
+import re
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -40,6 +41,7 @@ LOGIN_S: Final = 600
 PENDING_MAX: Final = 10_000
 PARAMETER_CHARS_MAX: Final = 8_192
 BROWSER_BYTES: Final = 24
+_SECONDS: Final = re.compile(r"[0-9]{1,10}")
 _log = structlog.get_logger("gateway")
 _FORBIDDEN: Final = set('"\\')
 
@@ -124,7 +126,7 @@ class Logins:
             subject=person.subject,
             practitioner=person.practitioner,
             until_ms=shift.until_ms,
-            since_s=self._server.clock_ms() // 1_000,
+            since_s=who.authenticated_s,
             patient=pending.patient,
             name=person.name or who.name,
             login=who.login,
@@ -203,7 +205,10 @@ class Logins:
         return _Pending(
             parameters=request.form,
             browser=browser,
-            attempt=Attempt(),
+            attempt=Attempt(
+                prompt="login" if "login" in data.get("prompt", "").split() else "",
+                max_age=data.get("max_age", ""),
+            ),
             until_ms=self._server.clock_ms() + LOGIN_S * 1_000,
             asks_patient=patient is None and is_wanted,
             patient=patient,
@@ -262,6 +267,8 @@ def _unsupported(data: Mapping[str, str]) -> tuple[str, str] | None:
         return "invalid_request", f"The response_mode {data['response_mode']} is not supported. Use query."
     if "none" in data.get("prompt", "").split():
         return "login_required", "The parameter prompt=none is not supported: the user must log in."
+    if not _SECONDS.fullmatch(data.get("max_age") or "0"):
+        return "invalid_request", "The parameter max_age must be a number of seconds."
     return None
 
 

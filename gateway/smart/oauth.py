@@ -72,7 +72,7 @@ class Code:
         return self.nonce
 
     def get_auth_time(self) -> int:
-        """Return the login time in seconds since 1970."""
+        """Return the time at which the user authenticated, in seconds since 1970, or 0 if it is unknown."""
         return self.login.since_s
 
     def get_acr(self) -> None:

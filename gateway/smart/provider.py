@@ -42,12 +42,16 @@ LOGOUT_S: Final = 300
 
 
 class AuthenticatedUser(NamedTuple):
-    """An authenticated user. `login` and `browser` are the provider's `sub` and `sid`, used to match a logout."""
+    """An authenticated user. `login` and `browser` are the provider's `sub` and `sid`, used to match a logout.
+
+    `authenticated_s` is the provider's `auth_time`, or 0 if it sent none.
+    """
 
     subject: str
     name: str
     login: str = ""
     browser: str = ""
+    authenticated_s: int = 0
 
 
 class LogoutEvent(NamedTuple):
@@ -61,11 +65,13 @@ class LogoutEvent(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """The random state, nonce and PKCE verifier of one login attempt."""
+    """The random state, nonce and PKCE verifier of one login attempt, and the application's `prompt` and `max_age`."""
 
     state: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
     nonce: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
     verifier: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
+    prompt: str = ""
+    max_age: str = ""
 
 
 class Provider(Protocol):
@@ -119,6 +125,8 @@ class OpenIdProvider:
                 nonce=attempt.nonce,
                 code_challenge=create_s256_code_challenge(attempt.verifier),
                 code_challenge_method="S256",
+                prompt=attempt.prompt or None,
+                max_age=attempt.max_age or None,
             )
         )
 
@@ -136,8 +144,8 @@ class OpenIdProvider:
             raise Refused(
                 "smart.login_failed", f"neither the id token nor UserInfo has the claim {self._claim}"
             )
-        name = claims.get("name")
-        return AuthenticatedUser(subject, _text(name), _text(claims.get("sub")), _text(claims.get("sid")))
+        name, login, browser = (_text(claims.get(one)) for one in ("name", "sub", "sid"))
+        return AuthenticatedUser(subject, name, login, browser, int(claims.get("auth_time") or 0))
 
     async def left(self, token: str) -> LogoutEvent:
         """Validate a back-channel logout token and return its contents."""
@@ -257,6 +265,7 @@ class OpenIdProvider:
                 },
                 {
                     "nonce": attempt.nonce,
+                    "max_age": attempt.max_age,
                     "client_id": self._client_id,
                     "access_token": tokens.get("access_token"),
                 },

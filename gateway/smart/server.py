@@ -9,12 +9,12 @@ Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html, backend-ser
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
 from authlib.oauth2 import OAuth2Error
-from authlib.oauth2.rfc6749 import AuthorizationServer
+from authlib.oauth2.rfc6749 import AuthorizationServer, InvalidClientError
 from joserfc.jwk import RSAKey
 
 from consilium.gateway.shared.expiring_map import ExpiringMap
@@ -87,6 +87,19 @@ class Server(AuthorizationServer):
         """Return a registered client, or None."""
         found = self._clients.find(client_id)
         return None if found is None else AuthlibClient(found)
+
+    def authenticate_client(self, request: Request, methods: Sequence[str], endpoint: str = "token") -> Any:
+        """Return the request's client. Raises InvalidClientError.
+
+        The status is 401 only if the request has credentials in a header or a secret. Earlier releases sent 400 to
+        all other clients, and a Basic challenge can make a browser ask for a password.
+        """
+        try:
+            return super().authenticate_client(request, methods, endpoint)
+        except InvalidClientError as error:
+            if "Authorization" not in request.headers and "client_secret" not in request.form:
+                error.status_code = 400
+            raise
 
     def validate_requested_scope(self, scope: str | None) -> None:
         """Do nothing. `AuthlibClient.get_allowed_scope` validates the scope and gives a better message."""

@@ -7,14 +7,14 @@ from typing import Any, Final
 from authlib.oauth2.rfc7009 import RevocationEndpoint
 from authlib.oauth2.rfc7662 import IntrospectionEndpoint
 
-from consilium.gateway.smart.clients import BEARER_METHOD, AuthlibClient
+from consilium.gateway.smart.clients import BEARER_METHOD, CONFIDENTIAL_METHODS, PUBLIC_METHOD, AuthlibClient
 from consilium.gateway.smart.grants import METHODS
 from consilium.gateway.smart.oauth import AuthlibToken, Request
 from consilium.gateway.smart.store import ACCESS
 
 
 class Introspection(IntrospectionEndpoint):
-    CLIENT_AUTH_METHODS: Final = (BEARER_METHOD, *METHODS)
+    CLIENT_AUTH_METHODS: Final = (*CONFIDENTIAL_METHODS, BEARER_METHOD, PUBLIC_METHOD)
 
     def query_token(self, token_string: str, token_type_hint: str | None) -> AuthlibToken | None:
         found = self.server.store.token(token_string)

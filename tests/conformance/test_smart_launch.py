@@ -185,7 +185,6 @@ async def test_ehr_launch_has_an_encounter_that_introspection_reports(north):
 async def test_a_confidential_client_must_authenticate(north):
     found = await authorize(north, "symmetric", "offline_access user/*.rs")
     for given in (
-        {"client_id": "symmetric"},
         {"authorization": basic("symmetric", "")},
         {"authorization": basic("symmetric", "wrong")},
         {"authorization": basic("unknown", SECRET)},
@@ -195,6 +194,9 @@ async def test_a_confidential_client_must_authenticate(north):
     ):
         status, error = await exchange(north, found, **given)
         assert (status, error["error"]) == (401, "invalid_client"), given
+    for given in ({}, {"client_id": "symmetric"}, {"client_id": "asymmetric"}):
+        status, error = await exchange(north, found, **given)
+        assert (status, error["error"]) == (400, "invalid_client"), given
     _, error = await exchange(north, found, authorization=basic("symmetric", SECRET), client_id="public")
     assert error["error"] == "invalid_request"
     _, tokens = await exchange(north, found, client_id="symmetric", client_secret=SECRET)

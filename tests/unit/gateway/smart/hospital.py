@@ -68,6 +68,7 @@ class Provider:
     issuer: str = ""
     user_info: dict[str, Any] = field(default_factory=dict)
     asked: dict[str, dict[str, str]] = field(default_factory=dict)
+    last_request: dict[str, str] = field(default_factory=dict)
     token_requests: list[dict[str, str]] = field(default_factory=list)
 
     def routes(self) -> list[web.RouteDef]:
@@ -98,7 +99,7 @@ class Provider:
 
     async def _authorize(self, request: web.Request) -> web.Response:
         code = secrets.token_urlsafe()
-        self.asked[code] = dict(request.query)
+        self.asked[code] = self.last_request = dict(request.query)
         back = f"{request.query['redirect_uri']}?code={code}&state={request.query['state']}"
         return web.Response(status=302, headers={"Location": back})
 

@@ -15,6 +15,7 @@ from consilium.client.operations.records import records
 from consilium.contracts.people import identity
 from consilium.gateway.smart.logins import LOGIN_S
 from consilium.gateway.smart.session_keys import SHIFT_MS
+from consilium.gateway.smart.store import Store
 from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
 
@@ -298,3 +299,23 @@ async def test_user_info_must_describe_the_same_user_with_a_verified_claim(datab
         north.provider.user_info = valid
         tokens = await north.login()
         assert (await north.smart.askers.known(tokens["access_token"])).grant.subject == valid["email"]
+
+
+async def test_the_provider_decides_when_the_user_last_authenticated(north) -> None:
+    async def claims(**asked):
+        return jwt.decode((await north.login(scope="openid", **asked))["id_token"], RSA).claims
+
+    assert "auth_time" not in await claims()
+    assert (await north.authorize(max_age="0")).error == "access_denied"
+    assert (await north.authorize(max_age="soon")).error == "invalid_request"
+    north.provider.claims = {"auth_time": 1_000}
+    assert (await claims(prompt="consent login", max_age="0"))["auth_time"] == 1_000
+    forwarded = north.provider.last_request
+    assert (forwarded["prompt"], forwarded["max_age"]) == ("login", "0")
+
+
+async def test_a_user_who_is_removed_during_the_login_receives_no_token(north) -> None:
+    found = await north.authorize()
+    assert Store(north.database, north.care.node.clock.now_ms).forget_person("grace")
+    status, error = await north.exchange(found)
+    assert (status, error["error"]) == (400, "invalid_grant")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 
 import pytest
@@ -300,3 +301,17 @@ async def test_keys_are_not_cached_against_their_cache_control(north) -> None:
         assert (await ask(north, **north.assertion("robot")))[0] == 200
         published[:] = [RSA]
         assert (await ask(north, **north.assertion("robot")))[1]["error"] == "invalid_client"
+
+
+async def test_the_requests_of_a_client_of_release_ef180154_have_the_same_results(north, service) -> None:
+    placeholder = "Basic " + base64.b64encode(b"app:unused").decode()
+    found = await north.authorize(scope="online_access user/*.read")
+    status, tokens = await north.exchange(found, authorization=placeholder)
+    assert status == 200
+    # That release reported this scope in v2 syntax, so a client may have stored it that way.
+    given = {"refresh_token": tokens["refresh_token"], "scope": "offline_access user/*.rs"}
+    assert (await north.token(grant_type="refresh_token", client_id="app", **given))[0] == 200
+    for path in ("introspect", "revoke", "launch"):
+        status, error = await north.post(path, token="any", client_id="nightly")
+        assert (status, error["error"]) == (400, "invalid_client")
+    assert (await north.post("introspect", "Bearer old", token="any", **north.assertion("nightly")))[0] == 200
