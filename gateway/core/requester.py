@@ -64,6 +64,11 @@ class UnrestrictedScopes:
         return ""
 
 
+def sender_of(client: str) -> bytes:
+    """Return the owner (16 bytes) of the ids that a SMART client assigns."""
+    return hashlib.sha256(f"client {client}".encode()).digest()[:16]
+
+
 @dataclass(frozen=True, slots=True)
 class FhirRequester:
     """The practitioner, application and purpose behind a request.
@@ -96,7 +101,7 @@ class FhirRequester:
     def sender(self) -> bytes:
         """The owner (16 bytes) of client-assigned ids: the application, or else the practitioner."""
         if self.client:
-            return hashlib.sha256(f"client {self.client}".encode()).digest()[:16]
+            return sender_of(self.client)
         return self.application or self.session.identity
 
     @property

@@ -7,7 +7,6 @@ Source: SMART App Launch 2.2.0, app-launch.html#launch-app-ehr-launch, which doe
 
 from __future__ import annotations
 
-import re
 import secrets
 from typing import Final, NamedTuple
 
@@ -16,12 +15,12 @@ from authlib.consts import default_json_headers
 from authlib.oauth2.rfc6749 import InvalidRequestError, TokenEndpoint, UnauthorizedClientError
 
 from consilium.gateway.smart.clients import CONFIDENTIAL_METHODS
+from consilium.gateway.smart.encounters import find_encounter
 
 LAUNCH_S: Final = 600
 LAUNCHES_MAX: Final = 10_000
 LAUNCH_BYTES: Final = 24
 ENDPOINT: Final = "launch"
-_ENCOUNTER_ID: Final = re.compile(r"[0-9a-f]{32}")
 
 
 class Launch(NamedTuple):
@@ -55,10 +54,15 @@ class LaunchEndpoint(TokenEndpoint):
             raise InvalidRequestError(
                 "The parameter patient must be a known record number (system|value) or patient id."
             )
-        encounter = request.form.get("encounter", "").removeprefix("Encounter/")
-        if "encounter" in request.form and not _ENCOUNTER_ID.fullmatch(encounter):
+        encounter: str | None = ""
+        if "encounter" in request.form:
+            encounter = find_encounter(
+                self.server.writes, client.client_id, request.patient, request.form["encounter"]
+            )
+        if encounter is None:
             raise InvalidRequestError(
-                "The parameter encounter must be the id of an Encounter at this endpoint."
+                "The parameter encounter must be the id or the identifier (system|value) of one of the patient's "
+                "Encounters at this endpoint."
             )
         word = secrets.token_urlsafe(LAUNCH_BYTES)
         until_ms = self.server.clock_ms() + LAUNCH_S * 1_000

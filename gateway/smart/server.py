@@ -36,6 +36,7 @@ from consilium.gateway.smart.oauth import Code, EndpointUrls, Login, OAuthRespon
 from consilium.gateway.smart.offline_access import OFFLINE_GRANT_MS, OFFLINE_REFRESH_MS
 from consilium.gateway.smart.store import ACCESS, REFRESH, Grant, Store, new_grant_id
 from consilium.gateway.smart.token_endpoints import Introspection, Revocation
+from consilium.gateway.writes.store import WriteStore
 
 SERVICE_ACCESS_S: Final = 300
 """The token lifetime that SMART recommends for unattended backend services."""
@@ -61,6 +62,7 @@ class Server(AuthorizationServer):
         self.clock_ms: Final = clock_ms
         self.codes: Final = ExpiringMap(store.database, "codes", Code, CODES_MAX, clock_ms)
         self.launches: Final = ExpiringMap(store.database, "launches", Launch, LAUNCHES_MAX, clock_ms)
+        self.writes: Final = WriteStore(store.database)
         self._clients = clients
         self.register_client_auth_method(KEY_METHOD, Assertion(place, store))
         self.register_client_auth_method(BASIC_METHOD, client_authentication.by_basic_secret)

@@ -11,9 +11,11 @@ from aiohttp import web
 from joserfc.jwk import ECKey, OctKey
 
 from consilium.client.operations.records import records
+from consilium.gateway.core.requester import sender_of
 from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.grants import ACCESS_S, CODE_S
 from consilium.gateway.smart.server import SERVICE_ACCESS_S
+from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name, NamedResource, WriteEffects, WriteStore
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import staff
 from tests.unit.gateway.smart.hospital import BACK, EC, MRN, RSA, proof, serving
@@ -315,3 +317,29 @@ async def test_the_requests_of_a_client_of_release_ef180154_have_the_same_result
         status, error = await north.post(path, token="any", client_id="nightly")
         assert (status, error["error"]) == (400, "invalid_client")
     assert (await north.post("introspect", "Bearer old", token="any", **north.assertion("nightly")))[0] == 200
+
+
+async def test_an_ehr_names_an_encounter_by_its_own_id_or_an_identifier(north) -> None:
+    await north.care.admit_petra()
+    north.clients.add(Client("ehr", "EHR", (BACK,), jwks={"keys": [EC.as_dict(private=False)]}, starts=True))
+    petra, visit = north.care.petra.identity, "ab" * 16
+    names = [
+        NamedResource(Name("Encounter", form, text), sender_of(client), patient, visit)
+        for form, text, client, patient in (
+            (OWN_ID, "V-17", "ehr", petra),
+            (IDENTIFIER, "urn:visits|17", "interface", petra),
+            (OWN_ID, "other-sender", "interface", petra),
+            (OWN_ID, "other-patient", "ehr", b"B" * 16),
+        )
+    ]
+    WriteStore(north.database).save([WriteEffects(names=names)])
+
+    def launch(encounter):
+        return north.post("launch", app="app", patient="12", encounter=encounter, **north.assertion("ehr"))
+
+    for encounter in ("V-17", "Encounter/V-17", "urn:visits|17", visit):
+        tokens = await north.login(scope="launch patient/*.rs", launch=(await launch(encounter))[1]["launch"])
+        assert tokens["encounter"] == visit
+    for encounter in ("other-sender", "other-patient", "17", ""):
+        status, error = await launch(encounter)
+        assert (status, error["error"]) == (400, "invalid_request")
