@@ -18,7 +18,7 @@ from consilium.gateway.connector.metrics import serving_metrics
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
 from consilium.gateway.core.backlog_metrics import BacklogMetrics
-from consilium.gateway.smart.clients import is_safe
+from consilium.gateway.smart.urls import is_safe
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.crypto import Tag

@@ -17,8 +17,8 @@ from joserfc import jwt
 
 from consilium.gateway.connector.keys import ALGORITHMS, PrivateKey
 from consilium.gateway.connector.source import Source
-from consilium.gateway.smart.clients import is_safe
 from consilium.gateway.smart.keysets import Fetcher, read_object
+from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_s
 

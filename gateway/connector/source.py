@@ -7,7 +7,7 @@ from typing import Final, Literal
 from urllib.parse import urljoin, urlsplit
 
 from consilium.gateway.connector.keys import PrivateKey
-from consilium.gateway.smart.clients import is_safe
+from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
 
 EVERY_S: Final = 60

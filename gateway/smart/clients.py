@@ -11,7 +11,6 @@ import hmac
 import re
 from dataclasses import replace
 from typing import Annotated, Any, Final
-from urllib.parse import urlsplit
 
 import msgspec
 from authlib.oauth2.rfc6749 import ClientMixin, InvalidScopeError
@@ -22,12 +21,11 @@ from consilium.contracts.kernel.purposes import require_purpose
 from consilium.gateway.core.requester import TREATMENT
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.error_descriptions import sanitise_description
+from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
-from consilium.runtime.net.listener import is_loopback
 
 ADDRESSES_MAX: Final = 16
 ADDRESS_CHARS_MAX: Final = 2_048
-KEYS_MAX: Final = 16
 SECRET_CHARS_MIN: Final = 16
 SECRET_CHARS_MAX: Final = 1_024
 STANDARD_SCOPE: Final = (
@@ -170,18 +168,6 @@ def _validate_patient_app(client: Client) -> None:
     for right in scopes.read(client.scope).rights:
         if right.whose != scopes.PATIENT or set(right.letters) - set("rs"):
             raise _bad(f"{right}: an application for patients can only read, with patient/ scopes")
-
-
-def is_safe(address: str) -> bool:
-    """Return whether a URL is well-formed and uses HTTPS, or HTTP on a loopback address."""
-    try:
-        parts = urlsplit(address)
-        host = parts.hostname or ""
-    except ValueError:
-        return False
-    if not address.isascii() or not address.isprintable() or set(address) & set(' "\\#') or parts.username:
-        return False
-    return bool(host) and (parts.scheme == "https" or (parts.scheme == "http" and is_loopback(host)))
 
 
 def _bad(why: str) -> Refused:

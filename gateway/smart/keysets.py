@@ -17,10 +17,11 @@ import msgspec
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
-from consilium.gateway.smart.clients import KEYS_MAX, is_safe
+from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 
+KEYS_MAX: Final = 16
 JSON_BYTES_MAX: Final = 256 * 1024
 FETCH_TIMEOUT_S: Final = 5.0
 KEPT_S: Final = 3_600.0

@@ -24,8 +24,9 @@ from joserfc import jws, jwt
 from joserfc.errors import JoseError
 from joserfc.jwt import JWTClaimsRegistry
 
-from consilium.gateway.smart.clients import BASIC_METHOD, POST_METHOD, is_safe
+from consilium.gateway.smart.clients import BASIC_METHOD, POST_METHOD
 from consilium.gateway.smart.keysets import FETCH_TIMEOUT_S, Fetcher, read_object
+from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 

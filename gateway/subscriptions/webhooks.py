@@ -19,7 +19,7 @@ import aiohttp
 from aiohttp import hdrs
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from consilium.gateway.smart.clients import is_safe
+from consilium.gateway.smart.urls import is_safe
 from consilium.gateway.subscriptions.models import Message
 from consilium.gateway.subscriptions.requests import Asked, split_header
 from consilium.ledger.errors import Refused

@@ -6,8 +6,9 @@ import pytest
 from joserfc.jwk import ECKey, OctKey
 
 from consilium.gateway.smart.client_registry import Clients
-from consilium.gateway.smart.clients import Client, is_safe
+from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.keysets import key_set
+from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
 
 BACK = ("https://growth.example/back",)
