@@ -54,6 +54,7 @@ async def test_the_tutorial_shows_another_hospitals_chart(home, node_tools, brow
         browsers.for_one_test(browser_program, *QUIET) as browser,
     ):
         endpoint = json.loads((await shell(register.replace(SITE, site))).splitlines()[-1])["url"]
+        log_before = await shell(show_log)
         page = await browser.new_page()
         page.set_default_timeout(TIMEOUT_MS)
         await page.goto(f"{site}/index.html?iss={endpoint}")
@@ -67,6 +68,7 @@ async def test_the_tutorial_shows_another_hospitals_chart(home, node_tools, brow
 
     staff = (home / "consilium-demo/node-1/staff.txt").read_text()
     doctor = re.search(r"([0-9a-f]{32}) Dr\. Lee", staff)[1]
+    assert doctor not in log_before
     async with asyncio.timeout(TIMEOUT_MS / 1_000):
         while doctor not in await shell(show_log):  # The third hospital may be a block behind.
             pass
