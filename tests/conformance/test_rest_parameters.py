@@ -8,7 +8,11 @@ import pytest
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.config.simulated_clock import reach
 from consilium.gateway.core import partial_results
+from consilium.gateway.smart.clients import Client
 from tests.conformance.gateway import TOKEN, flag
+from tests.conformance.smart_gateway import fhir, smart_gateway
+from tests.conformance.test_smart_launch import authorize, exchange
+from tests.unit.gateway.smart.hospital import BACK
 
 pytestmark = pytest.mark.integration
 
@@ -125,6 +129,16 @@ async def test_a_registration_moves_the_standard_warning_to_a_tag(gateway):
         assert partial_results.outcome() not in outcomes(tagged)
         assert tagged["meta"]["tag"] == [partial_results.TAG]
         assert tagged.get("entry", []) == usual["entry"][:-1]
+
+
+async def test_only_the_registered_client_gets_the_tag(database, tmp_path):
+    async with smart_gateway(database, tmp_path) as north:
+        for name, as_tag in (("flattening", True), ("ordinary", False)):
+            north.clients.add(Client(name, name, (BACK,), outcome_as_tag=as_tag))
+            _, tokens = await exchange(north, await authorize(north, name, "user/*.rs"), client_id=name)
+            found = await fhir(north, tokens, f"Flag?patient={north.care.petra.identity.hex()}")
+            assert found.get("meta") == ({"tag": [partial_results.TAG]} if as_tag else None)
+            assert outcomes(found) == ([] if as_tag else [partial_results.outcome()])
 
 
 def test_the_warning_about_missing_records_stays_an_entry():
