@@ -17,12 +17,13 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+import sqlalchemy as sa
 from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import InvalidRequestError
 
 from consilium.client.session import Session
 from consilium.gateway.patient_apps.choices import Choice, choices_for, granted_scope
-from consilium.gateway.patient_apps.guests import Approval, approved_guest
+from consilium.gateway.patient_apps.guests import Approval, approved_guest, guest_session
 from consilium.gateway.shared import rows
 from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.gateway.smart import scopes
@@ -30,7 +31,7 @@ from consilium.gateway.smart.logins import LOGIN_S, PENDING_MAX, is_same
 from consilium.gateway.smart.oauth import Login, OAuthResponse, Request
 from consilium.gateway.smart.schema import GRANTS
 from consilium.gateway.smart.server import Server
-from consilium.gateway.smart.store import GRANTS_MAX, lookup
+from consilium.gateway.smart.store import GRANTS_MAX, Grant, lookup
 from consilium.ledger.errors import Refused
 
 SECRET_BYTES: Final = 24
@@ -137,7 +138,7 @@ class ApprovalFlow:
             raise Refused("gateway.bad_request", f"the approval is not for {self._server.place.fhir}")
         guest = await approved_guest(self._institution, request, approval)
         subject = f"Patient/{guest.patient.hex()}"
-        await self._database.query(self._require_capacity, subject)
+        await self._require_capacity(subject)
         return Login(
             subject=subject,
             practitioner=guest.identity,
@@ -147,14 +148,24 @@ class ApprovalFlow:
             guest_key=guest.sealed_root,
         )
 
-    def _require_capacity(self, subject: str) -> None:
+    async def _require_capacity(self, subject: str) -> None:
+        own, total = await self._database.query(self._active_grants, subject)
+        if len(own) >= APPS_PER_PATIENT_MAX:
+            # A revoked application's grant remains until the application uses it again, so check each one.
+            sessions = [await guest_session(self._institution, self._server.store, one) for one in own]
+            if len(sessions) - sessions.count(None) >= APPS_PER_PATIENT_MAX:
+                raise Refused("gateway.too_often", f"a patient can have {APPS_PER_PATIENT_MAX} applications")
+        if total >= SHARED_GRANTS_MAX:
+            raise Refused("gateway.too_often", "the gateway has no room for another application")
+
+    def _active_grants(self, subject: str) -> tuple[list[Grant], int]:
+        """Return a patient's active grants, and the number of everybody's."""
         is_active = GRANTS.c.until_ms > self._server.clock_ms()
         is_own = GRANTS.c.subject == lookup(self._database, "subject", subject)
         with self._database.read() as transaction:
-            if rows.count(transaction, GRANTS, is_active, is_own) >= APPS_PER_PATIENT_MAX:
-                raise Refused("gateway.too_often", f"a patient can have {APPS_PER_PATIENT_MAX} applications")
-            if rows.count(transaction, GRANTS, is_active) >= SHARED_GRANTS_MAX:
-                raise Refused("gateway.too_often", "the gateway has no room for another application")
+            values = transaction.execute(sa.select(GRANTS.c.value).where(is_active, is_own)).scalars().all()
+            own = [transaction.unpack(one, Grant) for one in values]
+            return own, rows.count(transaction, GRANTS, is_active)
 
     async def _find(self, request: str) -> tuple[_Pending, Any]:
         if (pending := await self._database.query(self._requests.find, request)) is None:

@@ -20,6 +20,7 @@ from consilium.contracts.access import consent
 from consilium.contracts.people import identity
 from consilium.contracts.records import tombstones
 from consilium.gateway.smart import scopes
+from consilium.gateway.smart.store import Grant, Store
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, verify
 from consilium.ledger.errors import Refused
@@ -104,15 +105,15 @@ async def approved_guest(institution: Session, request: str, approval: Approval)
     return Guest(wallet.identity, patient, sealed_root, opened.not_after_ms)
 
 
-async def guest_session(institution: Session, patient: bytes, sealed_root: bytes) -> Session | None:
-    """Return a session that signs as the guest, or None if the ledger has ended the guest's access for good.
+async def guest_session(institution: Session, store: Store, grant: Grant) -> Session | None:
+    """Return a session that signs as a grant's guest. If the ledger has ended its access, revoke it and return None.
 
     Raises:
         Refused: `gateway.unreachable` if the ledger's state cannot be read.
     """
-    wallet = Wallet.of_root(boxes.open_sealed(institution.wallet.encryption, sealed_root), "app", "guest")
+    wallet = Wallet.of_root(boxes.open_sealed(institution.wallet.encryption, grant.guest_key), "app", "guest")
     try:
-        rule = partial(_has_ended, wallet, patient, institution.clock_ms)
+        rule = partial(_has_ended, wallet, grant.patient or b"", institution.clock_ms)
         has_ended = await CertifiedState(institution.rpc).judge(rule)
     except Refused as refusal:
         if not is_transient_error(refusal):
@@ -121,6 +122,7 @@ async def guest_session(institution: Session, patient: bytes, sealed_root: bytes
     if has_ended is None:
         raise Refused("gateway.unreachable", "the patient's consent cannot be checked at present")
     if has_ended:
+        await store.database.run(store.end, grant)
         return None
     return Session(institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms)
 

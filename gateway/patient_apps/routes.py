@@ -64,11 +64,7 @@ class PortalApps:
 
     async def session(self, grant: Grant) -> Session | None:
         """Return the guest's session. If the ledger has ended its access, revoke the grant and return None."""
-        session = await guest_session(self._institution, grant.patient or b"", grant.guest_key)
-        if session is None:
-            store = self._server.store
-            await store.database.run(store.end, grant)
-        return session
+        return await guest_session(self._institution, self._server.store, grant)
 
     async def _describe(self, request: web.Request) -> web.Response:
         return private_json_response(await self._flow.describe(request.match_info["request"]))

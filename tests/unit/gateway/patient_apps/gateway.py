@@ -205,11 +205,10 @@ def _watcher_without_events(rpc, chain_id, charts):
     return SimpleNamespace(told=told, run=_idle)
 
 
-async def _record_chart(care):
-    await care.admit_petra()
+async def add_records(care, chart):
     payloads = [
         records.Payload(json.dumps(one).encode(), HeaderFields(one["resourceType"], one["id"], JSON), (code,))
-        for one, code in CHART
+        for one, code in chart
     ]
     class_map = await records.class_map_from(care.patient, care.petra)
     await records.import_records(care.north, care.petra.identity, payloads, class_map=class_map)
@@ -225,7 +224,8 @@ async def running_gateway(database, folder):
         care = await enter(empty_network(EVERY_ROLE))
         care.node.clock.wall_ms = int(time.time() * 1_000)  # Clients check an ID token against the real time.
         await reach([care.north], care.node.clock.now_ms())
-        await _record_chart(care)
+        await care.admit_petra()
+        await add_records(care, CHART)
         clients = Clients(database)
         clients.add(patient_app())
         with database.write() as transaction:

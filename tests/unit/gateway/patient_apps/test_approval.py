@@ -1,15 +1,23 @@
 """Only the patient can approve an application, and the application can only read that patient's chart."""
 
+from functools import partial
+
 import aiohttp
 import pytest
 
+from consilium.client.operations.charts import guests
 from consilium.client.operations.records import records
+from consilium.config.sections import LoginSection
+from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.charts.polling import POLLED_MIN
 from consilium.gateway.patient_apps import flow
+from consilium.gateway.patient_apps.routes import PortalApps
+from consilium.gateway.smart.schema import GRANTS, SCHEMA
+from consilium.gateway.smart.wiring import open_smart_server
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import DAY_MS
-from tests.unit.gateway.patient_apps.gateway import record
+from tests.unit.gateway.patient_apps.gateway import PORTAL, record
 
 pytestmark = pytest.mark.integration
 
@@ -154,3 +162,33 @@ async def test_patients_cannot_fill_the_login_store(gateway, monkeypatch, limit)
     await gateway.tokens()
     request, _ = await gateway.launch()
     assert (await gateway.portal("POST", request, await gateway.approval(request, EVERYTHING)))[0] == 429
+
+
+@sqlite_only
+async def test_revoking_an_app_makes_room_for_another(gateway, monkeypatch):
+    monkeypatch.setattr(flow, "APPS_PER_PATIENT_MAX", 2)
+    kept = await gateway.tokens()
+    await gateway.tokens()
+    await guests.dismiss(gateway.care.patient, gateway.guest)
+    for tokens in (kept, await gateway.tokens()):
+        assert await gateway.status(tokens, f"Patient/{gateway.patient}") == 200
+
+
+@sqlite_only
+async def test_another_gateway_honours_a_token_and_its_revocation(gateway, database):
+    north, token = gateway.care.north, (await gateway.tokens())["access_token"]
+    options = {"fhir": gateway.fhir, "host": "127.0.0.1", "patient_apps": partial(PortalApps, north, PORTAL)}
+    async with open_smart_server(LoginSection(), north, Hospital(database), **options) as other:
+        assert (await other.askers.asker(token)).session.identity == gateway.guest
+        await guests.dismiss(gateway.care.patient, gateway.guest)
+        with pytest.raises(Refused, match=r"gateway\.unauthorised"):
+            await other.askers.asker(token)
+
+
+@sqlite_only
+async def test_an_erasure_deletes_the_key_of_an_unused_app(gateway, database):
+    tokens = await gateway.tokens()
+    database.erase(gateway.care.petra.identity, [SCHEMA])
+    with database.read() as transaction:
+        assert transaction.execute(GRANTS.select()).all() == []
+    assert (await gateway.refresh(tokens))[1]["error"] == "invalid_grant"
