@@ -163,6 +163,9 @@ def _validate_credentials(client: Client) -> None:
 def _validate_patient_app(client: Client) -> None:
     if client.is_service or client.starts or client.launch or client.application:
         raise _bad("an application for patients supports only the standalone launch, and reads as a guest")
+    # An invisible character, such as a right-to-left override, could change how the consent page reads.
+    if not client.name.isprintable() or not client.name.strip():
+        raise _bad("the name of an application for patients must be visible text, without control characters")
     if client.purposes != (PATIENT_REQUEST,):
         raise _bad(f"the only purpose of an application for patients is {PATIENT_REQUEST}")
     for right in scopes.read(client.scope).rights:

@@ -1,5 +1,6 @@
 """The scopes that a patient is offered, the registration of a patients' app, and the portal's URL."""
 
+import msgspec
 import pytest
 
 from consilium.gateway.patient_apps.choices import TYPES, choices_for, granted_scope
@@ -57,6 +58,13 @@ def test_an_app_for_patients_is_registered_only_to_read(changed):
     validate_client(patient_app())
     with pytest.raises(Refused, match=r"smart\.bad_client"):
         validate_client(patient_app(**changed))
+
+
+@pytest.mark.parametrize("name", ["Diary\u202e", "Diary\ncan read nothing.", "\u200b", " "])
+def test_the_name_of_an_app_for_patients_is_visible_text(name):
+    validate_client(msgspec.structs.replace(patient_app(), name="Tagebuch für Ärzte <b>"))
+    with pytest.raises(Refused, match="must be visible text"):
+        validate_client(msgspec.structs.replace(patient_app(), name=name))
 
 
 def test_patients_are_sent_to_the_public_portal():
