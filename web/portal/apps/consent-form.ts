@@ -16,10 +16,11 @@ const HOUR_MS = 3_600_000;
 const DURATIONS_HOURS = [1, 7 * 24, 30 * 24, 90 * 24];
 const DEFAULT_HOURS = 30 * 24;
 
+/** Describes a scope. A category has its own label only for its own type, because the label does not name the type. */
 function choiceText({ type, restriction }: Choice): string {
   const whole = has(`apps.type.${type}`) ? t(`apps.type.${type}`) : type;
   if (!restriction) return whole;
-  const key = `apps.category.${/^category=(?:[^&,|]*\|)?([\w-]+)$/.exec(restriction)?.[1]}`;
+  const key = `apps.category.${type}.${/^category=(?:[^&,|]*\|)?([\w-]+)$/.exec(restriction)?.[1]}`;
   return has(key) ? t(key) : t("apps.restricted", { type: whole, restriction });
 }
 
@@ -50,7 +51,8 @@ class ConsentForm extends Part {
         <label class="check"><input type="radio" name="hours" value=${hours} ?checked=${hours === DEFAULT_HOURS}>${t(`apps.form.hours.${hours}`)}</label>`)}
         </div><p class="soft">${t("apps.form.offline")}</p></fieldset>` : html`<p>${t("apps.form.once")}</p>`}
       <h3>${t("apps.notes")}</h3>
-      <ul><li>${this.#institutionNote()}</li><li>${t("apps.notes.read")}</li><li>${t("apps.notes.copies")}</li></ul>
+      <ul><li>${this.#institutionNote()}</li><li>${t("apps.notes.own")}</li><li>${t("apps.notes.read")}</li>
+        <li>${t("apps.notes.copies")}</li></ul>
       <p role="status">${isEmpty ? t("apps.form.empty") : nothing}</p>
       <cs-refusal .error=${this.refusal}></cs-refusal>
       <div class="buttons"><button ?disabled=${isEmpty}>${t("apps.continue")}</button>
@@ -84,7 +86,7 @@ class ConsentForm extends Part {
       until: facts.nowMs + hours * HOUR_MS,
     };
     const until = hours === DURATIONS_HOURS[0] ? t("apps.one-hour") : untilText(approval.until);
-    let next = "";
+    let next: string | null = null;
     const isApproved = await sign({
       title: t("apps.request", { app: request.name }), button: t("apps.allow"),
       shows: html`<p>${t("links.may", { who: request.name, what: whatText(facts, approval.compartments), until })}</p>
@@ -92,15 +94,21 @@ class ConsentForm extends Part {
         <p>${this.#institutionNote()}</p>`,
       act: async () => (next = await approve(session, request, approval)),
     });
-    if (isApproved) location.replace(next);
+    if (isApproved) this.#leave(next);
   }
 
   async #decline(): Promise<void> {
     try {
-      location.replace(await decline(this.request));
+      this.#leave(await decline(this.request));
     } catch (error) {
       this.refusal = error;
     }
+  }
+
+  /** Returns to the app, or tells the page that the request has expired. */
+  #leave(next: string | null): void {
+    if (next) location.replace(next);
+    else this.dispatchEvent(new Event("expired"));
   }
 }
 customElements.define("cs-app-consent", ConsentForm);

@@ -42,16 +42,17 @@ class AppsPage extends Page {
 
   override view(): unknown {
     if (!this.path[0]) return this.#list();
-    if (!this.#request) return html`<p>${t("apps.request.expired")}</p>`;
-    return html`<cs-app-consent .session=${this.session} .request=${this.#request} .facts=${this.#facts}></cs-app-consent>`;
+    if (!this.#request) return html`<p class="expired">${t("apps.request.expired")}</p>`;
+    return html`<cs-app-consent .session=${this.session} .request=${this.#request} .facts=${this.#facts}
+      @expired=${() => this.reload(".expired")}></cs-app-consent>`;
   }
 
   #list(): TemplateResult {
     const { active = [], past = [] } = Object.groupBy(this.#apps, (one) => (one.standing === "active" ? "active" : "past"));
     return html`<h2>${t("apps.active")}</h2>
       ${active.length ? html`${verified(this.#facts.nowMs)}<ul class="rows">${active.map((one) => html`<li class="act">
-        <div><p>${this.#access(one)}</p>${this.#usage(one)}</div>
-        <div class="acts"><button class="quiet" @click=${() => this.#revoke(one)}>${t("apps.revoke")}</button></div></li>`)}</ul>`
+        <div><p id="app-${one.guest}">${this.#access(one)}</p>${this.#usage(one)}</div>
+        <div class="acts"><button class="quiet" aria-describedby="app-${one.guest}" @click=${() => this.#revoke(one)}>${t("apps.revoke")}</button></div></li>`)}</ul>`
         : html`<p class="soft">${t("apps.none")}</p>`}
       ${past.length ? html`<details><summary>${t("apps.past", { count: past.length })}</summary><ul class="rows">${past.map((one) => html`
         <li data-guest=${one.guest}><p>${sentence("apps.ended", { who: name(this.session, one.guest), date: new Date(one.until) })}</p>

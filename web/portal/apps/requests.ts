@@ -54,23 +54,27 @@ async function call<T = { next: string }>(fhir: string, id: string, method: stri
   throw new Refused(issue?.details?.coding?.[0]?.code ?? "portal.no_endpoint", issue?.diagnostics ?? "");
 }
 
+function nullIfExpired(error: unknown): null {
+  if (error instanceof Refused && error.code === "gateway.not_found") return null;
+  throw error;
+}
+
 /** Returns a pending request, or null if it is unknown, decided or expired. */
 export async function findRequest(id: string): Promise<AppRequest | null> {
   const fhir = await endpoint();
   if (!fhir) return null;
-  try {
-    return { ...(await call<AppRequest>(fhir, id, "GET")), id, fhir };
-  } catch (error) {
-    if (error instanceof Refused && error.code === "gateway.not_found") return null;
-    throw error;
-  }
+  return call<AppRequest>(fhir, id, "GET").then((found) => ({ ...found, id, fhir }), nullIfExpired);
 }
 
-/** Declines a request, and returns the URL that leads back to the app. */
-export const decline = async ({ fhir, id }: AppRequest): Promise<string> => (await call(fhir, id, "DELETE")).next;
+/** Declines a request. Returns the URL that leads back to the app, or null if the request has expired. */
+export const decline = ({ fhir, id }: AppRequest): Promise<string | null> => call(fhir, id, "DELETE").then(({ next }) => next, nullIfExpired);
 
-/** Invites a guest for the app and hands its link to the gateway. Returns the URL that leads back to the app. */
-export async function approve(session: Session, { fhir, id, name }: AppRequest, { scopes, compartments, until }: Approval): Promise<string> {
+/**
+ * Invites a guest for the app and hands its link to the gateway.
+ * Returns the URL that leads back to the app, or null if the request has expired.
+ */
+export async function approve(session: Session, { fhir, id, name }: AppRequest, { scopes, compartments, until }: Approval): Promise<string | null> {
+  if (!(await findRequest(id))) return null; // A guest stays on the ledger, so do not invite one in vain.
   const label = [...name].slice(0, LABEL_CHARS_MAX).join("");
   const { guest, token: link } = await invite(session, { label, name: "", until, compartments, passcode: APP_PASSCODE });
   const scope = scopes.join(" ");
@@ -80,6 +84,6 @@ export async function approve(session: Session, { fhir, id, name }: AppRequest, 
     return (await call(fhir, id, "POST", signed)).next;
   } catch (error) {
     await dismiss(session, guest); // The gateway may have received the link, although the app never gets a token.
-    throw error;
+    return nullIfExpired(error);
   }
 }
