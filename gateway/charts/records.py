@@ -29,6 +29,7 @@ from consilium.contracts.records.records import BUNDLES
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.scope import Scope, scope_of
+from consilium.gateway.charts.whole_compartments import read_whole_compartments
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
@@ -42,6 +43,7 @@ REPAIR_WAIT_S: Final = 1.0
 """How long to wait for the repair of an older record's envelope. A new record gets longer to be copied."""
 OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed")
 """Prefixes of the errors of a custodian that may answer the next request."""
+_QUOTA_FULL: Final = "the patient's apps and share links have used up their quota; try again in a few hours"
 
 Read = tuple[Opened, tuple[bytes, int] | None]
 """A decrypted record and the decision that allowed it, or None for the institution's own."""
@@ -153,7 +155,7 @@ class ChartReader:
         requested = (
             scope if permitted_only else replace(scope, permitted=scope.permitted.union(scope.general))
         )
-        wanted = [one.record for one in others if requested.permits(one)]
+        wanted = [one for one in others if requested.permits(one)]
         # Without records of its own, only a decision can open the chart.
         compartments = sorted(requested.permitted) if not own and before is None else []
         ours, theirs = await asyncio.gather(
@@ -204,7 +206,12 @@ class ChartReader:
         )
 
     async def _others(
-        self, asker: FhirRequester, wanted: Sequence[bytes], compartments: Sequence[bytes], *, is_told: bool
+        self,
+        asker: FhirRequester,
+        wanted: Sequence[RecordLine],
+        compartments: Sequence[bytes],
+        *,
+        is_told: bool,
     ) -> _Found | Refused:
         """Read other institutions' records. If the network is unavailable, return the error instead of raising it.
 
@@ -215,17 +222,32 @@ class ChartReader:
             return Refused("gateway.unreachable", "revocations cannot be detected at present")
         try:
             async with asyncio.timeout(OPENING_S):
+                if asker.is_patient_app:
+                    wanted = await self._by_compartment(asker, wanted, found)
                 if wanted:
-                    await self._decided(asker, wanted, found)
+                    await self._decided(asker, [one.record for one in wanted], found)
                 if found.until_ms is None and compartments:
                     await _ask_for_compartments(asker, compartments, found)
         except TimeoutError:
             return Refused("gateway.unreachable", f"no access decision within {OPENING_S:g} s")
         except Refused as refusal:
+            if refusal.code == "quota.patient_full":
+                return Refused("gateway.too_often", _QUOTA_FULL)
             if not is_transient_error(refusal):
                 raise
             return Refused("gateway.unreachable", str(refusal))
         return found
+
+    async def _by_compartment(
+        self, asker: FhirRequester, wanted: Sequence[RecordLine], found: _Found
+    ) -> Sequence[RecordLine]:
+        """Read whole compartments, and return the records that must still be requested by id."""
+        if (part := await read_whole_compartments(asker, self._custodians, wanted)) is None:
+            return wanted
+        _note_end(found, part.asked.decision.verdicts)
+        found.opened += [(one, (part.asked.transaction, 0)) for one in part.opened]
+        opened = {one.record for one in part.opened}
+        return [one for one in wanted if one.record not in opened]
 
     async def _decided(self, asker: FhirRequester, wanted: Sequence[bytes], found: _Found) -> None:
         """Read slice by slice. A record that does not open counts as denied, unless a custodian was unavailable: the

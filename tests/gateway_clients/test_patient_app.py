@@ -3,11 +3,13 @@
 import json
 from pathlib import Path
 
+import aiohttp
 import pytest
 from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
+from consilium.gateway.charts.whole_compartments import RECORDS_MIN
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import endpoint_of
@@ -17,7 +19,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.visitor import Visitor
+from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -28,11 +30,13 @@ OBSERVATIONS = """async () => {
   return found.filter((one) => one.resourceType === "Observation").map((one) => one.code.text);
 }"""
 SESSION = "async () => (await FHIR.oauth2.ready()).state.tokenResponse"
+NAME = "Pulse <b>&amp; {until}"
+"""Markup and a placeholder, which the portal must show as they are."""
 HL7 = "http://terminology.hl7.org/CodeSystem"
 
 
 def chart() -> bytes:
-    """Return a patient with a general vital sign, two sensitive ones, and a laboratory result."""
+    """Return a patient with a general vital sign, two sensitive ones, and many laboratory results."""
     patient = "urn:uuid:00000000-0000-4000-8000-000000000001"
     entries = [
         {"fullUrl": patient, "resource": {"resourceType": "Patient", "name": [{"family": "Lovelace"}]}}
@@ -41,7 +45,7 @@ def chart() -> bytes:
         ("Pulse rate", "vital-signs", ""),
         ("Weight at the clinic", "vital-signs", "HIV"),
         ("Weight on the ward", "vital-signs", "PSY"),
-        ("Glucose", "laboratory", ""),
+        *((f"Glucose {number}", "laboratory", "") for number in range(RECORDS_MIN)),
     ):
         observation = {
             "resourceType": "Observation",
@@ -56,6 +60,31 @@ def chart() -> bytes:
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
 
+async def answer_too_late(visitor: Visitor, fhir: str, redirect: str) -> None:
+    """Open a request that ends before the patient allows it, and check what the page says."""
+    origin, page = fhir.removesuffix("/fhir"), visitor.page
+    parameters = {
+        "response_type": "code",
+        "client_id": "pulse",
+        "redirect_uri": redirect,
+        "scope": "patient/ServiceRequest.rs?category=sdoh",
+        "state": "state-1",
+        "aud": fhir,
+        "code_challenge": "a" * 43,
+        "code_challenge_method": "S256",
+    }
+    async with aiohttp.ClientSession(origin, raise_for_status=True) as http:
+        async with http.get("/smart/authorize", params=parameters, allow_redirects=False) as response:
+            request = response.headers["Location"].rpartition("/")[2]
+        await visitor.turn_to(f"apps/{request}")
+        await expect(page.get_by_label("Orders and referrals, limited to category=sdoh")).to_be_checked()
+        (await http.delete(f"/smart/apps/requests/{request}")).release()
+    STOPPED_ENDPOINTS.add(origin)  # The browser logs the expected 404 responses as errors.
+    await page.get_by_role("button", name="Continue").click()
+    await page.get_by_role("button", name="Allow access").click()
+    await expect(page.get_by_text("This request has expired")).to_be_focused()
+
+
 async def test_a_patient_approves_and_revokes_an_app(
     npm_clients: Path, visitor: Visitor, tmp_path: Path
 ) -> None:
@@ -66,7 +95,7 @@ async def test_a_patient_approves_and_revokes_an_app(
             cluster.session(HOSPITAL), ada, bundle, cluster.clients[:3], save=saved.append
         )
         desk = Desk(cluster, tmp_path)
-        registration = ("--name", "Pulse", "--redirect", f"{site}/app.html", "--for-patients")
+        registration = ("--name", NAME, "--redirect", f"{site}/app.html", "--for-patients")
         await desk.run("gateway", "clients", "add", "pulse", "--node", desk.node(CLINIC), *registration)
         async with endpoint_of(cluster, CLINIC, None, origins=site) as endpoint:
             await cluster.wait_level()
@@ -75,7 +104,7 @@ async def test_a_patient_approves_and_revokes_an_app(
             await visitor.open_file(saved[-1])
             portal = page.url.partition("#")[0]
             await expect(
-                page.get_by_role("heading", name="Allow Pulse to read your records?")
+                page.get_by_role("heading", name=f"Allow {NAME} to read your records?")
             ).to_be_visible()
             await expect(page.get_by_text("decrypts your records for the app, so it can see")).to_be_visible()
             await expect(page.locator("input[name=compartment]:checked")).to_have_count(0)
@@ -83,16 +112,17 @@ async def test_a_patient_approves_and_revokes_an_app(
             await page.get_by_label("All kinds of records").first.uncheck()
             await expect(page.get_by_role("button", name="Continue")).to_be_disabled()
             await page.get_by_label("Name, date of birth and address").check()
-            await page.get_by_label("Vital signs").check()
+            await page.get_by_label("Vital signs").press("Space")
+            await expect(page.get_by_label("Vital signs")).to_be_focused()
             await page.locator("summary", has_text="Sensitive records").click()
             await page.get_by_label("Records about HIV").check()
             await page.get_by_label("90 days").check()
             await visitor.look("app-consent-parts")
-            await page.get_by_role("button", name="Continue").click()
+            await page.get_by_role("button", name="Continue").press("Enter")
             await expect(page.get_by_role("dialog")).to_contain_text(
                 "general records and records about HIV until"
             )
-            await page.get_by_role("button", name="Allow access").click()
+            await page.get_by_role("button", name="Allow access").press("Enter")
 
             await expect(page).to_have_title("Pulse: read")
             assert set(await page.evaluate(OBSERVATIONS)) == {"Pulse rate", "Weight at the clinic"}
@@ -108,7 +138,7 @@ async def test_a_patient_approves_and_revokes_an_app(
             other = await visitor.somebody_else()
             await other.page.goto(f"{portal}#/access")
             await other.open_file(saved[-1])
-            await expect(other.page.locator("ul.rows p", has_text="Pulse").first).to_contain_text(
+            await expect(other.page.locator("ul.rows p", has_text=NAME).first).to_contain_text(
                 "an app that you allowed"
             )
             await other.turn_to("apps")
@@ -117,5 +147,6 @@ async def test_a_patient_approves_and_revokes_an_app(
             await other.page.get_by_role("dialog").get_by_role("button", name="Revoke access").click()
             await expect(other.page.get_by_text("its access ended on")).to_be_visible()
             await endpoint.get(patient, 401)
+            await answer_too_late(other, endpoint.url, f"{site}/app.html")
             for window in (page, other.page):
                 await window.close()
