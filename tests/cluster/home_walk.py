@@ -28,7 +28,8 @@ async def main() -> None:
         clinic, rpc = cluster.session(0), cluster.clients[1]
         talk, home, desk = new_id(), carried.new_key(), carried.new_key()
         until_ms = clinic.clock_ms + DAY_MS
-        opened = talks.Open(talk, desk.public, await clinic.tip_ms(), until_ms)
+        # Block time can be ahead of a node's clock, so the room must open well before both.
+        opened = talks.Open(talk, desk.public, clinic.clock_ms - DAY_MS, until_ms)
         await clinic.act("talks.open", opened, certified=True)
 
         taking = carried.sign(
