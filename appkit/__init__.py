@@ -105,6 +105,18 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.privacy import PrivacyHooks
+    from consilium.appkit.route_context import Caller, Context
+    from consilium.appkit.routes import (
+        PUBLIC,
+        FhirOperation,
+        Problem,
+        Request,
+        Response,
+        Role,
+        Route,
+        RouteError,
+        Routes,
+    )
     from consilium.appkit.staff_actions import Act, Desk
     from consilium.appkit.tag_policy import TagPolicy
     from consilium.config.loader import Config
@@ -126,6 +138,7 @@ __all__ = [
     "DOCTOR",
     "LOCAL_WAIT",
     "PATIENT",
+    "PUBLIC",
     "SECOND_PATIENT",
     "SECRET_MODE",
     "Act",
@@ -133,13 +146,16 @@ __all__ = [
     "Application",
     "Bind",
     "Budget",
+    "Caller",
     "Config",
+    "Context",
     "Currency",
     "Desk",
     "Earned",
     "EarnedBy",
     "EarningKey",
     "ExitStatus",
+    "FhirOperation",
     "FindBudget",
     "FindCurrency",
     "FindFunds",
@@ -157,9 +173,16 @@ __all__ = [
     "Payments",
     "Priced",
     "PrivacyHooks",
+    "Problem",
     "Report",
+    "Request",
+    "Response",
     "Retry",
     "Retyped",
+    "Role",
+    "Route",
+    "RouteError",
+    "Routes",
     "Signer",
     "Stage",
     "Standing",

@@ -51,6 +51,7 @@ class Application:
             Erasure certificates show this sentence.
         hooks: The module with the functions that other applications may call (`appkit.hooks`).
         staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
+        routes: The module whose `ROUTES` declares the HTTP routes, permissions and staff roles (`appkit.routes`).
         converter: The module whose `convert(path)` returns what the application reads from a file, as JSON values, or
             None if the file is in none of its formats. `consilium convert` calls it.
         portal: The folder with the application's portal pages.
@@ -70,6 +71,7 @@ class Application:
     unlinked: str | None = None
     hooks: str | None = None
     staff_actions: str | None = None
+    routes: str | None = None
     converter: str | None = None
     portal: str | None = None
     public_events: tuple[str, ...] = ()
@@ -95,6 +97,7 @@ class Application:
             self.privacy,
             self.hooks,
             self.staff_actions,
+            self.routes,
             self.converter,
             self.demo,
             *(store.schema for store in self.stores),

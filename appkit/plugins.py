@@ -17,6 +17,7 @@ from consilium.appkit.privacy import PrivacyHooks
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:  # A caller that only needs names does not wait for the contracts to load.
+    from consilium.appkit.routes import Routes
     from consilium.appkit.staff_actions import StaffActionsByApplication
     from consilium.appkit.tag_policy import TagPolicy
     from consilium.contracts.kernel.operation import Contract, Refusal
@@ -196,6 +197,15 @@ def staff_actions() -> StaffActionsByApplication:
         name: plugin.attribute(plugin.manifest.staff_actions, "ACTS")
         for name, plugin in installed().items()
         if plugin.manifest.staff_actions
+    }
+
+
+def routes() -> dict[str, Routes]:
+    """Return the HTTP interface of each application that has one."""
+    return {
+        name: plugin.attribute(plugin.manifest.routes, "ROUTES")
+        for name, plugin in installed().items()
+        if plugin.manifest.routes
     }
 
 

@@ -1,0 +1,118 @@
+"""What the gateway provides to the handler of an application's route (`appkit.routes`)."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    from consilium.appkit.staff_actions import Desk
+    from consilium.client.rpc import Committed
+    from consilium.client.session import Keep, Session
+    from consilium.database import Database
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """The authenticated sender of a request.
+
+    Attributes:
+        person: The ledger id of the person who logged in, or of the practitioner responsible for a backend service.
+        client: The SMART client's id.
+        session: Signs as that person with a session key, which is not the person's own key.
+        permissions: The caller's permissions in this application, without the application's prefix.
+        patient: The only patient whom the token covers, if it is limited to one.
+    """
+
+    person: bytes
+    name: str
+    client: str
+    session: Session
+    permissions: frozenset[str]
+    is_service: bool = False
+    patient: bytes | None = None
+
+
+class Context(Protocol):
+    """The context of one request. In a public route, `caller` and the methods raise Refused `gateway.unauthorised`."""
+
+    @property
+    def session(self) -> Session:
+        """The institution's session."""
+
+    @property
+    def database(self) -> Database:
+        """The institution's database."""
+
+    @property
+    def folder(self) -> Path:
+        """The gateway's folder, against which paths in `settings` are resolved. Keep no state in it."""
+
+    @property
+    def caller(self) -> Caller:
+        """The sender of the request."""
+
+    @property
+    def desk(self) -> Desk:
+        """The same context as a staff action receives it."""
+
+    @property
+    def base_url(self) -> str:
+        """The public URL of the application's routes, such as `https://host/apps/claims`."""
+
+    @property
+    def fhir_url(self) -> str:
+        """The public URL of the FHIR endpoint, such as `https://host/fhir`."""
+
+    @property
+    def settings(self) -> Any:
+        """The operator's settings as the type `Routes.settings`, or None if the application declares none."""
+
+    @property
+    def idempotency_key(self) -> str:
+        """A name for this request (32 hex digits) that is the same in each retry with the same `Idempotency-Key`.
+
+        It is random if the client sent no key. Different callers never share one.
+        """
+
+    def stable_secret(self, name: str) -> bytes:
+        """Return 32 unpredictable bytes that are the same in each retry. Derive new ids and keys from them."""
+
+    async def once(self, step: str, perform: Callable[[Keep], Awaitable[_T]]) -> _T | Committed:
+        """Submit one ledger transaction through the outbox, so that it takes effect once across all retries.
+
+        `perform` must pass its argument on as `keep=`. If an earlier attempt's transaction for this `step` has
+        committed, `perform` is not called and the result is that transaction's `Committed`.
+        """
+
+    async def account(self, reference: str | Mapping[str, Any]) -> bytes | None:
+        """Return a patient's account, or None unless exactly one matches.
+
+        The argument is a FHIR Reference, or a text: `Patient/<id>`, an id, `<system>|<value>`, or a record number. An
+        id may be one that the calling system assigned.
+        """
+
+    async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
+        """Return the names of the institution's patients. Unknown patients and those not `visible` are left out."""
+
+    async def visible(self, accounts: Collection[bytes]) -> set[bytes]:
+        """Return the patients whom a list may show: those who are not erased and have not denied the caller."""
+
+    async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:
+        """Return a chart's current resources of the given types, as far as the caller may read them.
+
+        The ledger logs the access. Raises Refused `gateway.denied`, or `gateway.out_of_scope` if the token has no
+        SMART scope to read one of the types.
+        """
+
+    async def file(self, *resources: Mapping[str, Any]) -> list[str]:
+        """File resources through the ingestion queue, all or none, and return their references in the charts.
+
+        Each resource refers to its patient as `Patient/<account in hex>`, and has an `id` that is unique within the
+        application. Filing the same id again adds a version if the content differs, and otherwise changes nothing.
+        The caller is the recorder, and needs no SMART scope for the type.
+        """
