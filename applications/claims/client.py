@@ -34,6 +34,7 @@ from consilium.applications.claims.model.private_data import (
     AppealText,
     BillText,
     CoverText,
+    EarlierCards,
     PaymentText,
     SignedReply,
 )
@@ -114,13 +115,13 @@ Slip = Carried[contract.Confirm]
 
 
 async def cover(
-    session: Session, card: Card, text: CoverText, version: int = 0, keep: Keep | None = None
+    session: Session, card: Card, text: CoverText | EarlierCards, version: int = 0, keep: Keep | None = None
 ) -> Committed:
     """Publish a version of a patient's coverage, as the payer.
 
     Args:
         card: The member card, which the patient receives.
-        text: The terms of the coverage.
+        text: The terms of the coverage, or the cards that this card replaces.
         version: 0 for a new coverage, or the next number for a change. A new last day ends the coverage.
         keep: Saves the operation before submission, so that `finish` can resume it.
 
@@ -130,7 +131,7 @@ async def cover(
     Raises:
         Refused: `claims.place_taken` if this version already exists.
     """
-    shown = card.shown
+    shown = card.history if isinstance(text, EarlierCards) else card.shown
     place, sealed_text = shown.place(version), private_data.seal(shown.text_key, text)
     body = contract.Cover(place, shown.reading_key(version).public, letter_digest(sealed_text))
     left = [(contract.COVERAGE_LETTER, session.identity + place, sealed_text)]
@@ -167,6 +168,29 @@ async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tu
     text = private_data.unseal(shown.text_key, letter, CoverText)
     await require_not_erased(session, text.person)
     return found, text
+
+
+async def earlier_cards(session: Session, card: Card) -> list[Card]:
+    """Fetch the lost cards that a member card replaces, as the payer or patient.
+
+    Args:
+        card: The member card.
+
+    Returns:
+        The earlier cards, newest first. They unlock the claims from before the replacement.
+
+    Raises:
+        Refused: `claims.unreadable`, `letters.*`.
+    """
+    history = card.history
+    (raw,) = await session.rpc.states([COVERAGES.key(card.payer, history.place(0))])
+    if raw is None:
+        return []
+    place = card.payer + history.place(0)
+    letter = await letters.fetch(session, (), contract.COVERAGE_LETTER, place, history.reading_key(0))
+    return [
+        Card(card.payer, one) for one in private_data.unseal(history.text_key, letter, EarlierCards).secrets
+    ]
 
 
 async def payer_of(session: Session, look: bytes) -> PresentedCard:

@@ -65,6 +65,11 @@ FOR_THE_FUTURE: Final = Refusal(
     "The claim bills a service whose date is in the future.",
     "Submit the claim after the service, or request prior authorisation.",
 )
+CARD_REPLACED: Final = Refusal(
+    "claims.card_replaced",
+    "This member card has been replaced and is no longer valid.",
+    "Ask the patient for the new card, and register it.",
+)
 FORGED_MARK: Final = Refusal(
     "claims.forged_mark",
     "The claim's lines do not match the duplicate-billing markers (nullifiers) that the provider put on the "
@@ -214,6 +219,7 @@ REFUSALS: Final = declared(
     BAD_PLAN,
     BAD_SLIP,
     BOOK_UNUSABLE,
+    CARD_REPLACED,
     FORGED_MARK,
     FOR_THE_FUTURE,
     MORE_THAN_ALLOWED,

@@ -32,7 +32,7 @@ from consilium.applications.claims.database.values import (
     Side as Side,
 )
 from consilium.applications.claims.errors import BOOK_UNUSABLE
-from consilium.applications.claims.model.documents import Bill, Names
+from consilium.applications.claims.model.documents import Bill, Names, is_replaced
 from consilium.client import Outcome
 from consilium.ledger.api import Refused, refused_by_others
 
@@ -118,8 +118,17 @@ class ClaimsDatabase:
         return await self._read(lambda tables: tables.hinted_cover(hint))
 
     async def covers(self, names: Names) -> list[KnownCover]:
-        """Return the coverages that have one of these names."""
-        return await self._read(lambda tables: tables.covers(names, "coverage"))
+        """Return the coverages that have one of these names, without those whose card was replaced."""
+        found = await self._read(lambda tables: tables.covers(names, "coverage"))
+        return [one for one in found if not is_replaced(one.text.cover)]
+
+    async def all_covers(self, limit: int) -> list[KnownCover]:
+        """Return up to `limit` coverages, including those whose card was replaced."""
+        return await self._read(lambda tables: tables.all_covers(limit))
+
+    async def cards_of(self, look: bytes) -> list[KnownCover]:
+        """Return a coverage under each of its cards: this one, those that it replaces and those that replace it."""
+        return await self._read(lambda tables: tables.cards_of(look))
 
     # --- claims -------------------------------------------------------------------------------------------------------
 
@@ -144,8 +153,8 @@ class ClaimsDatabase:
         return await self._read(lambda tables: tables.claims(names, kind))
 
     async def on_cover(self, look: bytes) -> list[KnownClaim]:
-        """Return all claims on a coverage, oldest first."""
-        return await self._read(lambda tables: tables.on_cover(look))
+        """Return all claims on a coverage under any of its cards, oldest first."""
+        return await self._read(lambda tables: tables.on_cover(*tables.looks_of(look)))
 
     async def of_same_patient(self, look: bytes) -> list[KnownClaim]:
         """Return the claims on all coverages of the patient whom a coverage names, oldest first."""
@@ -273,8 +282,10 @@ class ClaimsDatabase:
         await self._write(lambda tables: tables.keep_moved(moved))
 
     async def moved(self, look: bytes) -> list[ImportedHistory]:
-        """Return the imported histories for a coverage."""
-        return await self._read(lambda tables: tables.moved(look))
+        """Return the imported histories for a coverage under any of its cards."""
+        return await self._read(
+            lambda tables: [one for card in tables.looks_of(look) for one in tables.moved(card)]
+        )
 
     # --- outbox -------------------------------------------------------------------------------------------------------
 

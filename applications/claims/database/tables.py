@@ -34,6 +34,7 @@ from consilium.applications.claims.database.values import (
 )
 from consilium.applications.claims.errors import ANOTHERS_BOOK
 from consilium.applications.claims.model.cards import Card, ProviderView
+from consilium.applications.claims.model.documents import same
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import (
     BillText,
@@ -125,6 +126,27 @@ class ClaimsTables:
         """Return the coverages that name a patient."""
         return [self._cover(row) for row in self._transaction.rows_of(COVERAGES, patient)]
 
+    def all_covers(self, limit: int) -> list[KnownCover]:
+        """Return up to `limit` coverages."""
+        return [self._cover(row) for row in self._all(COVERAGES.select().limit(limit))]
+
+    def cards_of(self, look: bytes) -> list[KnownCover]:
+        """Return a coverage under each of its cards: this one, those that it replaces and those that replace it."""
+        rows = self._all(COVERAGES.select().where(COVERAGES.c.patient == self._patient_of_cover(look)))
+        found = [self._cover(row) for row in rows]
+        own = next((one for one in found if one.view.look == look), None)
+        return [
+            one
+            for one in found
+            if own is not None
+            and one.view.payer == own.view.payer
+            and (one is own or same(one.text.cover.names, own.text.cover.names))
+        ]
+
+    def looks_of(self, look: bytes) -> list[bytes]:
+        """Return the provider-facing value of each card of a coverage, starting with `look`."""
+        return [look, *(one.view.look for one in self.cards_of(look) if one.view.look != look)]
+
     def _reassign(self, look: bytes, patient: PatientRef) -> None:
         """Move everything on a coverage to the patient whom it now names, so that the right erasure reaches it."""
         claims = sa.select(CLAIMS.c.key).where(CLAIMS.c.coverage == self._key(look))
@@ -189,9 +211,9 @@ class ClaimsTables:
         conditions = [] if provider is None else [CLAIMS.c.provider == self._key(provider)]
         return self._claims(CLAIMS.c.key.in_(self._named(kind, names)), *conditions, limit=NAMED_MAX)
 
-    def on_cover(self, look: bytes) -> list[KnownClaim]:
-        """Return the committed claims on a coverage."""
-        return self._claims(CLAIMS.c.coverage == self._key(look))
+    def on_cover(self, *looks: bytes) -> list[KnownClaim]:
+        """Return the committed claims on these cards."""
+        return self._claims(CLAIMS.c.coverage.in_([self._key(one) for one in looks]))
 
     def of_same_patient(self, look: bytes) -> list[KnownClaim]:
         """Return the committed claims on all coverages of the patient whom a coverage names."""

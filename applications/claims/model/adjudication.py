@@ -25,7 +25,17 @@ from fractions import Fraction
 from typing import Final, Literal
 
 from consilium.applications.claims.model import reasons
-from consilium.applications.claims.model.documents import Bill, Cover, Decided, Line, Names, Reply, Sum, same
+from consilium.applications.claims.model.documents import (
+    Bill,
+    Cover,
+    Decided,
+    Line,
+    Names,
+    Reply,
+    Sum,
+    is_replaced,
+    same,
+)
 from consilium.applications.claims.model.plan_terms import (
     Period as Period,
     Plan as Plan,
@@ -154,8 +164,9 @@ def decide(
     fault = _fault(plan, bill)
     if fault is not None:
         return _reply(plan, bill, cover, "failed", (), (fault.name,))
-    if is_other_patient:
-        denied = tuple(_denied(line, reasons.ANOTHER_PERSON, 0) for line in bill.lines)
+    if is_other_patient or is_replaced(cover):
+        why = reasons.ANOTHER_PERSON if is_other_patient else reasons.CARD_REPLACED
+        denied = tuple(_denied(line, why, 0) for line in bill.lines)
         return _reply(plan, bill, cover, "denied", denied)
     case = _Case(
         plan,

@@ -40,6 +40,8 @@ _TEXT: Final = Tag("consilium/claims/coverage-text/1")
 _READING: Final = Tag("consilium/claims/reading/1")
 _SLIP: Final = Tag("consilium/claims/slip/1")
 _MOVING: Final = Tag("consilium/claims/moving/1")
+_HISTORY: Final = Tag("consilium/claims/card-history/1")
+_SUCCESSOR: Final = Tag("consilium/claims/card-successor/1")
 _CLAIM: Final = Tag("consilium/claims/claim/1")
 _CLAIM_TEXT: Final = Tag("consilium/claims/claim-text/1")
 
@@ -131,6 +133,11 @@ class Card:
         return PresentedCard(self.payer, self.look)
 
     @property
+    def history(self) -> PresentedCard:
+        """The keys of the list of cards that this card replaces. Providers cannot derive them."""
+        return PresentedCard(self.payer, _HISTORY.digest(self.secret)[:SECRET_BYTES])
+
+    @property
     def look(self) -> bytes:
         """The 16-byte value by which payers and providers identify the coverage."""
         first, *others = _LOOK.digest(self.secret)[:SECRET_BYTES]
@@ -174,6 +181,12 @@ def new(payer: bytes) -> Card:
     """Generate a random member card for the payer with this 16-byte id."""
     first, *others = random(SECRET_BYTES)
     return Card(payer, bytes([first | _WHOLE, *others]))
+
+
+def successor(lost: Card, payer: Wallet) -> Card:
+    """Derive the card that replaces a lost one. Only the payer can compute it."""
+    first, *others = _SUCCESSOR.digest(payer.point_secret, lost.secret)[:SECRET_BYTES]
+    return Card(lost.payer, bytes([first | _WHOLE, *others]))
 
 
 def read(text: str) -> bytes:

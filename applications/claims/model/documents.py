@@ -28,6 +28,8 @@ PARTS_MAX: Final = 10_000
 """The maximum number of claims in one payment."""
 TRANSFER_BYTES_MAX: Final = 16 * 1024 * 1024
 """The size limit for a remittance file. It is never stored whole as private data: each provider gets only its part."""
+CARD_REPLACED: Final = "urn:consilium:card|replaced"
+"""The first plan name in the last version of a coverage whose card was replaced."""
 
 Word = Annotated[str, msgspec.Meta(max_length=WORD_CHARS_MAX)]
 Names = Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)]
@@ -200,6 +202,23 @@ class Remittance(codec.Wire, frozen=True, kw_only=True):
     noticed: Sum | None = None
     """The amount in the PaymentNotice to the payee, if the document has one."""
     cancelled: bool = False
+
+
+def is_replaced(cover: Cover) -> bool:
+    """Return whether this is the last version of a coverage whose member card was replaced."""
+    return cover.cancelled and cover.plan[:1] == (CARD_REPLACED,)
+
+
+def marked_replaced(cover: Cover) -> Cover:
+    """Return the version that blocks a lost card. It is cancelled, so earlier releases refuse the card too."""
+    return msgspec.structs.replace(cover, cancelled=True, plan=(CARD_REPLACED, *cover.plan)[:NAMES_MAX])
+
+
+def unmarked(cover: Cover) -> Cover:
+    """Return the terms that a coverage had when its card was replaced. Any other coverage is returned unchanged."""
+    if not is_replaced(cover):
+        return cover
+    return msgspec.structs.replace(cover, cancelled=False, plan=cover.plan[1:])
 
 
 def same(some: Names, others: Names) -> bool:

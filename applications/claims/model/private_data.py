@@ -28,6 +28,7 @@ from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Digest, Refused, Tag, codec, verify
 
 REASON_CHARS_MAX: Final = 10_000
+EARLIER_CARDS_MAX: Final = 32
 HINT_BYTES: Final = 16 + boxes.BOX_OVERHEAD_BYTES
 KEY_BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
 LENGTHS: Final = tuple(length - 256 for length in (4 * 1024, 8 * 1024, *texts.LENGTHS[1:]))
@@ -57,6 +58,12 @@ class CoverText(codec.Wire, frozen=True):
     plan: codec.Bytes32 | None
     """The digest of the published benefit plan."""
     point: codec.Bytes32
+
+
+class EarlierCards(codec.Wire, frozen=True):
+    """The secrets of the cards that a member card replaces, newest first."""
+
+    secrets: Annotated[tuple[codec.Bytes16, ...], msgspec.Meta(max_length=EARLIER_CARDS_MAX)]
 
 
 class SignedReply(codec.Wire, frozen=True):
@@ -141,6 +148,7 @@ class _LineNames(codec.Wire, frozen=True):
 
 KINDS: Final[dict[type[codec.Wire], Tag]] = {
     CoverText: _COVER,
+    EarlierCards: Tag("consilium/claims/earlier-cards/1"),
     BillText: _BILL,
     DetailedBillText: _BILL,
     SignedReply: _REPLY,

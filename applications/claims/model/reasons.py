@@ -37,6 +37,11 @@ ANOTHER_PERSON: Final = Reason(
     "The coverage is for a different person.",
     "The provider can check the member card and send the claim again.",
 )
+CARD_REPLACED: Final = Reason(
+    "card-replaced",
+    "The claim was sent with a member card that had been replaced.",
+    "The provider can register the new card and send the claim again.",
+)
 NO_AUTHORISATION: Final = Reason(
     "no-authorisation",
     "The payer has to agree to this service beforehand, and the claim does not show that it did.",
@@ -126,6 +131,7 @@ REASONS: Final = {
         ANOTHER_PAYER,
         ANOTHER_PERSON,
         CANCELLED,
+        CARD_REPLACED,
         COPAY,
         DEDUCTIBLE,
         EARLIER_PAYER,

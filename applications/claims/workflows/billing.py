@@ -39,6 +39,7 @@ from consilium.applications.claims.contract import (
 )
 from consilium.applications.claims.errors import (
     AUTHORISATION_OVER,
+    CARD_REPLACED,
     FOR_THE_FUTURE,
     NO_SERVICE_DATE,
     NOT_COVERED,
@@ -54,7 +55,15 @@ from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.adjudication import Used as Spent, last_day_to_bill, used
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import PresentedCard, ProviderView
-from consilium.applications.claims.model.documents import Bill, Insurance, Line, Names, same, spellings
+from consilium.applications.claims.model.documents import (
+    Bill,
+    Insurance,
+    Line,
+    Names,
+    is_replaced,
+    same,
+    spellings,
+)
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, SignedReply
 from consilium.applications.claims.model.services import EARLIEST_ZONE_LEAD, LATEST_ZONE_LAG
@@ -90,13 +99,37 @@ class Billing:
     async def take(self, shown: PresentedCard, called: Names = ()) -> KnownCover:
         """Fetch and store the coverage of a presented card. `called` gives its identifiers in the provider's system.
 
-        Raises Refused `claims.unknown_card`, `letters.*`.
+        Raises Refused `claims.unknown_card`, `claims.card_replaced`, `letters.*`.
         """
         found = await client.coverage(self.session, shown)
         if found is None:
             raise UNKNOWN_CARD("the payer has not issued it, or it belongs to another network")
         known = KnownCover(None, shown.to(self.session.wallet, found[1].point), *found)
+        if is_replaced(known.text.cover):
+            if await self.book.cover(shown.look) is not None:
+                await self.book.keep_cover(known)
+            raise CARD_REPLACED()
         await self.book.keep_cover(known, called)
+        return known
+
+    async def current(self, known: KnownCover) -> KnownCover:
+        """Return the latest version of a registered coverage, under the new card if its card was replaced.
+
+        Raises Refused `claims.card_replaced` if the new card is not registered.
+        """
+        known = await self._refreshed(known)
+        if not is_replaced(known.text.cover):
+            return known
+        for other in await self.book.cards_of(known.view.look):
+            if not is_replaced((latest := await self._refreshed(other)).text.cover):
+                return latest
+        raise CARD_REPLACED()
+
+    async def _refreshed(self, known: KnownCover) -> KnownCover:
+        newer = await client.coverage(self.session, known.view, known.version + 1)
+        if newer is not None:
+            known = known._replace(version=newer[0], text=newer[1])
+            await self.book.keep_cover(known)
         return known
 
     async def submit(
@@ -176,11 +209,7 @@ class Billing:
 
     async def _cover(self, about: RelatedRecords, bill: Bill) -> KnownCover:
         """Return the latest version of the claim's coverage, after checking that it covers the patient and dates."""
-        known = coverage_match.match_coverage(about.covers, about.linked, bill)
-        newer = await client.coverage(self.session, known.view, known.version + 1)
-        if newer is not None:
-            known = known._replace(version=newer[0], text=newer[1])
-            await self.book.keep_cover(known)
+        known = await self.current(coverage_match.match_coverage(about.covers, about.linked, bill))
         await require_not_erased(self.session, known.text.person)
         await self._require_patient(known, bill)
         await self._payers.require(bill, known.view.payer)
@@ -265,9 +294,8 @@ class Billing:
         uses = [used for line in bill.lines for one in found if (used := _used(one, line, bill))]
         if not uses:
             raise WITHOUT_AUTHORISATION(", ".join(insurance.authorisations))
-        if any(
-            one.look != cover.view.look for one in found if one.id in {used.authorisation for used in uses}
-        ):
+        looks = {one.view.look for one in await self.book.cards_of(cover.view.look)}
+        if any(one.look not in looks for one in found if one.id in {used.authorisation for used in uses}):
             raise WITHOUT_AUTHORISATION("it is for another coverage")
         units = Counter[tuple[bytes, int]]()
         for used in uses:

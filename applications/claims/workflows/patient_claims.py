@@ -38,9 +38,19 @@ class PatientClaim:
 async def mine(session: Session, card: Card, providers: Sequence[bytes] | None = None) -> list[PatientClaim]:
     """Return the card's claims that are still on the ledger, oldest first, from the given providers or from all.
 
-    The session's wallet does not need to be enrolled.
+    The claims on the lost cards that it replaces are included. The session's wallet does not need to be enrolled.
     """
     asked = await institutions_of(session.rpc) if providers is None else providers
+    cards = [card, *await client.earlier_cards(session, card)]
+    found = [claim for one in cards for claim in await _find(session, one, asked)]
+    found.sort(key=lambda one: one[2].submitted_ms)
+    return await in_parts(found, lambda one: _read(session, *one))
+
+
+async def _find(
+    session: Session, card: Card, asked: Sequence[bytes]
+) -> list[tuple[ProviderView, bytes, Claim]]:
+    """Return the view, id and state of each claim that these providers submitted on one card."""
     known = await session.states(IDENTITIES, asked)
     waiting: list[tuple[bytes, ProviderView, int]] = []
     for provider, one in zip(asked, known, strict=True):
@@ -58,8 +68,7 @@ async def mine(session: Session, card: Card, providers: Sequence[bytes] | None =
         waiting = [
             (provider, view, start + AHEAD) for provider, view, start in waiting if provider in going_on
         ]
-    found.sort(key=lambda one: one[2].submitted_ms)
-    return await in_parts(found, lambda one: _read(session, *one))
+    return found
 
 
 async def _read(session: Session, view: ProviderView, claim: bytes, state: Claim) -> PatientClaim:

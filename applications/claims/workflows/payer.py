@@ -57,7 +57,9 @@ from consilium.applications.claims.model.documents import (
     Remittance,
     Reply,
     differ,
+    is_replaced,
     same,
+    unmarked,
 )
 from consilium.applications.claims.model.private_data import (
     BillText,
@@ -264,7 +266,7 @@ class PayerService:
         return replace(
             decide(
                 plan,
-                cover.text.cover,
+                await self._terms(cover, state),
                 bill,
                 await used_on(self.session, self.book, claim.look, but=claim.id),
                 earlier=[one.reply for one in claim.text.earlier],
@@ -428,6 +430,18 @@ class PayerService:
         return found[0]
 
     # --- internals ----------------------------------------------------------------------------------------------------
+
+    async def _terms(self, cover: KnownCover, state: contract.Claim | None) -> Cover:
+        """Return the terms for a claim. If it preceded the replacement of its card, the new card's terms apply."""
+        terms = cover.text.cover
+        if not is_replaced(terms) or state is None:
+            return terms
+        place = contract.COVERAGES.key(cover.view.payer, cover.view.place(cover.version))
+        (blocked,) = await self.session.rpc.states([place])
+        if blocked is None or state.submitted_ms > contract.COVERAGES.decode(blocked).since_ms:
+            return terms
+        others = [one.text.cover for one in await self.book.cards_of(cover.view.look)]
+        return next((one for one in others if not is_replaced(one)), unmarked(terms))
 
     async def _card(self, claim: KnownClaim) -> Card:
         cover = await self.book.cover(claim.look)

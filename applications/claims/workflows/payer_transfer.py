@@ -43,7 +43,7 @@ from consilium.applications.claims.formats.fhir_payer_transfer import (
 from consilium.applications.claims.model.adjudication import day_of
 from consilium.applications.claims.model.authorisations import AuthorisedService, granted, services
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Bill, Names, Reply
+from consilium.applications.claims.model.documents import Bill, Names, Reply, is_replaced
 from consilium.applications.claims.model.private_data import HINT_BYTES, hint, hinted
 from consilium.applications.claims.store import ClaimsDatabase, ImportedHistory, KnownClaim, KnownCover
 from consilium.client import (
@@ -148,6 +148,8 @@ async def hand_over(session: Session, book: ClaimsDatabase, raw: bytes) -> bytes
     cover = await book.cover(look)
     if cover is None or cover.card is None:
         raise UNKNOWN_CARD("the card in the patient's request")
+    if is_replaced(cover.text.cover):
+        raise MOVE_NOT_ASKED("it is signed with a card that has been replaced")
     if not verify(cover.card.moving_key(asked.to).public, _asked_digest(asked), asked.signature):
         raise MOVE_NOT_ASKED("it is not signed with the card of this coverage")
     now_ms = await session.tip_ms()
