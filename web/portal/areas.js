@@ -13,7 +13,7 @@ import { addTexts } from "./parts/language.js";
 /**
  * @typedef {"patient" | "staff" | "everybody"} Who
  * @typedef {{name: string, element: string, load: () => Promise<unknown>, isOwn?: boolean, isHidden?: boolean, isOffline?: boolean,
- *   group?: string, isFor?: (session: import("../client/session.js").Session, shift?: import("./shift/shift.js").Shift) => Promise<boolean>}} Listed `isHidden`: not in the
+ *   group?: string, application?: string, section?: string, isFor?: (session: import("../client/session.js").Session, shift?: import("./shift/shift.js").Shift) => Promise<boolean>}} Listed `isHidden`: not in the
  *   navigation, other pages lead there. `isOwn`: about who is logged in, also where they speak for others. `isOffline`: opens without
  *   a node, then with no session. `isFor`: whether somebody gets it at all. `group`: the menu entry that the page shares with others (menu.ts)
  * @typedef {{pages: Listed[], texts?: Record<string, Record<string, any>>}} Area `texts` are left out where they are among the shell's
@@ -48,8 +48,8 @@ export async function pagesFor(who, session = null, shift = undefined) {
   const own = [OWN, EMERGENCY].flatMap((one) => (one[who] ? [pagesOf(one[who], session, shift)] : []));
   const theirs = bringing.filter(({ name }) => !runs || runs.has(name)).map(async ({ name, areas }) => {
     try {
-      const pages = await pagesOf(areas[who], session);
-      return who === "patient" ? pages.map((page) => ({ group: "services", ...page })) : pages;
+      const pages = await pagesOf(areas[who], session, shift);
+      return pages.map((page) => ({ ...(who === "patient" && { group: "services" }), application: name, ...page }));
     } catch (error) {
       if (error instanceof Refused) throw error;
       console.error(`the pages of the application ${name}:`, error); // nobody is kept from the others by one that is broken

@@ -93,8 +93,8 @@ class Portal extends Part {
 
   /** @param {import("./shift/shift.js").Shift} shift */
   async work(shift) {
-    await import("./place.js");
-    this.pages = (await Promise.all([pagesFor("staff", shift.session, shift), pagesFor("everybody", shift.session)])).flat();
+    const [{ staffPages }] = await Promise.all([import("./shift/staff-pages.ts"), import("./place.js")]);
+    this.pages = await staffPages(shift);
     [this.shift, this.session, this.isPatient] = [shift, shift.session, false];
     this.#stir();
     this.#begin();

@@ -10,14 +10,15 @@ const LAST_GROUP = "settings";
 const entryOf = (page: Listed): string => page.group ?? page.name;
 const visible = (pages: Listed[]): Listed[] => pages.filter((page) => !page.isHidden);
 
-/** Renders one link for each group, and one for each page without a group. */
+/** Renders one link for each group, and one for each page without a group. A line separates sections. */
 export function mainMenu(pages: Listed[], current: Listed): TemplateResult[] {
   const firstPages = visible(pages).filter((page, index, all) => all.findIndex((other) => entryOf(other) === entryOf(page)) === index);
   return firstPages
     .toSorted((a, b) => Number(a.group === LAST_GROUP) - Number(b.group === LAST_GROUP))
-    .map((page) => {
+    .map((page, index, all) => {
       const state = page === current ? "page" : entryOf(page) === entryOf(current) ? "true" : "false";
-      return html`<a href="#/${page.name}" aria-current=${state}>${t(page.group ? `menu.${page.group}` : `${page.name}.nav`)}</a>`;
+      const divider = index > 0 && page.section !== all[index - 1].section ? html`<hr>` : nothing;
+      return html`${divider}<a href="#/${page.name}" aria-current=${state}>${t(page.group ? `menu.${page.group}` : `${page.name}.nav`)}</a>`;
     });
 }
 

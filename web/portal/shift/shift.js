@@ -48,6 +48,11 @@ export class Shift {
     return new Shift(tokens, fhir, session, about);
   }
 
+  /** Returns the login's access token, and renews it if necessary. @returns {Promise<string>} */
+  accessToken() {
+    return this.#tokens.now();
+  }
+
   /** Something that has to reach the institution before the login ends. @param {Promise<unknown>} sent */
   finishes(sent) {
     this.#sending.add(sent);

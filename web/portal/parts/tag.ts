@@ -1,0 +1,7 @@
+// A status tag. Its text carries the meaning, and its colour only supports the text.
+
+import { html, type TemplateResult } from "lit";
+
+export type Tone = "neutral" | "info" | "good" | "warning" | "bad";
+
+export const tag = (text: string, tone: Tone = "neutral"): TemplateResult => html`<strong class="status-tag tone-${tone}">${text}</strong>`;
