@@ -82,6 +82,7 @@ if TYPE_CHECKING:
     from consilium.appkit.cli.terminology import terminology_of
     from consilium.appkit.cli.timestamps import when
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
+    from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
     from consilium.appkit.demo_output import Stage, Teller
     from consilium.appkit.hooks import (
         Bind,
@@ -150,6 +151,11 @@ __all__ = [
     "Config",
     "Context",
     "Currency",
+    "DemoNetwork",
+    "DemoPatient",
+    "DemoRole",
+    "DemoSite",
+    "DemoStaff",
     "Desk",
     "Earned",
     "EarnedBy",

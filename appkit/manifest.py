@@ -58,6 +58,7 @@ class Application:
         public_events: The kinds of event that anyone may list at the portal listener, even under an institution. They
             must reveal nothing about a patient.
         demo: The module that `consilium demo <name>` runs.
+        demo_data: The module that adds roles and data to `consilium demo` (`appkit.demo_network`).
     """
 
     name: str
@@ -76,6 +77,7 @@ class Application:
     portal: str | None = None
     public_events: tuple[str, ...] = ()
     demo: str | None = None
+    demo_data: str | None = None
 
     def __post_init__(self) -> None:
         if not NAME_PATTERN.fullmatch(self.name):
@@ -100,6 +102,7 @@ class Application:
             self.routes,
             self.converter,
             self.demo,
+            self.demo_data,
             *(store.schema for store in self.stores),
         )
         return (*self.contracts, self.client, self.commands, *filter(None, optional))
