@@ -55,6 +55,11 @@ BAD_SLIP: Final = Refusal(
     "This is not a patient's service confirmation file, or it was damaged in transit.",
     "Ask the patient to create it again with `consilium claims slip`.",
 )
+BAD_X12: Final = Refusal(
+    "claims.bad_x12",
+    "The file is not an X12 interchange, or it is too large.",
+    "Send the whole interchange, from ISA to IEA. If the file is too large, split it.",
+)
 BOOK_UNUSABLE: Final = Refusal(
     "claims.book_unusable",
     "A separate claims database cannot be created at this path.",
@@ -202,6 +207,11 @@ UNREADABLE: Final = Refusal(
     "Check that the card is for this patient and this payer. If it is, ask the sender to send the data "
     "again.",
 )
+X12_UNWRITABLE: Final = Refusal(
+    "claims.x12_unwritable",
+    "The data cannot be written as a valid X12 transaction.",
+    "Correct or add the value of the element that the message names.",
+)
 YEAR_UNKNOWN: Final = Refusal(
     "claims.year_unknown",
     "This node does not have all of the blocks that are needed to compute the metrics.",
@@ -218,6 +228,7 @@ REFUSALS: Final = declared(
     BAD_MOVE,
     BAD_PLAN,
     BAD_SLIP,
+    BAD_X12,
     BOOK_UNUSABLE,
     CARD_REPLACED,
     FORGED_MARK,
@@ -246,5 +257,6 @@ REFUSALS: Final = declared(
     UNKNOWN_CLAIM,
     UNKNOWN_PAYMENT,
     UNREADABLE,
+    X12_UNWRITABLE,
     YEAR_UNKNOWN,
 )

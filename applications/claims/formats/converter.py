@@ -1,4 +1,4 @@
-"""Show what the claims commands would read from a FHIR file, for `consilium convert`."""
+"""Show what the claims commands would read from a FHIR or X12 file, for `consilium convert`."""
 
 from __future__ import annotations
 
@@ -50,6 +50,8 @@ def convert(path: Path) -> Json | None:
     """Return the claims resources of a file as they would be read, or None if it has none."""
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES).replace(b"\0", b"")
+    if b"ISA" in head and (described := _x12(path)) is not None:
+        return described
     is_mentioned = any(f'"{kind}"'.encode() in head or f"<{kind}".encode() in head for kind in _READERS)
     if not is_mentioned or recognition.recognise(head) is not None:
         return None
@@ -59,6 +61,17 @@ def convert(path: Path) -> Json | None:
         return None
     source.note_omissions(_READERS)
     return {"resources": [_described(one) for one in resources]} if resources else None
+
+
+def _x12(path: Path) -> Json | None:
+    # Only X12 files need this model, so import it only here.
+    from consilium.applications.claims.formats.x12 import FILE_BYTES_MAX, is_x12
+    from consilium.applications.claims.formats.x12.describe import describe
+
+    with path.open("rb") as file:
+        if not is_x12(file.read(HEAD_BYTES)):
+            return None
+    return describe(read_given(path, FILE_BYTES_MAX))
 
 
 def _described(resource: Resource) -> Json:

@@ -87,8 +87,17 @@ from consilium.applications.claims.formats.x12.model.status import (
     StatusLevel,
     Tracking,
 )
+from consilium.applications.claims.formats.x12.reader import read
+from consilium.applications.claims.formats.x12.responses import (
+    ClaimOutcome,
+    acknowledge,
+    claim_acknowledgment,
+)
+from consilium.applications.claims.formats.x12.syntax import FILE_BYTES_MAX, is_x12
+from consilium.applications.claims.formats.x12.writer import write
 
 __all__ = [
+    "FILE_BYTES_MAX",
     "Acknowledgment",
     "Adjustment",
     "Amount",
@@ -98,6 +107,7 @@ __all__ = [
     "Claim",
     "ClaimBatch",
     "ClaimLevel",
+    "ClaimOutcome",
     "ClaimStatus",
     "Code",
     "Contact",
@@ -151,11 +161,16 @@ __all__ = [
     "Tracking",
     "Transaction",
     "TransactionResult",
+    "acknowledge",
+    "claim_acknowledgment",
     "find",
+    "is_x12",
     "level_in",
     "nest",
     "party",
+    "read",
     "reference",
     "rewrite",
     "walk",
+    "write",
 ]

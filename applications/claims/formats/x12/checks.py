@@ -1,0 +1,210 @@
+"""Check a transaction against its implementation guide or, if pyx12 has none, against the segment dictionary."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from consilium.applications.claims.formats.x12.findings import Findings
+from consilium.applications.claims.formats.x12.guides import GUIDES, ElementRule, Node, dictionary, guide
+from consilium.applications.claims.formats.x12.model.base import Kind
+from consilium.applications.claims.formats.x12.model.common import day_of
+from consilium.applications.claims.formats.x12.syntax import Delimiters, Elements, element
+
+_NUMBER: Final = re.compile(r"-?(?:[0-9]+\.?[0-9]*|\.[0-9]+)")
+_WHOLE_NUMBER: Final = re.compile(r"-?[0-9]+")
+_TIME: Final = re.compile(r"(?:[01][0-9]|2[0-3])[0-5][0-9](?:[0-5][0-9][0-9]{0,2})?")
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffd]")
+_PERIOD_ELEMENT: Final = "1251"
+_QUALIFIED: Final = frozenset({"REF", "DTP", "AMT", "QTY", "NTE"})
+"""Segments that the model holds with any qualifier."""
+
+
+@dataclass(slots=True)
+class _Frame:
+    """An open loop, the place that was reached in it, and how often each member has occurred."""
+
+    loop: Node
+    order: tuple[int, ...] = ()
+    counts: Counter[Node] = field(default_factory=Counter)
+
+
+class Checker:
+    """Checks the segments from ST up to, but without, SE.
+
+    Unless `is_strict` is set, surplus data that changes no meaning gets a note instead of an error.
+    """
+
+    def __init__(
+        self, segments: Sequence[Elements], delimiters: Delimiters, findings: Findings, *, is_strict: bool
+    ) -> None:
+        self._segments = segments
+        self._delimiters = delimiters
+        self._findings = findings
+        self._is_strict = is_strict
+        self._index = 0
+        self._has_failed = False
+        self._valid: set[tuple[object, ...]] = set()
+
+    def check(self, kind: Kind) -> None:
+        """Record the errors of the transaction."""
+        stack = [_Frame(guide(kind))] if kind in GUIDES else []
+        for index in range(1, len(self._segments)):
+            if self._findings.is_full:
+                return
+            self._index, segment = index, self._segments[index]
+            node = self._advance(stack, segment) if stack else dictionary().get(segment[0])
+            if node is not None and (key := (node, *segment)) not in self._valid:
+                self._has_failed = False
+                self._check_segment(node, segment, is_complete=bool(stack))
+                if not self._has_failed:
+                    self._valid.add(key)
+        self._index = len(self._segments)
+        for frame in reversed(stack):
+            self._leave(frame, None)
+
+    def _advance(self, stack: list[_Frame], segment: Elements) -> Node | None:
+        """Move to the segment's place in the guide, and return its rules."""
+        found = self._locate(stack, segment, by_key=True)
+        is_tolerated = (
+            not self._is_strict and segment[0] in _QUALIFIED and segment[0] in stack[-1].loop.children
+        )
+        if found is None and is_tolerated:
+            self._findings.note(f"{segment[0]} has a qualifier or a place that the guide does not list.")
+            return dictionary().get(segment[0])
+        found = found or self._locate(stack, segment, by_key=False)
+        if found is None:
+            is_known = segment[0] in dictionary() or any(segment[0] in one.loop.children for one in stack)
+            code, reason = ("2", "is not expected here") if is_known else ("1", "is not a known segment")
+            self._findings.segment_error(self._index, segment[0], code, reason)
+            return None
+        depth, node = found
+        while len(stack) > depth + 1:
+            self._leave(stack.pop(), None)
+        frame = stack[-1]
+        if node.order != frame.order:
+            self._leave(frame, node.order)
+            frame.order = node.order
+        frame.counts[node] += 1
+        if frame.counts[node] == node.most + 1:
+            self._findings.segment_error(
+                self._index, node.id, "4" if node.is_loop else "5", "occurs too often"
+            )
+        if node.is_loop:
+            stack.append(_Frame(node))
+        return node
+
+    def _locate(self, stack: list[_Frame], segment: Elements, *, by_key: bool) -> tuple[int, Node] | None:
+        for depth in range(len(stack) - 1, -1, -1):
+            frame = stack[depth]
+            for node in frame.loop.children.get(segment[0], ()):
+                if node.order < frame.order:
+                    continue
+                if not by_key:
+                    if frame.counts[node] < node.most:
+                        return depth, node
+                elif node.key is None or (
+                    element(segment, node.key[0]).partition(self._delimiters.component)[0] in node.key[1]
+                ):
+                    return depth, node
+        return None
+
+    def _leave(self, frame: _Frame, until: tuple[int, ...] | None) -> None:
+        """Report the required members that were passed on the way to a later place, or to the loop's end."""
+        for node in frame.loop.required_children:
+            if (
+                node not in frame.counts
+                and frame.order <= node.order
+                and (until is None or node.order < until)
+            ):
+                self._findings.segment_error(self._index, node.id, "3", f"is missing ({node.name})")
+
+    def _check_segment(self, node: Node, segment: Elements, *, is_complete: bool) -> None:
+        if is_complete and len(segment) - 1 > len(node.elements):
+            self._error((len(node.elements) + 1, 0), "3", "is beyond the segment's last element")
+        for number, rule in enumerate(node.elements, 1):
+            text = segment[number].strip(" ") if number < len(segment) else ""
+            if not text or rule.usage == "N" or not rule.components:
+                if text or rule.usage == "R":
+                    self._check_value(rule, text, (number, 0), segment[number - 1] if text else "")
+                continue
+            parts = text.split(self._delimiters.component)
+            if is_complete and len(parts) > len(rule.components):
+                self._error(
+                    (number, len(rule.components) + 1), "13", "is beyond the element's last component"
+                )
+            for position, part in enumerate(rule.components, 1):
+                value = element(parts, position - 1)
+                if value or part.usage == "R":
+                    self._check_value(part, value, (number, position), parts[position - 2] if value else "")
+        for letter, numbers in node.conditions:
+            self._check_condition(letter, numbers, segment)
+
+    def _check_value(self, rule: ElementRule, text: str, place: tuple[int, int], previous: str) -> None:
+        if not text:
+            self._error(place, "1", "is missing")
+        elif rule.usage == "N" and self._is_strict:
+            self._error(place, "I10", "must be empty", text)
+        elif rule.usage == "N":
+            self._findings.note(f"The guide does not use {self._segments[self._index][0]}{place[0]:02}.")
+        elif text == "D8" and rule.codes == {"RD8"} and not self._is_strict:
+            self._findings.note("A single date was read as a period of one day.")
+        else:
+            is_repeated = rule.type == "ID" and self._delimiters.repetition and not rule.codes
+            for value in text.split(self._delimiters.repetition) if is_repeated else (text,):
+                if fault := _fault(rule, value.replace(self._delimiters.component, ":"), previous):
+                    self._error(place, *fault, value)
+
+    def _check_condition(self, letter: str, numbers: tuple[int, ...], segment: Elements) -> None:
+        absent = [number for number in numbers if not element(segment, number)]
+        present = [number for number in numbers if number not in absent]
+        is_broken = {
+            "P": present and absent,
+            "R": not present,
+            "C": numbers[0] in present and absent,
+            "L": present == [numbers[0]],
+        }.get(letter)
+        if is_broken:
+            self._error((absent[0], 0), "2", "is required by the other elements of the segment")
+        elif letter == "E" and len(present) > 1:
+            self._error((present[1], 0), "10", f"excludes {segment[0]}{present[0]:02}")
+
+    def _error(self, place: tuple[int, int], code: str, reason: str, value: str = "") -> None:
+        self._has_failed = True
+        self._findings.element_error(self._index, place, code, reason, value)
+
+
+def _fault(rule: ElementRule, text: str, previous: str) -> tuple[str, str] | None:
+    """Return the IK403 code and the reason if a value breaks its rule."""
+    length = len(text)
+    if _CONTROL_CHARACTER.search(text):
+        return "6", "contains a control character"
+    if rule.codes:
+        return None if text in rule.codes else ("7", "is not a code that is allowed here")
+    if rule.type == "R" or rule.type.startswith("N"):
+        if not (_NUMBER if rule.type == "R" else _WHOLE_NUMBER).fullmatch(text):
+            return "6", "is not a number" if rule.type == "R" else "is not a whole number"
+        length -= text.count("-") + text.count(".")
+    elif rule.type == "DT" and day_of(text if rule.longest > 6 else f"20{text}") is None:
+        return "8", "is not a date in the form CCYYMMDD"
+    elif rule.type == "TM" and not _TIME.fullmatch(text):
+        return "9", "is not a time in the form HHMM"
+    elif rule.data_element == _PERIOD_ELEMENT and not _is_period(previous.strip(), text):
+        return "8", "is not a valid date or period in the format that precedes it"
+    if length > rule.longest:
+        return "5", f"is longer than {rule.longest} characters"
+    return ("4", f"is shorter than {rule.shortest} characters") if length < rule.shortest else None
+
+
+def _is_period(form: str, text: str) -> bool:
+    if form == "RD8":
+        start, end = day_of(text[:8]), day_of(text[9:])
+        return start is not None and end is not None and text[8] == "-" and start <= end
+    if form == "DT":
+        return day_of(text[:8]) is not None and _TIME.fullmatch(text[8:]) is not None
+    if form == "TM":
+        return _TIME.fullmatch(text) is not None
+    return form != "D8" or day_of(text) is not None

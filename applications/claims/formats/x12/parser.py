@@ -1,0 +1,262 @@
+"""Build the typed content of a transaction from its segments."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from datetime import date
+from decimal import Decimal
+from functools import cache
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from consilium.applications.claims.formats.x12.findings import SEGMENT_ID, Findings
+from consilium.applications.claims.formats.x12.guides import GUIDES
+from consilium.applications.claims.formats.x12.layout import (
+    SERVICE_FORMS,
+    Child,
+    Layout,
+    Slot,
+    layout_of,
+    segment_ids,
+)
+from consilium.applications.claims.formats.x12.model.base import Kind, Level, Loop, Segment
+from consilium.applications.claims.formats.x12.model.common import day_of
+from consilium.applications.claims.formats.x12.model.envelopes import STANDARDS, Body
+from consilium.applications.claims.formats.x12.syntax import Delimiters, Elements, element
+
+_DECIMAL: Final = re.compile(r"-?(?:[0-9]{1,18}\.?[0-9]{0,18}|\.[0-9]{1,18})")
+_INTEGER: Final = re.compile(r"[0-9]{1,18}")
+_CONVERSIONS: Final[dict[type, tuple[Callable[[str], Any], str, str]]] = {
+    Decimal: (lambda text: Decimal(text) if _DECIMAL.fullmatch(text) else None, "6", "is not a number"),
+    int: (lambda text: int(text) if _INTEGER.fullmatch(text) else None, "6", "is not a whole number"),
+    date: (day_of, "8", "is not a date in the form CCYYMMDD"),
+}
+_COMMON_PARENTS: Final = {"20": ("",), "21": ("20",), "23": ("22",)}
+_PARENTS: Final[dict[str, dict[str, tuple[str, ...]]]] = {
+    "837": {"20": ("",), "22": ("20",), "23": ("22",)},
+    **{kind: {**_COMMON_PARENTS, "22": ("21",)} for kind in ("270", "271")},
+    **{kind: {**_COMMON_PARENTS, "19": ("21",), "22": ("19",)} for kind in ("276", "277")},
+    "277CA": {"20": ("",), "21": ("20",), "19": ("21",), "PT": ("19",)},
+    "278": {**_COMMON_PARENTS, "22": ("21",), "EV": ("22", "23"), "SS": ("EV",)},
+}
+"""The levels of each kind, and the levels that can be their parents."""
+
+
+class Parser:
+    """A recursive descent over the segments from ST up to, but without, SE."""
+
+    def __init__(
+        self, kind: Kind, segments: Sequence[Elements], delimiters: Delimiters, findings: Findings
+    ) -> None:
+        self._kind = kind
+        self._segments = segments
+        self._delimiters = delimiters
+        self._findings = findings
+        self._index = 0
+        self._level_starts: list[int] = []
+
+    def body(self) -> Body:
+        """Read the whole transaction."""
+        model = STANDARDS[self._kind].body
+        layout = layout_of(model)
+        self._index = 1
+        values = dict(layout.blank)
+        self._read_rest(layout, values, frozenset())
+        if "levels" in values:
+            values["levels"] = self._nest(values["levels"])
+        return model(**values)
+
+    def _read_loop(self, child: Child, outer: frozenset[str]) -> list[Loop]:
+        layout, segment = layout_of(child.type), self._segments[self._index]
+        if child.type.PACKED:
+            return self._read_packed(child.type, child.type.PACKED)
+        values = dict(layout.blank)
+        if segment[0] == "HL":
+            self._level_starts.append(self._index)
+        self._fill(layout, segment, values)
+        self._index += 1
+        if layout.accepts:
+            self._read_rest(layout, values, outer)
+        return [child.type(**values)]
+
+    def _read_packed(self, model: type[Loop], packing: tuple[int, int, int]) -> list[Loop]:
+        layout, segment, (first, width, _) = layout_of(model), self._segments[self._index], packing
+        items = []
+        for start in range(first, max(len(segment), first + 1), width):
+            if start == first or any(segment[start : start + width]):
+                values = dict(layout.blank)
+                self._fill(layout, segment[:first] + segment[start : start + width], values, start - first)
+                items.append(model(**values))
+        self._index += 1
+        return items
+
+    def _read_rest(self, layout: Layout, values: dict[str, Any], outer: frozenset[str]) -> None:
+        """Read segments until one belongs to an outer loop."""
+        inner = _union(outer, layout.accepts)
+        seen: set[str] = set()
+        lists: dict[str, list[Any]] = {}
+        while self._index < len(self._segments):
+            segment = self._segments[self._index]
+            segment_id = segment[0]
+            if segment_id not in layout.accepts:
+                if segment_id in outer:
+                    break
+                self._skip(segment_id)
+            elif segment_id in layout.children:
+                self._read_child(layout.children[segment_id], values, lists, inner)
+                continue
+            elif segment_id in layout.details:
+                parts = tuple(tuple(one.split(self._delimiters.component)) for one in segment[1:])
+                lists.setdefault("details", []).append(Segment(segment_id, parts))
+                self._findings.note(f"Kept but not interpreted: {segment_id}")
+            elif segment_id in seen or (segment_id in SERVICE_FORMS and "form" in values):
+                self._findings.segment_error(self._index, segment_id, "5", "occurs too often")
+            else:
+                seen.add(segment_id)
+                self._fill(layout, segment, values)
+            self._index += 1
+        for name, items in lists.items():
+            values[name] = tuple(items)
+        for segment_id, name in layout.required:
+            if segment_id not in seen and not values[name] and not self._has_guide:
+                self._findings.segment_error(self._index, segment_id, "3", "is missing")
+
+    @property
+    def _has_guide(self) -> bool:
+        """Whether a guide reports the missing segments, which it does at a more exact position."""
+        return self._kind in GUIDES
+
+    def _read_child(
+        self,
+        children: list[Child],
+        values: dict[str, Any],
+        lists: dict[str, list[Any]],
+        inner: frozenset[str],
+    ) -> None:
+        index, segment = self._index, self._segments[self._index]
+        child = next((one for one in children if one.qualifier in ("", element(segment, 1))), None)
+        loops = self._read_loop(child or children[0], inner)
+        if child is None:
+            self._findings.element_error(
+                index, (1, 0), "7", "is not a code that is allowed here", element(segment, 1)
+            )
+        elif child.many:
+            lists.setdefault(child.name, []).extend(loops)
+        elif values.get(child.name) is None:
+            values[child.name] = loops[0]
+        else:
+            self._findings.segment_error(index, segment[0], "5", "occurs too often")
+
+    def _skip(self, segment_id: str) -> None:
+        if segment_id in segment_ids(STANDARDS[self._kind].body):
+            self._findings.segment_error(self._index, segment_id, "2", "is not expected here")
+        elif SEGMENT_ID.fullmatch(segment_id):
+            self._findings.note(f"Not read: {segment_id}")
+        else:
+            self._findings.segment_error(self._index, segment_id, "1", "is not a known segment")
+
+    def _fill(self, layout: Layout, segment: Elements, values: dict[str, Any], shift: int = 0) -> None:
+        """Read the fields of one segment. `shift` is the distance of a packed item from the first one."""
+        segment_id, size = segment[0], len(segment)
+        if segment_id in SERVICE_FORMS:
+            values["form"] = segment_id
+        for slot in layout.slots[segment_id]:
+            value = self._value(slot, segment) if slot.element < size else ""
+            if not value:
+                if slot.required:
+                    self._findings.element_error(
+                        self._index, (slot.element + shift, slot.component), "1", "is missing"
+                    )
+            elif slot.type is str or not isinstance(value, str):
+                values[slot.name] = value
+            else:
+                convert, code, reason = _CONVERSIONS[slot.type]
+                values[slot.name] = convert(value)
+                if values[slot.name] is None:
+                    self._findings.element_error(
+                        self._index, (slot.element + shift, slot.component), code, reason, value
+                    )
+        self._report_unread(layout, segment)
+
+    def _value(self, slot: Slot, segment: Elements) -> str | tuple[str, ...]:
+        text = segment[slot.element]
+        if slot.last_element:
+            return _trimmed(segment[slot.element : slot.last_element + 1])
+        if slot.repeats:
+            return _trimmed(
+                text.split(self._delimiters.repetition) if self._delimiters.repetition else [text]
+            )
+        if not slot.component:
+            return text.strip()
+        parts = text.split(self._delimiters.component)
+        if slot.last_component:
+            return _trimmed(parts[slot.component - 1 : slot.last_component])
+        return element(parts, slot.component - 1)
+
+    def _report_unread(self, layout: Layout, segment: Elements) -> None:
+        segment_id, separator = segment[0], self._delimiters.component
+        used = layout.used[segment_id]
+        for number in range(1, len(segment)):
+            text = segment[number]
+            if not text or (segment_id == "HL" and number <= 4):
+                continue
+            if number not in used:
+                if text.strip() not in ("", layout.fixed.get(segment_id, {}).get(number)):
+                    self._findings.note(f"Not read: {segment_id}{number:02}")
+            elif (components := used[number]) is not None:
+                for position, part in enumerate(text.split(separator), 1):
+                    if part and position not in components:
+                        self._findings.note(f"Not read: {segment_id}{number:02}-{position}")
+
+    def _nest(self, levels: Sequence[Level]) -> tuple[Level, ...]:
+        """Arrange the levels by HL01 and HL02. A level with a wrong parent is reported and stays at the top."""
+        parents = _PARENTS.get(self._kind) or _PARENTS["837"]
+        by_number: dict[str, int] = {}
+        children: dict[int | None, list[int]] = {None: []}
+        path: list[int] = []
+        for place, (level, index) in enumerate(zip(levels, self._level_starts, strict=True)):
+            number, parent_number = (element(self._segments[index], one) for one in (1, 2))
+            parent = by_number.get(parent_number)
+            if parent is not None and level.level == levels[parent].level == "SS" and len(path) > 1:
+                self._findings.note(
+                    "A service level names another service as its parent. It was read as a sibling."
+                )
+                parent = path[-2]
+            if not number or number in by_number:
+                self._findings.element_error(index, (1, 0), "7", "must be a new number", number)
+            if level.level not in parents:
+                self._findings.element_error(
+                    index, (3, 0), "7", "is not a level of this transaction", level.level
+                )
+                parent = None
+            elif (
+                (parent is None and parent_number)
+                or (parent is not None and parent not in path)
+                or ("" if parent is None else levels[parent].level) not in parents[level.level]
+            ):
+                self._findings.element_error(
+                    index, (2, 0), "7", "does not name this level's parent", parent_number
+                )
+                parent = None
+            path = [*path[: 0 if parent is None else path.index(parent) + 1], place]
+            by_number[number] = place
+            children.setdefault(parent, []).append(place)
+
+        def built(place: int) -> Level:
+            return replace(levels[place], children=tuple(map(built, children.get(place, ()))))
+
+        return tuple(map(built, children[None]))
+
+
+@cache
+def _union(outer: frozenset[str], own: frozenset[str]) -> frozenset[str]:
+    return outer | own
+
+
+def _trimmed(parts: list[str]) -> tuple[str, ...]:
+    parts = [part.strip() for part in parts]
+    while parts and not parts[-1]:
+        parts.pop()
+    return tuple(parts)

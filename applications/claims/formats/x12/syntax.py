@@ -1,0 +1,156 @@
+"""Split a file into interchanges, segments and elements.
+
+pyx12's tokenizer is not used, because it needs an ISA of exactly 106 characters and keeps line breaks inside segments.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from consilium.ledger.api import Refused
+
+FILE_BYTES_MAX: Final = 16 * 1024 * 1024
+SEGMENTS_MAX: Final = 1_000_000
+INTERCHANGES_MAX: Final = 1_000
+HEADER_CHARS_MAX: Final = 256
+ISA_ELEMENTS: Final = 16
+
+Elements = list[str]
+"""A segment: its id, followed by its elements."""
+
+_PADDING: Final = re.compile(r"[\s\x00\x1a\ufeff]*")
+_START: Final = re.compile(r"ISA[^A-Za-z0-9 \r\n][0-9]{2}[^A-Za-z0-9 ]")
+_NO_BREAKS: Final = str.maketrans("", "", "\r\n")
+_COMPOSITES: Final = {"CLM": 5, "HI": 1, "SV1": 1, "SV2": 2, "SV3": 1, "SVC": 1, "STC": 1, "UM": 4}
+"""Elements that always have a short code as their first component, and at least two components."""
+_AFTER_CODE: Final = re.compile(r"[A-Z0-9]{1,3}([:>|<\\])")
+
+
+class Delimiters(NamedTuple):
+    """The delimiters of an interchange. `repetition` is empty if ISA11 declares none."""
+
+    element: str = "*"
+    component: str = ":"
+    repetition: str = "^"
+    segment: str = "~"
+
+
+class RawInterchange(NamedTuple):
+    """The segments from ISA to IEA."""
+
+    delimiters: Delimiters
+    segments: list[Elements]
+    notes: list[str]
+
+
+def is_x12(head: bytes) -> bool:
+    """Return whether the first bytes of a file begin an interchange."""
+    text = _decode(head[: 4 * HEADER_CHARS_MAX])
+    return _START.match(text, _skip_padding(text, 0)) is not None
+
+
+def split(data: bytes) -> Iterator[RawInterchange]:
+    """Yield the interchanges of a file. Raises Refused `claims.bad_x12`."""
+    if len(data) > FILE_BYTES_MAX:
+        raise _refusal(f"the file is larger than {FILE_BYTES_MAX} bytes")
+    text = _decode(data)
+    start, count = _skip_padding(text, 0), 0
+    for _ in range(INTERCHANGES_MAX):
+        delimiters = _delimiters(text[start : start + HEADER_CHARS_MAX], is_first=not count)
+        end = _end(text, start, delimiters)
+        count += text.count(delimiters.segment, start, end) + 1
+        if count > SEGMENTS_MAX:
+            raise _refusal(f"the file has more than {SEGMENTS_MAX} segments")
+        segments = _segments(text[start:end], delimiters)
+        start = _skip_padding(text, end)
+        is_last = text.find(delimiters.element, start) < 0 and text.find("ISA", start) < 0
+        notes = ["Not read: the text after IEA."] if is_last and start < len(text) else []
+        yield RawInterchange(delimiters, segments, notes)
+        if is_last:
+            return
+    raise _refusal(f"the file has more than {INTERCHANGES_MAX} interchanges")
+
+
+def component_separator(segments: Iterable[Elements], declared: str) -> str:
+    """Return the separator that a transaction's composites use.
+
+    Some senders declare one separator in ISA16 and use another. The other one applies only if all composites agree.
+    """
+    used = set()
+    for segment in segments:
+        index = _COMPOSITES.get(segment[0])
+        if index is not None and index < len(segment):
+            if declared in segment[index][:4]:
+                return declared
+            if found := _AFTER_CODE.match(segment[index]):
+                used.add(found[1])
+    return used.pop() if len(used) == 1 else declared
+
+
+def element(segment: Elements, index: int) -> str:
+    """Return an element without surrounding spaces, or an empty string if the segment ends before it."""
+    return segment[index].strip() if index < len(segment) else ""
+
+
+def _decode(data: bytes) -> str:
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", "replace")
+    if data.startswith((b"I\0S\0", b"\0I\0S")):
+        return data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
+    data = data.removeprefix(codecs.BOM_UTF8)
+    for encoding in ("utf-8", "cp1252"):
+        try:
+            return data.decode(encoding)
+        except UnicodeDecodeError:
+            continue
+    return data.decode("latin-1")
+
+
+def _skip_padding(text: str, start: int) -> int:
+    found = _PADDING.match(text, start)
+    return found.end() if found else start
+
+
+def _delimiters(head: str, *, is_first: bool) -> Delimiters:
+    flat = head.translate(_NO_BREAKS)
+    if not _START.match(flat):
+        place = "the file does not begin with" if is_first else "the text after IEA is not"
+        raise _refusal(f"{place} an ISA segment")
+    separator = flat[3]
+    *elements, rest = head.split(separator, ISA_ELEMENTS)
+    rest = rest.lstrip("\r\n")
+    following = rest[1:].lstrip("\r\n \t")
+    if len(elements) < ISA_ELEMENTS or not following:
+        raise _refusal("the ISA segment is incomplete")
+    # A line break after ISA16 ends the segment only if the next segment follows it directly.
+    terminator = "\n" if following[0].isalnum() and rest[1] in "\r\n \t" else following[0]
+    repetition = elements[11].translate(_NO_BREAKS)
+    if len(repetition) != 1 or repetition.isalnum() or repetition in (" ", rest[0], terminator):
+        repetition = ""
+    chosen = (separator, rest[0], terminator)
+    if len(set(chosen)) < len(chosen) or any(one.isalnum() or one == " " for one in chosen):
+        raise _refusal("ISA must have 16 elements, and its delimiters must be distinct punctuation marks")
+    return Delimiters(separator, rest[0], repetition, terminator)
+
+
+def _end(text: str, start: int, delimiters: Delimiters) -> int:
+    """Return where an interchange ends: after its IEA, before the next ISA, or at the end of the file."""
+    stop = r"\r\n" if delimiters.segment == "\n" else re.escape(delimiters.segment)
+    gap = r"[ \t]*+" if delimiters.segment == "\n" else r"[ \t\r\n]*+"
+    trailer = r"[\r\n]{0,2}".join((*"IEA", re.escape(delimiters.element)))
+    pattern = re.compile(rf"[{stop}]{gap}(?:{trailer}[^{stop}]*+[{stop}]?|(?=ISA\W))")
+    found = pattern.search(text, start)
+    return found.end() if found else len(text)
+
+
+def _segments(text: str, delimiters: Delimiters) -> list[Elements]:
+    text = text.replace("\r", "\n") if delimiters.segment == "\n" else text.translate(_NO_BREAKS)
+    lines = (line.strip(" \t\x00\x1a") for line in text.split(delimiters.segment))
+    return [line.rstrip(delimiters.element).split(delimiters.element) for line in lines if line]
+
+
+def _refusal(reason: str) -> Refused:
+    return Refused("claims.bad_x12", reason)
