@@ -113,6 +113,11 @@ MOVE_OF_ANOTHER: Final = Refusal(
     "The claims history is for a different patient from this coverage.",
     "Give the coverage of the patient who requested the transfer.",
 )
+NO_ANSWER: Final = Refusal(
+    "claims.no_answer",
+    "The payer has not yet made the decision or payment that this document would report.",
+    "Check the claim's status, and ask again after the payer has answered.",
+)
 NO_SERVICE_DATE: Final = Refusal(
     "claims.no_service_date",
     "A claim for payment has a line without a date of service.",

@@ -12,6 +12,7 @@ APPLICATION = Application(
     stores=(
         Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
     ),
+    routes="routes",
     converter="formats.converter",
     privacy="privacy",
     unlinked="The nodes' copies of claims and remittances from before protocol version 5, which the payer's wallet "

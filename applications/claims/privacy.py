@@ -24,6 +24,8 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
                 "histories",
                 {"payer": history.payer, "made_ms": history.made_ms, "bundle": _text(history.bundle)},
             )
+        for queued in tables.queue.on_cover(cover.view.look):
+            yield "queued claims", {"claim": _text(queued.document), "error": queued.error}
         for claim in tables.on_cover(cover.view.look):
             yield (
                 "claims",

@@ -13,10 +13,11 @@ ledger are deferred until the next access.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias, TypeVar
 
 from consilium.appkit import StoreLocation
 from consilium.applications.claims.client import Unfinished
@@ -29,6 +30,8 @@ from consilium.applications.claims.database.values import (
     KnownCover as KnownCover,
     KnownPayment as KnownPayment,
     PendingEntry as PendingEntry,
+    QueueCounts as QueueCounts,
+    QueuedClaim as QueuedClaim,
     Side as Side,
 )
 from consilium.applications.claims.errors import BOOK_UNUSABLE
@@ -50,6 +53,9 @@ identifier that this institution's own system uses for a coverage.
 
 Write: TypeAlias = "Callable[[ClaimsTables], None]"
 
+QUEUED_MAX: Final = 1000
+"""The number of queued claims that one listing returns by default."""
+
 _T = TypeVar("_T")
 
 
@@ -66,11 +72,16 @@ class RelatedRecords(NamedTuple):
 
 
 class ClaimsDatabase:
-    """The claims store at a location. All methods raise Refused `database.*` if the database fails."""
+    """The claims store at a location, or in a database that its caller has opened and will close.
 
-    def __init__(self, location: Path | StoreLocation) -> None:
+    All methods raise Refused `database.*` if the database fails.
+    """
+
+    def __init__(self, location: Path | StoreLocation | Database) -> None:
         self._location = StoreLocation(location) if isinstance(location, Path) else location
-        self.path = self._location.path
+        self.path = self._location.path if isinstance(self._location, StoreLocation) else Path(BOOK_FILE)
+        self.in_flight: set[bytes] = set()
+        """The ids of the claims that this process is submitting, whose outbox entries need no resuming."""
         self._thread = ThreadPoolExecutor(1, "claims-store")
         self._database: Database
         self._tables: type[ClaimsTables]
@@ -93,7 +104,8 @@ class ClaimsDatabase:
                 await asyncio.shield(self._written)
             await self._read(lambda tables: None)  # This stores the deferred writes.
         finally:
-            await self._run(self._database.close)
+            if isinstance(self._location, StoreLocation):
+                await self._run(self._database.close)
             self._thread.shutdown(wait=False)
 
     async def require_owner(self, institution: bytes) -> None:
@@ -102,6 +114,20 @@ class ClaimsDatabase:
         Raises Refused `claims.anothers_book`.
         """
         await self._write(lambda tables: tables.require_owner(institution))
+
+    async def query(self, query: Callable[[ClaimsTables], _T]) -> _T:
+        """Run several queries in one read transaction, on the store's thread."""
+        return await self._read(query)
+
+    async def change(self, write: Callable[[ClaimsTables], _T]) -> _T:
+        """Run a function in a write transaction, and return its result once the transaction is durable."""
+        results: list[_T] = []
+        await self._write(lambda tables: results.append(write(tables)))
+        return results[0]
+
+    def exclusive(self, name: str, timeout_s: float) -> AbstractAsyncContextManager[None]:
+        """Hold a named lock against all tasks and processes. Raises Refused `database.locked`."""
+        return self._database.exclusive(f"claims.{name}", timeout_s)
 
     # --- coverages ----------------------------------------------------------------------------------------------------
 
@@ -287,6 +313,16 @@ class ClaimsDatabase:
             lambda tables: [one for card in tables.looks_of(look) for one in tables.moved(card)]
         )
 
+    # --- the queue of accepted claims ---------------------------------------------------------------------------------
+
+    async def queued(self, *, rejected: bool, limit: int = QUEUED_MAX) -> list[QueuedClaim]:
+        """Return the oldest queued claims that are waiting, or else those that were rejected."""
+        return await self._read(lambda tables: tables.queue.oldest(rejected=rejected, limit=limit))
+
+    async def queue_counts(self) -> QueueCounts:
+        """Return how many queued claims are waiting, and how many were rejected."""
+        return await self._read(lambda tables: tables.queue.counts())
+
     # --- outbox -------------------------------------------------------------------------------------------------------
 
     async def waiting(self, thing: bytes | None = None) -> list[PendingEntry]:
@@ -304,9 +340,26 @@ class ClaimsDatabase:
         """
         self._later.append(lambda tables: tables.commit(thing))
 
-    async def refused(self, thing: bytes) -> None:
-        """Remove an object's rejected or expired outbox entry, and the object if that entry would have created it."""
-        await self._write(lambda tables: tables.reject(thing))
+    async def refused(self, thing: bytes, entry: Unfinished | None = None) -> None:
+        """Remove an object's rejected or expired outbox entry, and the object if that entry would have created it.
+
+        If `entry` is given and another task has replaced it with a new attempt, nothing is removed.
+        """
+
+        def write(tables: ClaimsTables) -> None:
+            if entry is None or all(one.act == entry for one in tables.waiting(thing)):
+                tables.reject(thing)
+
+        await self._write(write)
+
+    @contextmanager
+    def submitting(self, claim: bytes) -> Iterator[None]:
+        """Mark a claim as in flight for the duration of the block."""
+        self.in_flight.add(claim)
+        try:
+            yield
+        finally:
+            self.in_flight.discard(claim)
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
@@ -356,9 +409,14 @@ class ClaimsDatabase:
         from consilium.applications.claims.database.schema import SCHEMA
         from consilium.applications.claims.database.tables import ClaimsTables
 
-        if not self.path.name or not self.path.parent.is_dir():
+        self._tables = ClaimsTables
+        if not isinstance(self._location, StoreLocation):
+            self._database = self._location
+            self._database.prepare(SCHEMA)
+        elif self.path.name and self.path.parent.is_dir():
+            self._database = self._location.open(SCHEMA)
+        else:
             raise BOOK_UNUSABLE(f"{self.path}: it is not a file name in an existing folder")
-        self._database, self._tables = self._location.open(SCHEMA), ClaimsTables
 
 
 class DatabaseOutbox(NamedTuple):
@@ -382,4 +440,4 @@ class DatabaseOutbox(NamedTuple):
         if outcome == "committed":
             self.book.taken(thing)
         else:
-            await self.book.refused(thing)
+            await self.book.refused(thing, entry)

@@ -149,7 +149,15 @@ async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIter
 
 async def opened_with(session: Session, book: ClaimsDatabase) -> ClaimsContext:
     """Resume interrupted submissions and synchronise an already open claims database with the ledger."""
-    busy = Together(
+    busy = batching(session)
+    await book.require_owner(session.identity)
+    await billing.finish(busy, book)
+    return ClaimsContext(busy, book, await catch_up(busy, book))
+
+
+def batching(session: Session) -> Together:
+    """Return a session of the same sender in which concurrent operations share a transaction."""
+    return Together(
         session.rpc,
         session.genesis,
         session.wallet,
@@ -157,9 +165,6 @@ async def opened_with(session: Session, book: ClaimsDatabase) -> ClaimsContext:
         sender=session.identity,
         certified=True,
     )
-    await book.require_owner(session.identity)
-    await billing.finish(busy, book)
-    return ClaimsContext(busy, book, await catch_up(busy, book))
 
 
 def file_or_name(text: str) -> Path | str:

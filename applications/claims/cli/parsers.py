@@ -195,6 +195,7 @@ def reply(claim: KnownClaim, denied: str | None, today: date) -> Reply:
         allowed=sum(one.allowed or 0 for one in lines),
         paid=paid,
         payment=paid if bill.use == "claim" else None,
+        number="" if bill.use == "claim" or denied is not None else claim.id.hex()[:NUMBER_CHARS].upper(),
     )
 
 

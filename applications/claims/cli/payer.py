@@ -99,10 +99,7 @@ async def plan(
             {"file": str(copy)}, f"{copy}: edit it, then publish it with `consilium claims plan {copy}`"
         )
     called = name or parsers.document_name(found.name)
-    digest = document_digest(session.identity, called, found.version, JSON, raw)
-    known = await documents.find(session.rpc, session.identity, called)
-    if digest not in [one.digest for one in known]:
-        await documents.publish(session, raw, called, found.version, JSON)
+    digest = await publish_plan(session, raw, called, found.version)
     value = {
         "digest": digest.hex(),
         "name": called,
@@ -114,6 +111,15 @@ async def plan(
     )
 
 
+async def publish_plan(session: Session, raw: bytes, name: str, version: int) -> bytes:
+    """Publish a plan unless it is already published, and return its digest."""
+    digest = document_digest(session.identity, name, version, JSON, raw)
+    known = await documents.find(session.rpc, session.identity, name)
+    if digest not in [one.digest for one in known]:
+        await documents.publish(session, raw, name, version, JSON)
+    return digest
+
+
 def _plan_file(what: str) -> bytes:
     """Read a plan from a file, or from the built-in example with this name."""
     if what in examples() and not Path(what).exists():
@@ -121,7 +127,7 @@ def _plan_file(what: str) -> bytes:
     return read_given(Path(what), DOCUMENT_BYTES_MAX)
 
 
-async def _plan(session: Session, text: str) -> bytes:
+async def plan_named(session: Session, text: str) -> bytes:
     """Resolve a plan's name or digest to its digest. Raises Refused `claims.no_plan`."""
     if len(text) == 2 * DIGEST_BYTES:
         return hexadecimal(text, DIGEST_BYTES, "a document's digest")
@@ -211,13 +217,13 @@ async def cover(
 
     Repeating the command changes nothing.
     """
-    digest = None if plan is None else await _plan(session, plan)
+    digest = None if plan is None else await plan_named(session, plan)
     async with opened(session, chosen, book) as office:
         covered: list[IssuedCard] = []
 
         async def act(said: Cover) -> ItemOutcome:
             require_own_coverage(said, session.identity, payor)
-            done = await _cover(office, said, patient, digest)
+            done = await issue_card(office, said, patient, digest)
             covered.append(done)
             return ItemOutcome("", f"code for providers: {done.card.shown.code}", printout.value(done))
 
@@ -240,7 +246,9 @@ async def cover(
     return answer
 
 
-async def _cover(office: ClaimsContext, said: Cover, patient: bytes | None, plan: bytes | None) -> IssuedCard:
+async def issue_card(
+    office: ClaimsContext, said: Cover, patient: bytes | None, plan: bytes | None
+) -> IssuedCard:
     """Create or update one coverage, keeping values that are not given.
 
     Raises Refused `cli.bad_value`, `identity.unknown`.
@@ -337,7 +345,7 @@ async def answer(
     reason = _reason(reason, is_allowed=not everything and deny is None)
     async with opened(session, chosen, book) as office:
         if not any(ways):
-            files = [InputItems.of_file(Path(one), _response, *RESPONSES) for one in what or ()]
+            files = [InputItems.of_file(Path(one), parse_response, *RESPONSES) for one in what or ()]
             if reason and sum(len(one.all) for one in files) > 1:
                 raise Refused("cli.bad_value", "--reason applies to a file with only one response")
             submit = partial(_answer_document, office, reason)
@@ -369,22 +377,27 @@ def _reason(text: str | None, *, is_allowed: bool) -> str:
     return "" if text is None else review_reason(text)
 
 
-def _response(resource: Resource) -> tuple[Reply, Resource]:
+def parse_response(resource: Resource) -> tuple[Reply, Resource]:
     """Parse a response, and keep its resource in case it must be read again in the claim's currency."""
     resource.may_omit_currency = True
     return reply_of(resource), resource
 
 
-async def _answer_document(
-    office: ClaimsContext, reason: str, response: tuple[Reply, Resource]
-) -> ItemOutcome:
+async def with_claim(office: ClaimsContext, response: tuple[Reply, Resource]) -> tuple[Reply, KnownClaim]:
+    """Find the claim of a parsed response. If the response states no currency, read it in that of the claim."""
     reply, resource = response
     claim = await office.paying.named(reply.claim, reply.patient)
     if resource.has_omitted_currency and claim.text.bill.currency:
         resource.currency = claim.text.bill.currency
         reply = reply_of(resource)
         strict.note("A response that states no currency was read in the currency of its claim.")
-    return await _answer(office, reply, claim, reason)
+    return reply, claim
+
+
+async def _answer_document(
+    office: ClaimsContext, reason: str, response: tuple[Reply, Resource]
+) -> ItemOutcome:
+    return await _answer(office, *await with_claim(office, response), reason)
 
 
 async def _answer(office: ClaimsContext, reply: Reply, claim: KnownClaim, reason: str) -> ItemOutcome:
@@ -460,7 +473,7 @@ async def pay(
 
 async def _pay_document(office: ClaimsContext, source: str | None, remittance: Remittance) -> ItemOutcome:
     claims = [await office.paying.paid_for(part) for part in remittance.parts]
-    account = None if source is None else await _account(office.session, source, claims[0].provider)
+    account = None if source is None else await ledger_account(office.session, source, claims[0].provider)
     with formatted_amounts(remittance.currency):
         paid = await office.paying.pay(remittance, account)
     return _paid((remittance.names or ("",))[0].rpartition("|")[2], paid, is_outside=False)
@@ -476,13 +489,13 @@ def _paid(called: str, payments: list[KnownPayment], *, is_outside: bool) -> Ite
 
 async def _pay_due(office: ClaimsContext, source: str | None, due: list[AmountDue]) -> ItemOutcome:
     provider = due[0].claim.provider
-    account = None if source is None else await _account(office.session, source, provider)
+    account = None if source is None else await ledger_account(office.session, source, provider)
     with formatted_amounts(due[0].claim.text.bill.currency):
         paid = await office.paying.pay_due(due, account)
     return _paid(provider.hex(), paid, is_outside=account is None)
 
 
-async def _account(session: Session, code: str, provider: bytes) -> Account:
+async def ledger_account(session: Session, code: str, provider: bytes) -> Account:
     """Return the caller's ledger account through the `currency` and `payments` hooks, whose errors propagate."""
     found = await plugins.offered("currency")(session, code, provider)
     if found.digits != money.digits_of(code):

@@ -36,7 +36,7 @@ from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Bill, Names
 from consilium.applications.claims.model.explanations import day_in_words
-from consilium.applications.claims.store import KnownClaim, KnownCover
+from consilium.applications.claims.store import KnownCover
 from consilium.applications.claims.workflows import confirmations, eligibility
 from consilium.applications.claims.workflows.billing import used_on
 from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, ConfirmationFile
@@ -350,20 +350,13 @@ async def _send(office: ClaimsContext, bill: Bill, handed: ConfirmationFile | No
         if not about.before:
             raise UNKNOWN_CARD("the claim is marked as cancelled but was never submitted")
         known = about.before[0]
-        await _take_back(office, known)
+        await office.billing.void_once(known)
     else:
         known = await office.billing.submit(bill, handed=None if handed is None else handed.act)
     (state,) = await office.session.states(CLAIMS, [known.id])
     seen, time_ms = tables.ClaimStatus(known, state), await office.session.tip_ms()
     said = f"{tables.called(known)}: {tables.summary(seen, time_ms)}"
     return ItemOutcome(tables.called(known), said, tables.value(seen, time_ms))
-
-
-async def _take_back(office: ClaimsContext, known: KnownClaim) -> None:
-    """Void a claim unless it is already voided."""
-    (state,) = await office.session.states(CLAIMS, [known.id])
-    if state is None or state.state != "voided":
-        await office.billing.void(known)
 
 
 @app.command("confirm", epilog=example("consilium claims confirm visit.slip --node demo/node-0"))
@@ -393,7 +386,7 @@ async def void(session: Session, chosen: Node, claim: ClaimArgument, *, book: Bo
     """Void a claim that was submitted in error. Any payment for it is owed back to the payer."""
     async with opened(session, chosen, book) as office:
         known = await office.claim(claim)
-        await _take_back(office, known)
+        await office.billing.void_once(known)
     return Answer({"claim": known.id.hex()}, f"{tables.called(known)} is voided")
 
 

@@ -8,11 +8,12 @@ their claim.
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
 
 SCHEMA: Final = StoreSchema("claims", legacy="consilium.applications.claims.database.legacy")
 
@@ -106,3 +107,32 @@ OUTBOX: Final = SCHEMA.table(
 HISTORIES: Final = SCHEMA.table(
     "histories", _key("coverage"), _key("payer"), patient_column(), _bytes("history")
 )
+# A 277CA acknowledges these claims before the ledger has them, so the queue is journaled.
+QUEUE: Final = SCHEMA.table(
+    "queue",
+    _key(),
+    patient_column(),
+    _number("sequence"),
+    _bytes("coverage"),
+    _flag("is_rejected"),
+    _bytes("entry"),
+    sa.Index("ix_claims_queue_order", "is_rejected", "sequence"),
+    sa.Index("ix_claims_queue_coverage", "coverage"),
+    journaled=True,
+)
+"""The accepted claims that await submission to the ledger, and those that were rejected afterwards."""
+INTERCHANGES: Final = SCHEMA.table(
+    "interchanges",
+    _key(),
+    _number("control_number"),
+    _number("time_ms"),
+    sa.Index("ix_claims_interchanges_time", "time_ms"),
+)
+"""The control number and time of each X12 interchange that was written, so that a repeated one is identical."""
+
+
+@SCHEMA.migration
+def _add_queue_and_member_index(operations: object, transaction: DatabaseTransaction) -> None:
+    QUEUE.create(transaction.connection)
+    INTERCHANGES.create(transaction.connection)
+    import_module(f"{__package__}.tables").ClaimsTables(transaction).index_members()

@@ -9,6 +9,7 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from consilium.applications.claims.client import Unfinished
+from consilium.applications.claims.database.queue import QueueTables
 from consilium.applications.claims.database.schema import (
     CLAIMS,
     COVERAGE_NAMES,
@@ -19,6 +20,7 @@ from consilium.applications.claims.database.schema import (
     PART_NAMES,
     PARTS,
     PAYMENTS,
+    QUEUE,
     SETTINGS,
     STAGES,
     UNREAD,
@@ -33,6 +35,7 @@ from consilium.applications.claims.database.values import (
     Side,
 )
 from consilium.applications.claims.errors import ANOTHERS_BOOK
+from consilium.applications.claims.formats.fhir_coverages import member_ids, plain_member_id
 from consilium.applications.claims.model.cards import Card, ProviderView
 from consilium.applications.claims.model.documents import same
 from consilium.applications.claims.model.nullifiers import mark_of
@@ -61,6 +64,7 @@ class ClaimsTables:
     def __init__(self, transaction: DatabaseTransaction) -> None:
         self._transaction = transaction
         self._database = transaction.database
+        self.queue = QueueTables(transaction, self._patient_of_cover)
 
     # --- settings -----------------------------------------------------------------------------------------------------
 
@@ -102,7 +106,7 @@ class ClaimsTables:
             taken = COVERAGE_NAMES.c.name.in_(self._hashes("own", called))
             self._transaction.execute(COVERAGE_NAMES.delete().where(taken))
         names = {"own": called, "coverage": known.text.cover.names, "reference": [view.reference.hex()]}
-        self._index(COVERAGE_NAMES, look, patient, names)
+        self._index(COVERAGE_NAMES, look, patient, {**names, "member": member_ids(known.text.cover)})
         if former_patient != patient:
             self._reassign(look, patient)
 
@@ -121,6 +125,28 @@ class ClaimsTables:
         named = sa.select(COVERAGE_NAMES.c.key).where(COVERAGE_NAMES.c.name.in_(hashes))
         rows = self._all(COVERAGES.select().where(COVERAGES.c.key.in_(named)).limit(NAMED_MAX))
         return sorted(map(self._cover, rows), key=lambda one: one.view.look)
+
+    def covers_of_member(self, member: str) -> list[KnownCover]:
+        """Return the registered cards that have this member id, and any that a user linked to it.
+
+        A card that this institution issued as the payer counts only if it is linked.
+        """
+        plain = plain_member_id(member)
+        found = [
+            one
+            for one in self.covers([plain], "member")
+            if one.card is None and plain in member_ids(one.text.cover)
+        ]
+        found += self.covers([f"Coverage|{member}"], "own")
+        return list({one.view.look: one for one in found}.values())
+
+    def index_members(self) -> None:
+        """Index every stored coverage under its member ids."""
+        for page in self._transaction.pages(COVERAGES):
+            for row in page:
+                known = self._cover(row)
+                names = {"member": member_ids(known.text.cover)}
+                self._index(COVERAGE_NAMES, known.view.look, PatientRef(row.patient), names)
 
     def covers_of(self, patient: bytes) -> list[KnownCover]:
         """Return the coverages that name a patient."""
@@ -159,6 +185,7 @@ class ClaimsTables:
             (STAGES, STAGES.c.key.in_(claims), ("reply",)),
             (UNREAD, UNREAD.c.key.in_(claims), ("error",)),
             (HISTORIES, HISTORIES.c.coverage == self._key(look), ("history",)),
+            (QUEUE, QUEUE.c.coverage == self._key(look), ("entry",)),
             (CLAIMS, CLAIMS.c.coverage == self._key(look), ("id", "claim", "reply")),
         ):
             for found in self._all(table.select().where(condition, table.c.patient != patient)):

@@ -69,3 +69,37 @@ class ImportedHistory(NamedTuple):
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(…)"
+
+
+class QueuedClaim(NamedTuple):
+    """An accepted X12 claim that is not on the ledger.
+
+    Attributes:
+        control: The control number that the 277CA gave it, which is derived from its content.
+        look: The provider code of its coverage.
+        number: The provider's own number for it (CLM01).
+        patient: The patient's name.
+        action: Whether it is a new claim, an interim bill that may share its number, a replacement or a void.
+        earlier: The control number of that earlier claim, if the claim gives one.
+        document: The claim as a FHIR Claim.
+        error: The code and detail of the error with which it was rejected, or None if it is still waiting.
+    """
+
+    control: str
+    look: bytes
+    number: str
+    patient: str
+    action: Literal["interim", "new", "replace", "void"]
+    earlier: str
+    document: bytes
+    error: tuple[str, str] | None = None
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.control})"
+
+
+class QueueCounts(NamedTuple):
+    """The numbers of queued claims that are waiting, and that were rejected after they had been acknowledged."""
+
+    waiting: int
+    rejected: int

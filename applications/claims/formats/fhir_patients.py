@@ -27,7 +27,7 @@ class NamedPatient(NamedTuple):
 
 def patient_of(said: Bill | Cover) -> str:
     """Return the patient's name, or else their identifier, or else an empty string."""
-    return next(iter(_read(said).names), "") or (said.patient or ("",))[-1].rpartition("|")[2]
+    return next(iter(named_patient(said).names), "") or (said.patient or ("",))[-1].rpartition("|")[2]
 
 
 def is_same_patient(bill: Bill, cover: Cover) -> bool | None:
@@ -35,7 +35,12 @@ def is_same_patient(bill: Bill, cover: Cover) -> bool | None:
 
     A different birth date always decides. An identifier of a shared system comes next, because names change.
     """
-    billed, covered = _read(bill), _read(cover)
+    return is_covered_person(named_patient(bill), cover)
+
+
+def is_covered_person(billed: NamedPatient, cover: Cover) -> bool | None:
+    """Compare a person with a coverage's beneficiary, as `is_same_patient` does."""
+    covered = named_patient(cover)
     shorter, longer = sorted((billed.birth_date, covered.birth_date), key=len)
     if not longer.startswith(shorter) or differ(billed.identifiers, covered.identifiers):
         return False
@@ -62,9 +67,12 @@ def names_of(resource: Resource, reference: Member) -> tuple[str, ...]:
     return tuple(filter(None, names))
 
 
-def _read(said: Bill | Cover) -> NamedPatient:
+def named_patient(said: Bill | Cover) -> NamedPatient:
+    """Return what a claim or a coverage says about its patient."""
     kind, element = ("Claim", "patient") if isinstance(said, Bill) else ("Coverage", "beneficiary")
     resource = resource_in(said.document, kind, said.names)
+    if resource is None and kind == "Claim":
+        resource = resource_in(said.document, "CoverageEligibilityRequest", said.names)
     try:
         return NamedPatient(said.patient) if resource is None else patient_in(resource, element)
     except Refused:

@@ -107,6 +107,9 @@ SUSPECTED_DUPLICATE: Final = Reason(
     "suspected-duplicate",
     "The same service may already have been billed for this day, so the payer has to review the claim.",
 )
+OUTSIDE_PAYER: Final = Reason(
+    "outside-payer", "An insurer outside this network pays first, so the payer has to review the claim."
+)
 UNCHECKED: Final = Reason(
     "unchecked", "The claim could not be fully checked for duplicates, so the payer has to review it."
 )
@@ -146,6 +149,7 @@ REASONS: Final = {
         NO_LINES,
         OTHER_CURRENCY,
         OTHER_VERSION,
+        OUTSIDE_PAYER,
         PARTLY_USED_UP,
         PRICE,
         REVIEW,

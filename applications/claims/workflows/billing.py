@@ -14,11 +14,12 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime
 from typing import Final
+from weakref import WeakValueDictionary
 
 from consilium.appkit import CONFLICT
 from consilium.applications.claims import client
@@ -94,7 +95,7 @@ class Billing:
         self.book = book
         self.plans = Plans(session)
         self._payers = PayerCheck(session)
-        self._turns: defaultdict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._turns: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
     async def take(self, shown: PresentedCard, called: Names = ()) -> KnownCover:
         """Fetch and store the coverage of a presented card. `called` gives its identifiers in the provider's system.
@@ -139,15 +140,19 @@ class Billing:
         evidence: Evidence | None = None,
         handed: Slip | None = None,
         is_seen: bool = True,
+        card: KnownCover | None = None,
     ) -> KnownClaim:
         """Submit a claim or prior authorisation request. If it was already submitted, return the stored claim.
 
         Pass `is_seen=False` if an earlier operation in the same transaction makes the evidence
-        (`client.transactions.atomic`). Raises Refused `claims.*`.
+        (`client.transactions.atomic`). Pass `card` if the caller has already matched the coverage, such as by its
+        member id. Raises Refused `claims.*`.
         """
         about = await self.book.about(bill, self.session.identity)
         if about.before:
             return _sent_before(about.before[0], bill)
+        if card is not None:
+            about = about._replace(covers=[card], linked=frozenset({card.view.look}))
         totals.require_bill(bill)
         if bill.use != "claim" and len(bill.lines) > SERVICES_MAX:
             raise TOO_MANY_LINES(f"it has {len(bill.lines)}; an authorisation covers at most {SERVICES_MAX}")
@@ -156,7 +161,7 @@ class Billing:
             raise NOT_COVERED("the claim has no focal coverage")
         cover = await self._cover(about, bill)
         bill = coverage_match.as_payer_names(bill, cover)
-        await self._require_time(bill, cover)
+        await self.require_time(bill, cover)
         after, earlier, shown = await self._earlier(bill)
         corrects, inherited = await self._corrects(bill)
         uses = await self._uses(bill, insurance, cover)
@@ -166,7 +171,7 @@ class Billing:
         person = cover.text.person
         text = BillText(bill, (), earlier, evidence or inherited or shown)
         text = await duplicates.with_marks(self.session, person, text)
-        async with self._turns[cover.view.look]:
+        async with self._turns.setdefault(cover.view.look, asyncio.Lock()):
             try:
                 return await self._send(cover, text, after, corrects, uses, evidence, handed, is_seen)
             except Refused as refusal:
@@ -181,6 +186,12 @@ class Billing:
     async def void(self, claim: KnownClaim) -> None:
         """Void a claim that was submitted in error."""
         await client.void(self.session, claim.id)
+
+    async def void_once(self, claim: KnownClaim) -> None:
+        """Void a claim unless it is already voided."""
+        (state,) = await client.look(self.session, [claim.id])
+        if state is None or state.state != "voided":
+            await self.void(claim)
 
     async def appeal(self, claim: KnownClaim, reason: str) -> None:
         """Appeal against the payer's decision. Repeating the same appeal has no effect."""
@@ -211,12 +222,12 @@ class Billing:
         """Return the latest version of the claim's coverage, after checking that it covers the patient and dates."""
         known = await self.current(coverage_match.match_coverage(about.covers, about.linked, bill))
         await require_not_erased(self.session, known.text.person)
-        await self._require_patient(known, bill)
+        await self.require_patient(known, bill)
         await self._payers.require(bill, known.view.payer)
         coverage_match.require_covered(known, bill)
         return known
 
-    async def _require_patient(self, known: KnownCover, bill: Bill) -> None:
+    async def require_patient(self, known: KnownCover, bill: Bill) -> None:
         """Check that the claim is about the covered person. Raises Refused `claims.not_covered`.
 
         If the documents have nothing to compare, the claim must refer to the same patient as the earlier claims.
@@ -232,7 +243,7 @@ class Billing:
                 f"the claim's patient, {patient_of(bill)}, is not the covered person, {patient_of(cover)}"
             )
 
-    async def _require_time(self, bill: Bill, cover: KnownCover) -> None:
+    async def require_time(self, bill: Bill, cover: KnownCover) -> None:
         """Check that every billed service has a date that is neither in the future nor past its filing deadline."""
         if bill.use != "claim":
             return
@@ -323,20 +334,21 @@ class Billing:
         async for _ in CONFLICT.schedule():
             claim = KnownClaim(view.claim(number), view.look, who, view.payer, number, text, None)
             try:
-                await client.submit(
-                    self.session,
-                    view,
-                    text,
-                    number=number,
-                    after=after,
-                    corrects=corrects,
-                    uses=uses,
-                    evidence=evidence,
-                    handed=handed,
-                    is_seen=is_seen,
-                    patient=cover.text.person,
-                    keep=DatabaseOutbox(self.book, claim),
-                )
+                with self.book.submitting(claim.id):
+                    await client.submit(
+                        self.session,
+                        view,
+                        text,
+                        number=number,
+                        after=after,
+                        corrects=corrects,
+                        uses=uses,
+                        evidence=evidence,
+                        handed=handed,
+                        is_seen=is_seen,
+                        patient=cover.text.person,
+                        keep=DatabaseOutbox(self.book, claim),
+                    )
             except Refused as refusal:
                 if refusal.code in (BILLED.code, BILLED_TO_ANOTHER.code):
                     refusal.detail = await self._billed_in(text) or refusal.detail
@@ -422,6 +434,8 @@ async def finish(session: Session, book: ClaimsDatabase) -> list[bytes]:
     """Resume all pending outbox entries, and return the ids of those objects whose transactions have committed."""
     taken = []
     for waiting in await book.waiting():
+        if waiting.thing in book.in_flight:
+            continue
         with suppress(Refused):  # An entry whose outcome is still unknown stays in the database.
             await client.finish(session, waiting.act, DatabaseOutbox(book, waiting.thing))
             taken.append(waiting.thing)

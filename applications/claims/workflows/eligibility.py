@@ -98,7 +98,7 @@ class Eligibility(codec.Wire, frozen=True, kw_only=True):
 
 def read_questions(raw: bytes) -> list[Question]:
     """Parse every CoverageEligibilityRequest in a file. Raises Refused as `fhir.read_bills` does."""
-    return [one.read(_question) for one in Source(raw).resources("CoverageEligibilityRequest")]
+    return [one.read(question_of) for one in Source(raw).resources("CoverageEligibilityRequest")]
 
 
 def judge(
@@ -199,7 +199,8 @@ def sentence(answer: Eligibility) -> str:
     return f"The coverage is {short_status(answer)}{on}."
 
 
-def _question(resource: Resource) -> Question:
+def question_of(resource: Resource) -> Question:
+    """Parse a CoverageEligibilityRequest."""
     said, bill = resource.said, bill_of(resource)
     day, period = said["servicedDate"], said["servicedPeriod"]
     # A request may name a category of services, such as dental care.

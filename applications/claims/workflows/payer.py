@@ -45,7 +45,8 @@ from consilium.applications.claims.errors import (
     UNKNOWN_CLAIM,
 )
 from consilium.applications.claims.formats.fhir_patients import is_same_patient
-from consilium.applications.claims.model import cards, totals
+from consilium.applications.claims.formats.x12_names import reports_prior_payment
+from consilium.applications.claims.model import cards, reasons, totals
 from consilium.applications.claims.model.adjudication import day_of, decide
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import Card
@@ -263,6 +264,8 @@ class PayerService:
             if state and not is_distinct
             else None
         )
+        if held is None and not claim.text.earlier and reports_prior_payment(bill):
+            held = reasons.OUTSIDE_PAYER
         return replace(
             decide(
                 plan,
@@ -283,12 +286,17 @@ class PayerService:
 
     # --- payments -----------------------------------------------------------------------------------------------------
 
-    async def pay(self, remittance: Remittance, account: Account | None = None) -> list[KnownPayment]:
+    async def pay(
+        self,
+        remittance: Remittance,
+        account: Account | None = None,
+        claims: Sequence[KnownClaim] | None = None,
+    ) -> list[KnownPayment]:
         """Settle a remittance atomically, including its recoupments. Repeating the same document pays nothing.
 
         With an `account`, the money moves on the ledger in the same transaction. Otherwise it is paid outside the
         ledger. A remittance of more than `TOGETHER_MAX` claims is settled in batches, and repeating it after an
-        interruption pays the rest.
+        interruption pays the rest. `claims` has the claim of each line, if the caller has already found them.
         """
         before = [
             one
@@ -299,7 +307,7 @@ class PayerService:
         is_whole = sum(len(one.parts) for one in known) == len(remittance.parts)
         if before and is_whole and sum(one.total for one in known) == remittance.total:
             return before
-        claims = [await self.paid_for(part) for part in remittance.parts]
+        claims = claims or [await self.paid_for(part) for part in remittance.parts]
         places = _left(remittance, claims, before)
         if len(places) == len(claims) <= TOGETHER_MAX:
             return await self._settle(remittance, claims, account)

@@ -11,11 +11,11 @@ from consilium.formats import strict
 
 
 class PayerCheck:
-    """Compares documents with the network's institutions, by id and by the names that the running command knows."""
+    """Compares documents with the network's institutions, by id and by the names that the command or the node knows."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._institutions: list[bytes] | None = None
+        self._institutions: dict[bytes, str] | None = None
 
     async def require(self, document: Bill | Cover | Reply, payer: bytes) -> None:
         """Raise Refused `claims.not_the_payer` if the document names another institution instead of `payer`."""
@@ -23,11 +23,20 @@ class PayerCheck:
         if not (named.identifiers or named.names) or _names(named, payer):
             return
         if self._institutions is None:
-            self._institutions = await institutions_of(self._session.rpc)
-        others = [one.hex() for one in self._institutions if _names(named, one)]
+            rpc, names = self._session.rpc, await institution_names(self._session)
+            self._institutions = {one: names.get(one, "") for one in await institutions_of(rpc)}
+        if _names(named, payer, self._institutions.get(payer, "")):
+            return
+        others = [one.hex() for one, name in self._institutions.items() if _names(named, one, name)]
         others += [one.rpartition("|")[2] for one in document.payer if one.startswith(f"{INSTITUTION}|")]
         if others:
             raise NOT_THE_PAYER(f"the document names {others[0]} as the payer, not {payer.hex()}")
+
+
+async def institution_names(session: Session) -> dict[bytes, str]:
+    """Return the names that the session's node has for the institutions that run validators."""
+    validators = (await session.rpc.status()).get("validators", [])
+    return {bytes.fromhex(one["institution"]): str(one.get("name") or "") for one in validators}
 
 
 def require_own_coverage(cover: Cover, institution: bytes, alias: str | None) -> None:

@@ -32,6 +32,9 @@ class Plans:
         """
         if digest is None:
             return None
+        return adjudication.version_for(await self._versions(digest), day)
+
+    async def _versions(self, digest: bytes) -> list[Plan]:
         about, first = await self._read(digest)
         newest = await documents.find(self._session.rpc, about.publisher, about.name)
         found = [first]
@@ -40,10 +43,23 @@ class Plans:
             about, version = await self._read(waiting)
             found.append(version)
             waiting = about.replaces
-        return adjudication.version_for(found, day)
+        return found
 
     async def _read(self, digest: bytes) -> tuple[Document, Plan]:
         if digest not in self._known:
             about, raw = await documents.fetch(self._session.rpc, digest)
             self._known[digest] = about, adjudication.read(raw)
         return self._known[digest]
+
+
+class PlanSnapshot(Plans):
+    """A cache for one batch of claims, which looks for each plan's later versions only once."""
+
+    def __init__(self, session: Session) -> None:
+        super().__init__(session)
+        self._lists: dict[bytes, list[Plan]] = {}
+
+    async def _versions(self, digest: bytes) -> list[Plan]:
+        if digest not in self._lists:
+            self._lists[digest] = await super()._versions(digest)
+        return self._lists[digest]

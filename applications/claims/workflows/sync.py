@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
+from consilium.applications.claims.errors import UNKNOWN_CLAIM
 from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
@@ -86,6 +87,8 @@ async def _read(
     if known is None and state.payer == paying.session.identity:
         known = await paying.read(claim)
         news.came.append(known)
+    if known is None and state.reply is not None and await book.waiting(claim):
+        raise UNKNOWN_CLAIM(f"the submission of {claim.hex()} has not finished")  # The next run reads it.
     if known is None or state.reply is None or await book.reply_seen(claim) == state.reply:
         return
     answered = await billing.read_reply(known)

@@ -1,0 +1,100 @@
+"""The queries of the queue of accepted claims, and of the control numbers of X12 interchanges."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.applications.claims.contract import KEPT_MS
+from consilium.applications.claims.database.schema import INTERCHANGES, QUEUE
+from consilium.applications.claims.database.values import QueueCounts, QueuedClaim
+from consilium.database import DatabaseTransaction, PatientRef
+
+CONTROL_NUMBER_MAX: Final = 999_999_999
+
+_BY_KEY: Final = sa.select(QUEUE.c.entry).where(QUEUE.c.key == sa.bindparam("wanted"))
+_DELETE: Final = QUEUE.delete().where(QUEUE.c.key == sa.bindparam("wanted"))
+_ON_COVER: Final = (
+    sa.select(QUEUE.c.entry).where(QUEUE.c.coverage == sa.bindparam("wanted")).order_by(QUEUE.c.sequence)
+)
+
+
+class QueueTables:
+    """The queue within one transaction. `patient_of` returns the patient of a coverage."""
+
+    def __init__(self, transaction: DatabaseTransaction, patient_of: Callable[[bytes], PatientRef]) -> None:
+        self._transaction = transaction
+        self._patient_of = patient_of
+
+    def add(self, claims: Sequence[QueuedClaim]) -> None:
+        """Append claims in order. A waiting claim keeps its place, and a rejected one is queued again."""
+        new = [one for one in claims if (known := self.get(one.control)) is None or known.error is not None]
+        if not new:
+            return
+        first = self._transaction.next_number("claims.queue", len(new))
+        patients = {look: self._patient_of(look) for look in {one.look for one in new}}
+        rows = [
+            {
+                "key": self._key(one.control.encode()),
+                "patient": patients[one.look],
+                "sequence": sequence,
+                "coverage": self._key(one.look),
+                "is_rejected": False,
+                "entry": self._transaction.pack(patients[one.look], one),
+            }
+            for sequence, one in enumerate(new, first)
+        ]
+        self._transaction.upsert(QUEUE, rows)
+
+    def get(self, control: str) -> QueuedClaim | None:
+        """Return the queued claim with this control number, or None."""
+        return next(iter(self._claims(_BY_KEY, control.encode())), None)
+
+    def on_cover(self, look: bytes) -> list[QueuedClaim]:
+        """Return the queued claims on a coverage, oldest first."""
+        return self._claims(_ON_COVER, look)
+
+    def oldest(self, *, rejected: bool, limit: int) -> list[QueuedClaim]:
+        """Return the oldest claims that are waiting, or else those that were rejected."""
+        query = sa.select(QUEUE.c.entry).where(QUEUE.c.is_rejected == rejected)
+        rows = self._transaction.execute(query.order_by(QUEUE.c.sequence).limit(limit)).all()
+        return [self._transaction.unpack(row.entry, QueuedClaim) for row in rows]
+
+    def counts(self) -> QueueCounts:
+        """Count the waiting and the rejected claims."""
+        query = sa.select(QUEUE.c.is_rejected, sa.func.count()).group_by(QUEUE.c.is_rejected)
+        found = {bool(is_rejected): count for is_rejected, count in self._transaction.execute(query).all()}
+        return QueueCounts(found.get(False, 0), found.get(True, 0))
+
+    def reject(self, claim: QueuedClaim, code: str, detail: str) -> None:
+        """Record why a claim cannot be submitted. If an erasure has deleted the claim, nothing is stored."""
+        if self.get(claim.control) is not None:
+            entry = self._transaction.pack(self._patient_of(claim.look), claim._replace(error=(code, detail)))
+            named = QUEUE.update().where(QUEUE.c.key == self._key(claim.control.encode()))
+            self._transaction.execute(named.values(is_rejected=True, entry=entry))
+
+    def remove(self, control: str) -> None:
+        """Delete a claim from the queue."""
+        self._transaction.execute(_DELETE, {"wanted": self._key(control.encode())})
+
+    def stamp(self, subject: bytes, time_ms: int, count: int = 1) -> tuple[int, int]:
+        """Return the first of `count` control numbers and the time for the interchanges about a subject.
+
+        The same subject gets the same values for as long as the ledger retains a claim.
+        """
+        execute, key = self._transaction.execute, self._key(subject)
+        execute(INTERCHANGES.delete().where(INTERCHANGES.c.time_ms < time_ms - KEPT_MS))
+        if row := execute(INTERCHANGES.select().where(INTERCHANGES.c.key == key)).first():
+            return row.control_number, row.time_ms
+        number = (self._transaction.next_number("claims.x12", count) - 1) % (CONTROL_NUMBER_MAX - count) + 1
+        self._transaction.insert(INTERCHANGES, {"key": key, "control_number": number, "time_ms": time_ms})
+        return number, time_ms
+
+    def _claims(self, query: sa.Executable, wanted: bytes) -> list[QueuedClaim]:
+        rows = self._transaction.execute(query, {"wanted": self._key(wanted)}).all()
+        return [self._transaction.unpack(row.entry, QueuedClaim) for row in rows]
+
+    def _key(self, thing: bytes) -> bytes:
+        return self._transaction.database.lookup("claims.id", thing)

@@ -1,0 +1,31 @@
+"""The identifier systems of claims and payments that arrived as X12. This module does not import the X12 reader."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.applications.claims.model.documents import Bill
+
+CLAIM: Final = "urn:consilium:x12:claim"
+"""The prefix of the system of a provider's claim number (CLM01). A replacement reuses that number."""
+CONTROL: Final = "urn:consilium:x12:control"
+"""The control number that the 277CA assigns, which is derived from the claim's content."""
+PAYER: Final = "urn:consilium:x12:payer"
+PAYER_CLAIM: Final = "urn:consilium:x12:payer-claim"
+"""The number that the payer's own system gave a claim (CLP07)."""
+PAYMENT: Final = "urn:consilium:x12:payment"
+PRIOR_PAYMENT: Final = "urn:consilium:x12:prior-payment"
+"""The category system of the `supportingInfo` which says that another insurer pays first."""
+SOURCE: Final = "urn:consilium:x12:source"
+"""The category system of the `supportingInfo` that holds everything that the X12 said."""
+
+
+def control_number(bill: Bill, claim: bytes) -> str:
+    """Return the number by which X12 refers to a claim: that of its 277CA, or else its ledger id."""
+    given = (name.removeprefix(f"{CONTROL}|") for name in bill.numbers if name.startswith(f"{CONTROL}|"))
+    return next(given, claim.hex())
+
+
+def reports_prior_payment(bill: Bill) -> bool:
+    """Return whether a claim arrived as X12 for a secondary or later payer."""
+    return PRIOR_PAYMENT.encode() in bill.document

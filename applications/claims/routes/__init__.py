@@ -1,0 +1,31 @@
+"""The HTTP interface of the claims application: FHIR operations, X12, and JSON routes for cards and payments."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.appkit import Routes
+from consilium.applications.claims.access import PERMISSIONS, ROLES
+from consilium.applications.claims.routes import fhir, payer, provider
+
+ROUTES: Final = Routes(
+    permissions=PERMISSIONS,
+    roles=ROLES,
+    statuses={
+        "claims.no_answer": 404,
+        "claims.unknown_claim": 404,
+        "claims.unknown_payment": 404,
+        "claims.answered_before": 409,
+        "claims.billed_before": 409,
+        "claims.billed_to_another_payer": 409,
+        "claims.paid_before": 409,
+        "claims.replaced_before": 409,
+        "claims.sent_before": 409,
+        "claims.suspected_duplicate": 409,
+    },
+    routes=(
+        *fhir.ROUTES,
+        *provider.ROUTES,
+        *payer.ROUTES,
+    ),
+)

@@ -1,0 +1,83 @@
+"""Look up claims for a caller, and describe them as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from consilium.appkit import Context, Response, RouteError
+from consilium.applications.claims.cli import tables
+from consilium.applications.claims.cli.context import ClaimsContext
+from consilium.applications.claims.cli.tables import ClaimStatus
+from consilium.applications.claims.service import patients_of
+from consilium.applications.claims.store import KnownClaim
+from consilium.applications.claims.workflows.payer_match import institution_names
+from consilium.ledger.api import Refused
+
+
+class ClaimSummary(msgspec.Struct, frozen=True):
+    """A claim or prior authorisation with its status. Amounts are decimal strings in `currency`."""
+
+    claim: str
+    number: str
+    patient: str
+    provider: str
+    provider_name: str
+    payer: str
+    payer_name: str
+    use: str
+    state: str
+    appealed: bool
+    owed: bool
+    is_overdue: bool
+    answer_by_ms: int | None
+    currency: str
+    billed: str | None
+    accepted: str | None
+    granted: str | None
+    patient_pays: str | None
+    authorisation: str
+    units_left: list[int]
+
+
+async def summaries(office: ClaimsContext, found: Sequence[ClaimStatus]) -> list[ClaimSummary]:
+    """Describe claims."""
+    time_ms, names = await office.session.tip_ms(), await institution_names(office.session)
+    return [
+        ClaimSummary(
+            **tables.value(one, time_ms),
+            provider_name=names.get(one.claim.provider, ""),
+            payer_name=names.get(one.claim.payer, ""),
+        )
+        for one in found
+    ]
+
+
+async def summary_response(office: ClaimsContext, claim: KnownClaim) -> Response:
+    """Respond with a claim's current status."""
+    (summary,) = await summaries(office, await office.seen([claim.id]))
+    return Response(summary, patients=list((await patients_of(office, [claim])).values()))
+
+
+async def require_visible(context: Context, patient: bytes) -> None:
+    """Raise Refused `gateway.denied` if the patient is erased or has denied the caller."""
+    if patient not in await context.visible([patient]):
+        raise RouteError(Refused("gateway.denied", "the patient is erased, or has denied you access"), 403)
+
+
+async def claim_for(context: Context, office: ClaimsContext, name: str) -> KnownClaim:
+    """Look up a claim whose patient the caller may see. Raises Refused `claims.unknown_claim`, `gateway.denied`."""
+    claim = await office.claim(name)
+    for patient in (await patients_of(office, [claim])).values():
+        await require_visible(context, patient)
+    return claim
+
+
+async def only_visible(
+    context: Context, office: ClaimsContext, found: Sequence[ClaimStatus]
+) -> tuple[list[ClaimStatus], list[bytes]]:
+    """Return the claims whose patients the caller may see, and those patients."""
+    patients = await patients_of(office, (one.claim for one in found))
+    shown = await context.visible(set(patients.values()))
+    return [one for one in found if patients.get(one.claim.id) in shown], sorted(shown)

@@ -1,0 +1,270 @@
+"""The FHIR operations: claims, prior authorisations, eligibility, status, decisions and payments."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from consilium.appkit import Context, FhirOperation, Request, Response
+from consilium.applications.claims.access import ADJUDICATE, BILL, PAY, READ
+from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.cli.context import ClaimsContext
+from consilium.applications.claims.cli.payer import RESPONSES, parse_response, with_claim
+from consilium.applications.claims.errors import BAD_DOCUMENT, NO_ANSWER, UNKNOWN_CLAIM
+from consilium.applications.claims.formats.fhir_claims import bill_of
+from consilium.applications.claims.formats.fhir_coverages import claimed_member_ids
+from consilium.applications.claims.formats.fhir_export import write_remittance
+from consilium.applications.claims.formats.fhir_patients import named_patient
+from consilium.applications.claims.formats.fhir_payments import remittance_of
+from consilium.applications.claims.formats.fhir_resource import Resource
+from consilium.applications.claims.formats.input_items import InputItems
+from consilium.applications.claims.model.documents import Bill, Reply
+from consilium.applications.claims.routes import fhir_answers as answers
+from consilium.applications.claims.routes.claim_views import claim_for, require_visible
+from consilium.applications.claims.routes.fhir_answers import naming_fields, reporting_notes
+from consilium.applications.claims.service import ClaimsService, office_of, patients_of, service_of
+from consilium.applications.claims.store import KnownClaim, KnownCover
+from consilium.applications.claims.workflows import eligibility, members
+from consilium.applications.claims.workflows.billing import used_on
+from consilium.applications.claims.workflows.coverage_match import as_payer_names, match_coverage
+from consilium.formats import Json, bounded, encode_document as encoded
+from consilium.ledger.api import Refused
+
+CLAIMS_MAX: Final = 100
+"""The maximum number of claims or responses in one request."""
+BUNDLE_BYTES_MAX: Final = 8 * 1024 * 1024
+DEFINITIONS: Final = "http://hl7.org/fhir/OperationDefinition/"
+
+_T = TypeVar("_T")
+
+
+@reporting_notes
+async def submit_claims(context: Context, request: Request) -> Response:
+    """Submit one Claim, or a Bundle in which each succeeds or fails alone."""
+    service = await service_of(context)
+    return await _each(service.office, request, bill_of, ("Claim",), partial(_submit, context, service))
+
+
+@reporting_notes
+async def submit_responses(context: Context, request: Request) -> Response:
+    """Record the decisions of the payer's own system."""
+    office = await office_of(context)
+
+    async def answer(parsed: tuple[Reply, Resource]) -> KnownClaim:
+        reply, claim = await with_claim(office, parsed)
+        await claim_for(context, office, claim.id.hex())
+        return await office.paying.answer(reply, claim)
+
+    return await _each(office, request, parse_response, RESPONSES, answer)
+
+
+@reporting_notes
+async def submit_payment(context: Context, request: Request) -> Response:
+    """Record a payment that the payer's own system has made."""
+    service = await service_of(context)
+    with naming_fields("PaymentReconciliation"):
+        remittance = await _only(request, remittance_of, "PaymentReconciliation")
+        async with service.lock("payments"):
+            paid = await service.office.paying.pay(remittance)
+    return Response(answers.bundle([answers.decoded(write_remittance(one.text.remittance)) for one in paid]))
+
+
+@reporting_notes
+async def check_eligibility(context: Context, request: Request) -> Response:
+    """Answer an eligibility request from the registered card and the published plan."""
+    office = await office_of(context)
+    with naming_fields("CoverageEligibilityRequest"):
+        question = await _only(request, eligibility.question_of, "CoverageEligibilityRequest")
+        bill, known = await _with_card(office, question.asked)
+        known = await office.billing.current(known)
+        await require_visible(context, known.text.person)
+        await office.billing.require_patient(known, bill)
+    question = replace(question, asked=as_payer_names(bill, known))
+    plan = await office.billing.plans.on(known.text.plan, question.first_day or office.today)
+    before = await used_on(office.session, office.book, known.view.look)
+    now_ms = office.session.clock_ms
+    zone = datetime.fromtimestamp(now_ms / 1000, UTC).astimezone().tzinfo or UTC
+    found = eligibility.judge(question, known.text.cover, plan, before, time_ms=now_ms, zone=zone)
+    return Response(answers.decoded(eligibility.write_answer(question, found)), patients=[known.text.person])
+
+
+async def claim_status(context: Context, request: Request) -> Response:
+    """Return a claim's current ClaimResponse."""
+    office = await office_of(context)
+    claim = await claim_for(context, office, request.path["id"])
+    (response,) = await answers.claim_responses(office, [claim])
+    return Response(response, patients=list((await patients_of(office, [claim])).values()))
+
+
+async def explain_claim(context: Context, request: Request) -> Response:
+    """Return the ExplanationOfBenefit of a claim that its payer has answered."""
+    office = await office_of(context)
+    claim = await claim_for(context, office, request.path["id"])
+    found = await answers.explanations(office, [claim])
+    if not found:
+        raise NO_ANSWER(request.path["id"])
+    return Response(found[0], patients=list((await patients_of(office, [claim])).values()))
+
+
+async def explain_patient(context: Context, request: Request) -> Response:
+    """Return a Bundle with the ExplanationOfBenefit of each of a patient's answered claims."""
+    office, patient = await office_of(context), bytes.fromhex(request.path["id"])
+    claims = await office.book.query(
+        lambda tables: [
+            one for cover in tables.covers_of(patient) for one in tables.on_cover(cover.view.look)
+        ]
+    )
+    return Response(answers.bundle(await answers.explanations(office, claims)), patients=[patient])
+
+
+async def _submit(context: Context, service: ClaimsService, bill: Bill) -> KnownClaim:
+    office = service.office
+    if not bill.names:  # Its content then identifies the claim, so that a repeated request finds it.
+        name = f"{parsers.CLAIM}|{hashlib.sha256(bill.document).hexdigest()[:20].upper()}"
+        bill = replace(bill, names=(name,), numbers=(name,))
+    async with service.lock(bill.names):
+        before = (await office.book.about(bill, office.session.identity)).before
+        if before:
+            await claim_for(context, office, before[0].id.hex())
+        if bill.cancelled:
+            if not before:
+                raise UNKNOWN_CLAIM("the claim is marked as cancelled, but it was never submitted")
+            await office.billing.void_once(before[0])
+            return before[0]
+        if before:
+            return await office.billing.submit(bill)
+        bill, card = await _with_card(office, bill)
+        await require_visible(context, card.text.person)
+        return await office.billing.submit(bill, card=card)
+
+
+async def _with_card(office: ClaimsContext, bill: Bill) -> tuple[Bill, KnownCover]:
+    """Find a document's registered card by its coverage's identifier, or else by the member id."""
+    about = await office.book.about(bill, office.session.identity)
+    ids = [] if about.covers else claimed_member_ids(bill)
+    person = named_patient(bill)
+    if not ids or not person.names:
+        return bill, match_coverage(about.covers, about.linked, bill)
+    member = members.Member(ids[0], person.names[-1], person.birth_date)
+    found = await office.book.query(lambda tables: members.registered_cards(tables, member))
+    card = members.card_on(found, bill.lines[0].first_day if bill.lines else None)
+    return replace(bill, patient=bounded((*bill.patient, *card.text.cover.patient))), card
+
+
+async def _only(request: Request, read: Callable[[Resource], _T], kind: str) -> _T:
+    """Parse the request's only resource of a type."""
+    parts = (await asyncio.to_thread(InputItems, _document(request, kind), read, kind)).all
+    if len(parts) != 1:
+        raise BAD_DOCUMENT(f"the request has {len(parts)} {kind} resources, but only one is allowed")
+    if isinstance(parts[0].said, Refused):
+        raise parts[0].said
+    return parts[0].said
+
+
+async def _each(
+    office: ClaimsContext,
+    request: Request,
+    read: Callable[[Resource], _T],
+    kinds: tuple[str, ...],
+    act: Callable[[_T], Awaitable[KnownClaim]],
+) -> Response:
+    """Act on each resource in order. Answer a Bundle with a Bundle, in which an error is an OperationOutcome."""
+    with naming_fields(kinds[0]):
+        document = _document(request, kinds[0])
+        parts = (await asyncio.to_thread(InputItems, document, read, *kinds)).all
+        if len(parts) > CLAIMS_MAX:
+            raise BAD_DOCUMENT(f"the Bundle has {len(parts)} {kinds[0]} resources; the limit is {CLAIMS_MAX}")
+    results: list[Json] = []
+    claims: list[KnownClaim] = []
+    for part in parts:
+        try:
+            with naming_fields(kinds[0]):
+                if isinstance(part.said, Refused):
+                    raise part.said
+                claims.append(await act(part.said))
+        except Refused as refusal:
+            if len(parts) == 1 or not members.is_final(refusal):
+                raise
+            results.append(answers.outcome(refusal, part.called))
+        else:
+            results += await answers.claim_responses(office, claims[-1:])
+    is_bundle = len(parts) > 1 or _resource(request).get("resourceType") == "Bundle"
+    patients = sorted(set((await patients_of(office, claims)).values()))
+    return Response(answers.bundle(results) if is_bundle else results[0], patients=patients)
+
+
+def _resource(request: Request) -> Json:
+    """Return the request's resource, without the Parameters that may wrap it."""
+    value = request.value if isinstance(request.value, dict) else {}
+    listed = value.get("parameter") if value.get("resourceType") == "Parameters" else None
+    if isinstance(listed, list) and len(listed) == 1 and isinstance(listed[0], dict):
+        inner = listed[0].get("resource")
+        return inner if isinstance(inner, dict) else value
+    return value
+
+
+def _document(request: Request, kind: str) -> bytes:
+    if not (resource := _resource(request)):
+        raise BAD_DOCUMENT(f"the request has no body: send a {kind}")
+    return request.body if resource is request.value else encoded(resource)
+
+
+ROUTES: Final = (
+    FhirOperation(
+        "Claim/$submit",
+        submit_claims,
+        BILL,
+        "Submit claims or requests for prior authorisation. A cancelled Claim voids the earlier one.",
+        definition=f"{DEFINITIONS}Claim-submit",
+        bytes_max=BUNDLE_BYTES_MAX,
+        timeout_s=300,
+    ),
+    FhirOperation(
+        "CoverageEligibilityRequest/$submit",
+        check_eligibility,
+        BILL,
+        "Check a patient's eligibility, and estimate the benefits.",
+        definition=f"{DEFINITIONS}CoverageEligibilityRequest-submit",
+        is_read=True,
+    ),
+    FhirOperation(
+        "Claim/{id}/$status", claim_status, (READ, BILL), "Return a claim's ClaimResponse.", is_read=True
+    ),
+    FhirOperation(
+        "Claim/{id}/$explanation-of-benefit",
+        explain_claim,
+        READ,
+        "Return a claim's ExplanationOfBenefit.",
+        is_read=True,
+    ),
+    FhirOperation(
+        "Patient/{id}/$explanation-of-benefit",
+        explain_patient,
+        READ,
+        "Return a patient's ExplanationOfBenefit resources.",
+        is_read=True,
+        patient_tokens=True,
+    ),
+    FhirOperation(
+        "ClaimResponse/$submit",
+        submit_responses,
+        ADJUDICATE,
+        "Decide claims with ClaimResponse or ExplanationOfBenefit resources.",
+        bytes_max=BUNDLE_BYTES_MAX,
+        timeout_s=300,
+    ),
+    FhirOperation(
+        "PaymentReconciliation/$submit",
+        submit_payment,
+        PAY,
+        "Record a payment that was made outside the ledger.",
+        bytes_max=BUNDLE_BYTES_MAX,
+        timeout_s=300,
+    ),
+)

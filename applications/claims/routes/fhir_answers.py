@@ -1,0 +1,192 @@
+"""Build the responses of the FHIR operations, and name the element that an error concerns."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from functools import wraps
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.appkit import Context, Request, Response, RouteError
+from consilium.applications.claims.cli import tables
+from consilium.applications.claims.cli.context import ClaimsContext
+from consilium.applications.claims.cli.tables import ClaimStatus
+from consilium.applications.claims.errors import BAD_DOCUMENT
+from consilium.applications.claims.formats.fhir_export import write_explanation, write_reply
+from consilium.applications.claims.formats.fhir_parties import institution_reference
+from consilium.applications.claims.formats.fhir_resource import resource_in
+from consilium.applications.claims.model.documents import Reply
+from consilium.applications.claims.store import KnownClaim
+from consilium.applications.claims.workflows.members import is_final
+from consilium.applications.claims.workflows.payer_match import institution_names
+from consilium.formats import Json, lean, strict
+from consilium.ledger.api import Refused
+
+NOTES_HEADER: Final = "Consilium-Notes"
+"""The response header that says which fields were not read, and how ambiguous ones were understood."""
+NOTES_CHARS_MAX: Final = 3000
+
+_PATH: Final = re.compile(r"(?:Claim|Coverage|ExplanationOfBenefit|Payment)\w*(?:\.\w+|\[[0-9]+\])+")
+_ENDED: Final = ("replaced", "resent", "voided")
+_CONFLICTS: Final = ("_before", "billed_to_another_payer", "suspected_duplicate")
+_CLAIM_FIELDS: Final = {
+    "authorisation_over": "insurance.preAuthRef",
+    "billed_before": "item",
+    "billed_to_another_payer": "insurance",
+    "card_replaced": "insurance.coverage",
+    "first_payer_silent": "insurance.claimResponse",
+    "for_the_future": "item.serviced",
+    "no_authorisation": "insurance.preAuthRef",
+    "no_service_date": "item.serviced",
+    "not_covered": "insurance.coverage",
+    "not_denied": "related",
+    "not_the_payer": "insurer",
+    "nothing_asked": "item",
+    "replaced_before": "related",
+    "sent_before": "identifier",
+    "sums_differ": "total",
+    "too_late": "item.serviced",
+    "too_many_lines": "item",
+    "units_used_up": "item.quantity",
+    "unknown": "related",
+    "unknown_card": "insurance.coverage",
+    "unknown_claim": "identifier",
+}
+_FIELDS: Final = {
+    "Claim": _CLAIM_FIELDS,
+    "CoverageEligibilityRequest": _CLAIM_FIELDS,
+    "ClaimResponse": {
+        **dict.fromkeys(("answered_before", "unknown_claim"), "request"),
+        **dict.fromkeys(("more_than_allowed", "more_than_billed", "no_reason"), "item.adjudication"),
+        **dict.fromkeys(("other_currency", "sums_differ"), "total"),
+        "not_covered": "patient",
+        "not_the_payer": "insurer",
+    },
+    "PaymentReconciliation": {
+        **dict.fromkeys(("not_granted", "nothing_to_take_back", "paid_before", "unknown_claim"), "detail"),
+        "sums_differ": "paymentAmount",
+    },
+}
+"""The element that each `claims.*` error concerns, if its message does not name one."""
+
+Handler = Callable[[Context, Request], Awaitable[Response]]
+
+
+@contextmanager
+def naming_fields(kind: str) -> Iterator[None]:
+    """Give an error in the input its HTTP status, and the element of a resource of this type that caused it."""
+    try:
+        yield
+    except Refused as refusal:
+        if isinstance(refusal, RouteError) or not is_final(refusal):
+            raise
+        element = _FIELDS[kind].get(refusal.code.removeprefix("claims."), "")
+        if refusal.code == "claims.not_covered" and re.search("person|date of birth", refusal.detail):
+            element = "patient"
+        elif refusal.code == "claims.sums_differ" and refusal.detail.startswith("line"):
+            element = "item.net" if kind == "Claim" else element
+        path = _PATH.match(refusal.detail)
+        field = path[0] if path else f"{kind}.{element}".rstrip(".")
+        is_malformed = refusal.code.startswith(("bundle.", BAD_DOCUMENT.code))
+        status = 409 if refusal.code.endswith(_CONFLICTS) else 400 if is_malformed else 422
+        raise RouteError(refusal, status, field=field) from None
+
+
+def reporting_notes(handler: Handler) -> Handler:
+    """Wrap a handler, so that its response has the readers' notes in a header."""
+
+    @wraps(handler)
+    async def handle(context: Context, request: Request) -> Response:
+        with strict.collect() as notes:
+            response = await handler(context, request)
+        if not notes.lines:
+            return response
+        text = " | ".join(notes.lines).encode("ascii", "replace").decode()
+        text = text if len(text) <= NOTES_CHARS_MAX else f"{text[:NOTES_CHARS_MAX]} | There are more notes."
+        return dataclasses.replace(response, headers={**response.headers, NOTES_HEADER: text})
+
+    return handle
+
+
+def outcome(refusal: Refused, subject: str) -> Json:
+    """Build the OperationOutcome for one resource of a Bundle."""
+    issue = {
+        "severity": "error",
+        "code": "business-rule",
+        "details": {"coding": [{"code": refusal.code}], "text": f"{subject}: {refusal.words}"},
+        "diagnostics": refusal.entry.remedy,
+        "expression": [refusal.field if isinstance(refusal, RouteError) else ""],
+    }
+    built: Json = lean({"resourceType": "OperationOutcome", "issue": [issue]})
+    return built
+
+
+def bundle(resources: Sequence[Json]) -> Json:
+    """Build a collection Bundle."""
+    entries = {"entry": [{"resource": one} for one in resources]} if resources else {}
+    return {"resourceType": "Bundle", "type": "collection", **entries}
+
+
+def decoded(document: bytes, kind: str = "", names: tuple[str, ...] = ()) -> Json:
+    """Return a resource of a JSON or XML document: the one with this type and one of these names, or the first."""
+    kinds = (kind,) if kind else ("CoverageEligibilityResponse", "PaymentReconciliation")
+    found = next(filter(None, (resource_in(document, one, names) for one in kinds)), None)
+    if found is None:
+        raise BAD_DOCUMENT(f"the stored document has no {' or '.join(kinds)}")
+    return dict(found.found.value)
+
+
+async def claim_responses(office: ClaimsContext, claims: Sequence[KnownClaim]) -> list[Json]:
+    """Return each claim's ClaimResponse. Its outcome is `queued` until the payer answers."""
+    names, time_ms = await institution_names(office.session), await office.session.tip_ms()
+    found = []
+    for seen in await office.seen([one.id for one in claims]):
+        claim, reply = seen.claim, _current_reply(seen)
+        insurer = institution_reference(claim.payer, names.get(claim.payer, ""))
+        response = decoded(write_reply(claim.text.bill, reply, insurer), "ClaimResponse", reply.names)
+        response.setdefault("disposition", tables.summary(seen, time_ms))
+        found.append(_with_status(response, seen))
+    return found
+
+
+async def explanations(office: ClaimsContext, claims: Sequence[KnownClaim]) -> list[Json]:
+    """Return the ExplanationOfBenefit of each claim that its payer has answered."""
+    names, found = await institution_names(office.session), []
+    for seen in await office.seen([one.id for one in claims]):
+        claim = seen.claim
+        if claim.reply is not None:
+            insurer = institution_reference(claim.payer, names.get(claim.payer, ""))
+            document = write_explanation(claim.text.bill, claim.reply.reply, insurer)
+            explanation = decoded(document, "ExplanationOfBenefit", claim.reply.reply.names)
+            found.append(_with_status(explanation, seen))
+    return found
+
+
+def _current_reply(seen: ClaimStatus) -> Reply:
+    claim, state = seen
+    if claim.reply is not None:
+        return claim.reply.reply
+    bill = claim.text.bill
+    waiting = Reply(
+        document=b"",
+        names=(f"ClaimResponse|{claim.id.hex()}",),
+        claim=bill.names,
+        outcome="pended",
+        use=bill.use,
+        currency=bill.currency,
+        lines=(),
+    )
+    if state is None:
+        return waiting
+    return replace(waiting, written=datetime.fromtimestamp(state.submitted_ms / 1000, UTC).date())
+
+
+def _with_status(resource: Json, seen: ClaimStatus) -> Json:
+    """Give a response its claim's ledger id, and cancel it if the claim was voided or replaced."""
+    is_ended = seen.state is not None and seen.state.state in _ENDED
+    return {**resource, "id": seen.claim.id.hex(), **({"status": "cancelled"} if is_ended else {})}

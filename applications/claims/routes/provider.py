@@ -1,0 +1,163 @@
+"""The JSON routes with which a provider registers member cards, and follows, voids and appeals its claims."""
+
+from __future__ import annotations
+
+from datetime import date
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.appkit import Context, Request, Response, Route
+from consilium.applications.claims import client
+from consilium.applications.claims.access import BILL, READ
+from consilium.applications.claims.formats.fhir_builders import reference
+from consilium.applications.claims.formats.fhir_coverages import written_member_ids
+from consilium.applications.claims.formats.fhir_patients import patient_of
+from consilium.applications.claims.model import cards
+from consilium.applications.claims.model.adjudication import covers
+from consilium.applications.claims.model.documents import NAMES_MAX, Word
+from consilium.applications.claims.model.private_data import REASON_CHARS_MAX
+from consilium.applications.claims.routes.claim_views import (
+    ClaimSummary,
+    claim_for,
+    only_visible,
+    summaries,
+    summary_response,
+)
+from consilium.applications.claims.service import office_of
+from consilium.applications.claims.workflows.payer_match import institution_names
+from consilium.formats import Json
+
+LISTED_MAX: Final = 500
+
+
+class CardRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A member card's code or link. `called` has your own references to the coverage, such as `Coverage/9`."""
+
+    code: Word
+    called: Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)] = ()
+
+
+class RegisteredCard(msgspec.Struct, frozen=True):
+    """A registered card. `patient` and `coverage` are the FHIR references to use in a Claim."""
+
+    name: str
+    payer: str
+    payer_name: str
+    in_force: bool
+    first_day: date | None
+    last_day: date | None
+    member_ids: list[str]
+    patient: Json
+    coverage: Json
+
+
+class ClaimFilter(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A page of the open claims, or of all claims, oldest first. A page may be short if the caller is denied some."""
+
+    all: bool = False
+    offset: Annotated[int, msgspec.Meta(ge=0)] = 0
+    limit: Annotated[int, msgspec.Meta(ge=1, le=LISTED_MAX)] = 100
+
+
+class ClaimPage(msgspec.Struct, frozen=True):
+    """A page of claims. `next_offset` is None on the last page."""
+
+    claims: list[ClaimSummary]
+    next_offset: int | None
+
+
+class AppealRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The grounds for an appeal, which the payer reads."""
+
+    reason: Annotated[str, msgspec.Meta(min_length=1, max_length=REASON_CHARS_MAX)]
+
+
+async def register_card(context: Context, request: Request) -> Response:
+    """Register a card. If the patient presents their private code, only the provider's part is stored."""
+    office, secret = await office_of(context), cards.read(request.value.code)
+    look = cards.Card(b"", secret).look if cards.is_whole(secret) else secret
+    before = await office.book.cover(look)
+    shown = await client.payer_of(office.session, look) if before is None else before.view
+    called = tuple(
+        one if "|" in one else f"Coverage|{one.removeprefix('Coverage/')}" for one in request.value.called
+    )
+    known = await office.billing.take(shown, called)
+    cover = known.text.cover
+    card = RegisteredCard(
+        name=patient_of(cover),
+        payer=known.view.payer.hex(),
+        payer_name=(await institution_names(office.session)).get(known.view.payer, ""),
+        in_force=covers(cover, office.today),
+        first_day=cover.first_day,
+        last_day=cover.last_day,
+        member_ids=written_member_ids(cover),
+        patient={**reference(cover.patient), "display": patient_of(cover)},
+        coverage=reference(cover.names),
+    )
+    return Response(card, patients=[known.text.person])
+
+
+async def list_claims(context: Context, request: Request) -> Response:
+    """List the institution's claims, as payer and as provider."""
+    office, page = await office_of(context), request.parameters
+    ask, own = office.book.ids if page.all else office.book.open_ids, office.session.identity
+    ids = list(dict.fromkeys([*await ask("payer", own), *await ask("provider", own)]))
+    end = page.offset + page.limit
+    found, patients = await only_visible(context, office, await office.seen(ids[page.offset : end]))
+    listed = ClaimPage(await summaries(office, found), end if end < len(ids) else None)
+    return Response(listed, patients=patients)
+
+
+async def read_claim(context: Context, request: Request) -> Response:
+    """Return one claim's status."""
+    office = await office_of(context)
+    return await summary_response(office, await claim_for(context, office, request.path["id"]))
+
+
+async def void_claim(context: Context, request: Request) -> Response:
+    """Void a claim unless it is already voided."""
+    office = await office_of(context)
+    claim = await claim_for(context, office, request.path["id"])
+    await office.billing.void_once(claim)
+    return await summary_response(office, claim)
+
+
+async def appeal_claim(context: Context, request: Request) -> Response:
+    """Appeal against the payer's decision."""
+    office = await office_of(context)
+    claim = await claim_for(context, office, request.path["id"])
+    await office.billing.appeal(claim, request.value.reason)
+    return await summary_response(office, claim)
+
+
+ROUTES: Final = (
+    Route(
+        "POST",
+        "cards",
+        register_card,
+        BILL,
+        "Register a patient's member card. Do this once before billing.",
+        body=CardRequest,
+        returns=RegisteredCard,
+    ),
+    Route("GET", "claims", list_claims, READ, "List claims.", query=ClaimFilter, returns=ClaimPage),
+    Route(
+        "GET",
+        "claims/{id}",
+        read_claim,
+        (READ, BILL),
+        "Read a claim's status, by its ledger id or its number.",
+        returns=ClaimSummary,
+    ),
+    Route("POST", "claims/{id}/void", void_claim, BILL, "Void a claim.", returns=ClaimSummary),
+    Route(
+        "POST",
+        "claims/{id}/appeal",
+        appeal_claim,
+        BILL,
+        "Appeal against the payer's decision.",
+        body=AppealRequest,
+        returns=ClaimSummary,
+    ),
+)
