@@ -20,6 +20,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "records": "Import, list, read and move records.",
         "export": "Export all of a patient's data, and verify an export offline.",
         "convert": "Show the FHIR that an import of a file would record.",
+        "view": "Run a SQL on FHIR ViewDefinition on FHIR files.",
         "review": "Inspect and decide what was received and is not in a chart.",
         "patients": "Find patients by card or national identifier, and link accounts.",
         "treatment": "Attest and end treatment relationships.",
@@ -102,7 +103,18 @@ MODULES: Final = {
     "treatment": "consent.treatment",
 }
 """The module below `consilium.cli` whose `app` holds each group's commands."""
-SINGLE: Final = ("convert", "demo", "doctor", "error", "inspect", "portal", "support", "top", "version")
+SINGLE: Final = (
+    "convert",
+    "demo",
+    "doctor",
+    "error",
+    "inspect",
+    "portal",
+    "support",
+    "top",
+    "version",
+    "view",
+)
 """The top-level commands that belong to no group. The module `standalone` defines them."""
 
 

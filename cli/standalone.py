@@ -16,13 +16,14 @@ from consilium.cli.error_catalogue import complete_code, load_all
 from consilium.cli.inspect import command as inspect
 from consilium.cli.node import top
 from consilium.cli.patients import portal
-from consilium.cli.records import convert
+from consilium.cli.records import convert, view
 from consilium.cli.support import command as support
 from consilium.ledger import compiled
 from consilium.ledger.errors import Refused
 
 app = group()
 app.command("convert", epilog=convert.EPILOG)(convert.convert)
+app.command("view", epilog=view.EPILOG)(view.view)
 app.command("demo", epilog=demo.EPILOG)(demo.demo)
 app.command("doctor", epilog=doctor.EPILOG)(doctor.doctor)
 app.command("inspect", epilog=inspect.EPILOG)(inspect.inspect)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         terminology,
         text_files,
         typed_dates,
+        views,
     )
     from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
     from consilium.formats.dates import day_of
@@ -126,6 +127,7 @@ __all__ = [
     "text_files",
     "typed_dates",
     "values",
+    "views",
     "xml_of",
     "xml_parser_for",
 ]
@@ -142,7 +144,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "read_sheet",
         "read_table",
     ),
-    "csv_writer": ("escape_formula", "write"),
+    "csv_writer": ("escape_formula", "unescape_formula", "write"),
     "dates": ("EPOCH", "day_of", "format_instant", "parse", "parse_datetime", "parse_day", "to_ms"),
     "elements": ("bounded",),
     "money": ("currency_code", "digits_of", "minor_units", "with_currency", "written"),
@@ -222,5 +224,19 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "split",
     ),
     "values": ("parts", "resources"),
+    "views": (
+        "Budget",
+        "Column",
+        "Deidentifier",
+        "Row",
+        "VIEW_BYTES_MAX",
+        "View",
+        "cell_text",
+        "read",
+        "require_deidentified",
+        "rows_of",
+        "run",
+        "view_of",
+    ),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

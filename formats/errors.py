@@ -62,6 +62,28 @@ AREAS: Final = {
             "Correct the line or element that the message names. Nothing was loaded.",
         ),
     },
+    "SQL on FHIR views": {
+        "views.bad_input": CatalogueEntry(
+            "A file cannot be read as FHIR resources.",
+            "Pass resources or bundles of up to 16 MiB, or NDJSON in a file whose name ends in `.ndjson`.",
+        ),
+        "views.failed": CatalogueEntry(
+            "An expression of the view cannot be evaluated on a resource.",
+            "Correct the element that the message names, so that it suits every resource.",
+        ),
+        "views.identifying": CatalogueEntry(
+            "The view selects data that could identify a patient. Research views run on de-identified resources.",
+            "Select codes, numbers and years. Use `coding.code` or `coding.display` instead of free text.",
+        ),
+        "views.invalid": CatalogueEntry(
+            "The ViewDefinition is invalid, or uses a feature that is not supported.",
+            "Correct the element that the message names.",
+        ),
+        "views.over_limit": CatalogueEntry(
+            "The view produces too many rows, or needs too much work.",
+            "Simplify the view. Sibling `forEach` selections multiply their rows.",
+        ),
+    },
     "Amounts of money": {
         "money.bad_currency": CatalogueEntry(
             "The currency is not a three-letter code.",

@@ -103,6 +103,7 @@ INPUT_GROUPS: Final = frozenset(
         "genesis",
         "money",
         "terminology",
+        "views",
         "wallet",
     }
 )

@@ -1,0 +1,273 @@
+"""Validate a ViewDefinition. Each error names the element at fault, such as `select[0].column[1].path`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, Final
+
+from consilium.formats import text_files
+from consilium.formats.fhir import definitions
+from consilium.formats.views import fhirpath, items, limits, temporal
+from consilium.formats.views.items import Item
+from consilium.formats.views.syntax import Node
+from consilium.ledger.errors import Refused
+
+_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_]{0,127}")
+_TYPE_PREFIX: Final = "http://hl7.org/fhir/StructureDefinition/"
+_ANNOTATIONS: Final = ("id", "extension")
+_METADATA: Final = frozenset(
+    [
+        "resourceType",
+        "resourceDefinition",
+        "meta",
+        "language",
+        "text",
+        "contained",
+        "url",
+        "identifier",
+        "version",
+        "versionAlgorithmString",
+        "versionAlgorithmCoding",
+        "name",
+        "title",
+        "status",
+        "experimental",
+        "date",
+        "publisher",
+        "contact",
+        "description",
+        "useContext",
+        "jurisdiction",
+        "purpose",
+        "copyright",
+        "copyrightLabel",
+        "approvalDate",
+        "lastReviewDate",
+        "effectivePeriod",
+        "topic",
+        "author",
+        "editor",
+        "reviewer",
+        "endorser",
+        "relatedArtifact",
+        "profile",
+        "fhirVersion",
+    ]
+)
+"""The elements that describe a view and have no effect on its rows."""
+_ITERATIONS: Final = ("forEach", "forEachOrNull", "repeat")
+_CONSTANT_TYPES: Final = {f"value{name[0].upper()}{name[1:]}": name for name in items.PRIMITIVE_BASES}
+_INTEGERS: Final = ("integer", "integer64", "positiveInt", "unsignedInt")
+
+
+@dataclass(frozen=True, slots=True)
+class Expression:
+    """A prepared FHIRPath expression and the element that holds it."""
+
+    element: str
+    tree: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """A column of a view. `type` is the declared FHIR type, or empty."""
+
+    name: str
+    path: Expression
+    type: str
+    is_collection: bool
+
+    @property
+    def is_key(self) -> bool:
+        """Whether the column is the key of a resource, or of the target of a reference."""
+        tree = self.path.tree
+        return tree.name in ("getResourceKey", "getReferenceKey", "id", "reference")
+
+
+@dataclass(frozen=True, slots=True)
+class Select:
+    """A selection. `iteration` is `forEach`, `forEachOrNull`, `repeat` or empty, and `paths` are its expressions."""
+
+    columns: tuple[Column, ...] = ()
+    selects: tuple[Select, ...] = ()
+    union: tuple[Select, ...] = ()
+    iteration: str = ""
+    paths: tuple[Expression, ...] = ()
+
+    @property
+    def output(self) -> tuple[Column, ...]:
+        """All columns of the selection's rows, in order."""
+        nested = (column for select in (*self.selects, *self.union[:1]) for column in select.output)
+        return (*self.columns, *nested)
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """A valid ViewDefinition."""
+
+    name: str
+    resource: str
+    where: tuple[Expression, ...]
+    select: Select
+    columns: tuple[Column, ...]
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the columns, in order."""
+        return [column.name for column in self.columns]
+
+
+def read(raw: bytes) -> View:
+    """Parse a JSON file that holds a ViewDefinition. Raises Refused `views.invalid`."""
+    if len(raw) > limits.VIEW_BYTES_MAX:
+        raise _invalid("ViewDefinition", f"the file has more than {limits.VIEW_BYTES_MAX:,} bytes")
+    try:
+        return view_of(text_files.read_json(raw, "the file", Decimal))
+    except (ValueError, ArithmeticError) as error:
+        raise _invalid("ViewDefinition", str(error)) from None
+
+
+def view_of(value: object) -> View:
+    """Validate a parsed ViewDefinition. Raises Refused `views.invalid`."""
+    view = _object(value, "ViewDefinition", {"resource", "constant", "select", "where", *_METADATA})
+    if not str(view.get("resourceType", "ViewDefinition")).endswith("ViewDefinition"):
+        raise _invalid("resourceType", "expected ViewDefinition")
+    resource = view.get("resource")
+    if not isinstance(resource, str) or resource not in definitions.resource_types():
+        raise _invalid("resource", "expected a FHIR R4 resource type, such as Patient")
+    reader = _Reader(_constants(view))
+    where = tuple(
+        reader.expression(_object(one, element, ("path", "description")).get("path"), f"{element}.path")
+        for element, one in _entries(view, "where", "")
+    )
+    select = Select(selects=tuple(reader.select(one, at, 1) for at, one in _entries(view, "select", "")))
+    columns = select.output
+    if not 0 < len(columns) <= limits.COLUMNS_MAX:
+        raise _invalid("select", f"a view must have 1 to {limits.COLUMNS_MAX} columns")
+    for position, column in enumerate(columns):
+        if any(other.name == column.name for other in columns[:position]):
+            element = column.path.element.removesuffix("path") + "name"
+            raise _invalid(element, f"the column {column.name} is already defined")
+    return View(str(view.get("name", "")), resource, where, select, columns)
+
+
+class _Reader:
+    """Reads the selections of one view, and counts its expressions."""
+
+    def __init__(self, constants: Mapping[str, Item]) -> None:
+        self._constants, self._parts = constants, 0
+
+    def expression(self, text: object, element: str) -> Expression:
+        self._count(element)
+        if not isinstance(text, str):
+            raise _invalid(element, "expected a FHIRPath expression as a string")
+        try:
+            return Expression(element, fhirpath.prepare(text, self._constants))
+        except ValueError as error:
+            raise _invalid(element, str(error)) from None
+
+    def select(self, value: object, element: str, depth: int) -> Select:
+        self._count(element)
+        if depth > limits.SELECT_DEPTH_MAX:
+            raise _invalid(element, f"selections are nested more than {limits.SELECT_DEPTH_MAX} levels deep")
+        select, prefix = (
+            _object(value, element, ("column", "select", "unionAll", *_ITERATIONS)),
+            f"{element}.",
+        )
+        iteration, *others = [name for name in _ITERATIONS if name in select] or [""]
+        if others:
+            raise _invalid(element, "use only one of forEach, forEachOrNull and repeat")
+        if iteration == "repeat":
+            paths = tuple(self.expression(one, at) for at, one in _entries(select, iteration, prefix))
+        else:
+            paths = (self.expression(select[iteration], prefix + iteration),) if iteration else ()
+        columns = tuple(self._column(one, at) for at, one in _entries(select, "column", prefix))
+        selects, union = (
+            tuple(self.select(one, at, depth + 1) for at, one in _entries(select, key, prefix))
+            for key in ("select", "unionAll")
+        )
+        shapes = [[(column.name, column.is_collection) for column in branch.output] for branch in union]
+        for position, shape in enumerate(shapes):
+            if shape != shapes[0]:
+                raise _invalid(
+                    f"{prefix}unionAll[{position}]",
+                    "each branch must have the same columns in the same order",
+                )
+        return Select(columns, selects, union, iteration, paths)
+
+    def _column(self, value: object, element: str) -> Column:
+        column = _object(value, element, ("name", "path", "description", "collection", "type", "tag", "tags"))
+        is_collection, kind = column.get("collection", False), column.get("type", "")
+        if not isinstance(is_collection, bool):
+            raise _invalid(f"{element}.collection", "expected true or false")
+        if not isinstance(kind, str):
+            raise _invalid(f"{element}.type", "expected a FHIR type, such as string")
+        path = self.expression(column.get("path"), f"{element}.path")
+        return Column(_name(column, element), path, kind.removeprefix(_TYPE_PREFIX), is_collection)
+
+    def _count(self, element: str) -> None:
+        self._parts += 1
+        if self._parts > limits.EXPRESSIONS_MAX:
+            raise _invalid(
+                element, f"the view has more than {limits.EXPRESSIONS_MAX:,} expressions and selections"
+            )
+
+
+def _constants(view: Mapping[str, Any]) -> dict[str, Item]:
+    constants: dict[str, Item] = {}
+    for element, value in _entries(view, "constant", ""):
+        constant = _object(value, element, {"name", *_CONSTANT_TYPES})
+        name, keys = _name(constant, element), [key for key in constant if key in _CONSTANT_TYPES]
+        if name in constants or name == "rowIndex":
+            raise _invalid(f"{element}.name", f"%{name} is already defined")
+        if len(keys) != 1:
+            raise _invalid(element, "a constant needs exactly one value, such as valueString")
+        constants[name] = _constant(constant[keys[0]], _CONSTANT_TYPES[keys[0]], f"{element}.{keys[0]}")
+    return constants
+
+
+def _constant(value: Any, kind: str, element: str) -> Item:
+    if kind == "integer64" and isinstance(value, str) and re.fullmatch(r"[+-]?[0-9]{1,19}", value):
+        value = int(value)
+    item = items.item_of(value, kind)
+    if kind in temporal.TYPES:
+        is_valid = temporal.parse(value, kind) is not None
+    elif kind == "decimal" or kind in _INTEGERS:
+        is_valid = items.is_number(item.value) and (kind == "decimal" or isinstance(value, int))
+        is_valid = is_valid and Decimal(item.value).is_finite() and abs(Decimal(item.value).adjusted()) < 28
+    else:
+        is_valid = isinstance(value, bool if kind == "boolean" else str)
+    if not is_valid:
+        raise _invalid(element, f"the value is not a valid {kind}")
+    return item
+
+
+def _name(parent: Mapping[str, Any], element: str) -> str:
+    name = parent.get("name")
+    if not isinstance(name, str) or not _NAME.fullmatch(name):
+        raise _invalid(f"{element}.name", "expected a letter followed by letters, digits or underscores")
+    return name
+
+
+def _object(value: object, element: str, known: Collection[str]) -> Mapping[str, Any]:
+    """Reject unknown elements, because a misspelt `where` would silently change the table."""
+    if not isinstance(value, Mapping):
+        raise _invalid(element, "expected an object")
+    for key in value:
+        if key.removeprefix("_") not in known and key not in _ANNOTATIONS:
+            raise _invalid(f"{element}.{key[:64]}", "the element is unknown or not supported")
+    return value
+
+
+def _entries(parent: Mapping[str, Any], key: str, prefix: str) -> Iterator[tuple[str, Any]]:
+    entries = parent.get(key, [])
+    if not isinstance(entries, list):
+        raise _invalid(prefix + key, "expected a list")
+    return ((f"{prefix}{key}[{position}]", entry) for position, entry in enumerate(entries))
+
+
+def _invalid(element: str, problem: str) -> Refused:
+    return Refused("views.invalid", f"{element}: {problem}")

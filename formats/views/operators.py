@@ -1,0 +1,186 @@
+"""FHIRPath's operators. Each takes two collections and the budget, and returns a collection."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Iterable, Mapping
+from decimal import Decimal
+from functools import partial
+from typing import Any, Final
+
+from consilium.formats.views import temporal
+from consilium.formats.views.items import Item, boolean, is_number, single, truth
+from consilium.formats.views.limits import Budget, EvaluationError
+
+MAGNITUDE_MAX: Final = 10**28
+
+Operator = Callable[[list[Item], list[Item], Budget], list[Item]]
+
+_ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_ARITHMETIC: Final[Mapping[str, Callable[[Decimal, Decimal], Decimal]]] = {
+    "+": operator.add,
+    "-": operator.sub,
+    "*": operator.mul,
+    "/": operator.truediv,
+    "div": operator.floordiv,
+    "mod": operator.mod,
+}
+
+
+def equal(left: Item, right: Item, budget: Budget) -> bool | None:
+    """Return whether two items are equal, or None if their precisions leave it open."""
+    if (moments := _moments(left, right)) is not None:
+        budget.spend(4)
+        order = temporal.compare(*moments)
+        return None if order is None else order == 0
+    if left.value is None or right.value is None:
+        return None
+    return _same_json(left.value, right.value, budget)
+
+
+def distinct(items: Iterable[Item], budget: Budget) -> list[Item]:
+    """Return the items without duplicates, in order."""
+    kept: list[Item] = []
+    for item in items:
+        budget.spend(len(kept))
+        if not any(equal(item, other, budget) for other in kept):
+            kept.append(item)
+    return kept
+
+
+def number(value: Decimal, is_integer: bool) -> list[Item]:
+    """Return the collection for a computed number. It is empty after an overflow, as FHIRPath requires."""
+    if abs(value) >= MAGNITUDE_MAX or (value and abs(value) * MAGNITUDE_MAX < 1):
+        return []
+    value = value or Decimal(0)  # Repeated multiplication would give a zero an enormous exponent.
+    return [Item(int(value), "integer") if is_integer else Item(value, "decimal")]
+
+
+def _same_json(left: Any, right: Any, budget: Budget) -> bool:
+    budget.spend_text(min(len(left), len(right)) if isinstance(left, str) and isinstance(right, str) else 0)
+    if isinstance(left, dict) and isinstance(right, dict):
+        return left.keys() == right.keys() and all(_same_json(left[key], right[key], budget) for key in left)
+    if isinstance(left, list) and isinstance(right, list):
+        pairs = zip(left, right, strict=False)
+        return len(left) == len(right) and all(_same_json(one, other, budget) for one, other in pairs)
+    return isinstance(left, bool) == isinstance(right, bool) and bool(left == right)
+
+
+def _moments(left: Item, right: Item) -> tuple[temporal.Moment, temporal.Moment] | None:
+    """Parse both items if one is a date or time. Views often compare a date with a string, so that is allowed."""
+    kind = left.type if left.type in temporal.TYPES else right.type
+    if kind not in temporal.TYPES:
+        return None
+    first, second = temporal.parse(left.value, kind), temporal.parse(right.value, kind)
+    return None if first is None or second is None else (first, second)
+
+
+def _equals(is_negated: bool, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    if not left or not right:
+        return []
+    results = [equal(one, other, budget) for one, other in zip(left, right, strict=False)]
+    if len(left) != len(right) or False in results:
+        return boolean(is_negated)
+    return [] if None in results else boolean(not is_negated)
+
+
+def _equivalent(is_negated: bool, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    unmatched = list(right)
+    for item in left:
+        budget.spend(len(unmatched))
+        at = next((at for at, other in enumerate(unmatched) if _alike(item, other, budget)), None)
+        if at is None:
+            return boolean(is_negated)
+        del unmatched[at]
+    return boolean(bool(unmatched) == is_negated)
+
+
+def _alike(left: Item, right: Item, budget: Budget) -> bool:
+    if is_number(left.value) and is_number(right.value):
+        first, second = Decimal(left.value).normalize(), Decimal(right.value).normalize()
+        exponent = min(0, max(int(first.as_tuple().exponent), int(second.as_tuple().exponent)))
+        return abs(first - second) * 2 < Decimal(1).scaleb(exponent)
+    if isinstance(left.value, str) and isinstance(right.value, str) and _moments(left, right) is None:
+        budget.spend_text(len(left.value) + len(right.value))
+        return left.value.casefold().split() == right.value.casefold().split()
+    return bool(equal(left, right, budget))
+
+
+def _order(name: str, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    first, second = single(left, name), single(right, name)
+    if first is None or second is None:
+        return []
+    if (moments := _moments(first, second)) is not None:
+        order = temporal.compare(*moments)
+        return boolean(None if order is None else _ORDERS[name](order, 0))
+    are_texts = all(isinstance(one.value, str) and one.type not in temporal.TYPES for one in (first, second))
+    if not are_texts and not (is_number(first.value) and is_number(second.value)):
+        raise EvaluationError(f"{name} needs two numbers, two strings, two dates or two times")
+    budget.spend_text(len(first.value) if are_texts else 0)
+    return boolean(_ORDERS[name](first.value, second.value))
+
+
+def _arithmetic(name: str, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    first, second = single(left, name), single(right, name)
+    if first is None or second is None:
+        return []
+    if name == "+" and isinstance(first.value, str) and isinstance(second.value, str):
+        return _concatenate(left, right, budget)
+    if not (is_number(first.value) and is_number(second.value)):
+        raise EvaluationError(f"{name} needs two numbers")
+    are_integers = all(isinstance(one.value, int) and one.type != "decimal" for one in (first, second))
+    try:
+        result = _ARITHMETIC[name](Decimal(first.value), Decimal(second.value))
+    except ArithmeticError:  # FHIRPath defines a division by zero as empty.
+        return []
+    return number(result, name == "div" or (are_integers and name != "/"))
+
+
+def _concatenate(left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    texts = [item.value for item in (single(left, "&"), single(right, "&")) if item is not None]
+    if not all(isinstance(text, str) for text in texts):
+        raise EvaluationError("& needs strings")
+    budget.spend_text(sum(map(len, texts)))
+    return [Item("".join(texts), "string")]
+
+
+def _logic(name: str, left: list[Item], right: list[Item], _budget: Budget) -> list[Item]:
+    first, second = truth(left, name), truth(right, name)
+    if name == "implies":
+        first = None if first is None else not first
+    if name == "xor":
+        return boolean(None if first is None or second is None else first != second)
+    decisive = name != "and"
+    return boolean(
+        decisive if decisive in (first, second) else None if None in (first, second) else not decisive
+    )
+
+
+def _member(left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    item = single(left, "a test of membership")
+    return [] if item is None else boolean(any(equal(item, other, budget) for other in right))
+
+
+def _index(left: list[Item], right: list[Item], _budget: Budget) -> list[Item]:
+    index = single(right, "an index")
+    if index is None:
+        return []
+    if type(index.value) is not int:
+        raise EvaluationError("an index must be an integer")
+    return left[index.value : index.value + 1] if index.value >= 0 else []
+
+
+OPERATORS: Final[Mapping[str, Operator]] = {
+    "=": partial(_equals, False),
+    "!=": partial(_equals, True),
+    "~": partial(_equivalent, False),
+    "!~": partial(_equivalent, True),
+    "&": _concatenate,
+    "|": lambda left, right, budget: distinct([*left, *right], budget),
+    "in": _member,
+    "contains": lambda left, right, budget: _member(right, left, budget),
+    "[]": _index,
+    **{name: partial(_order, name) for name in _ORDERS},
+    **{name: partial(_arithmetic, name) for name in _ARITHMETIC},
+    **{name: partial(_logic, name) for name in ("and", "or", "xor", "implies")},
+}
