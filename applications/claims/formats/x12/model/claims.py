@@ -166,8 +166,11 @@ class ClaimLevel(Level, frozen=True, kw_only=True):
     currency: Annotated[str, "CUR02"] = ""
     policy: Annotated[Policy | None, "SBR"] = None
     relationship: Annotated[str, "PAT01"] = ""
+    death_date_format: Annotated[str, "PAT05"] = ""
+    death_date: Annotated[str, "PAT06"] = ""
     weight_unit: Annotated[str, "PAT07"] = ""
     weight: Annotated[Decimal | None, "PAT08"] = None
+    is_pregnant: Annotated[str, "PAT09"] = ""
     parties: Annotated[tuple[Party, ...], "NM1"] = ()
     claims: Annotated[tuple[Claim, ...], "CLM"] = ()
 

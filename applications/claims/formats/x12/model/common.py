@@ -74,6 +74,7 @@ class Reference(Loop, frozen=True):
     qualifier: Annotated[str, "REF01"]
     value: Annotated[str, "REF02"] = ""
     description: Annotated[str, "REF03"] = ""
+    qualified_by: Annotated[tuple[str, ...], "REF04.1-6"] = ()
 
 
 class Period(Loop, frozen=True):
@@ -223,6 +224,7 @@ class Party(Name, frozen=True, kw_only=True):
     state: Annotated[str, "N402"] = ""
     postal_code: Annotated[str, "N403"] = ""
     country: Annotated[str, "N404"] = ""
+    subdivision: Annotated[str, "N407"] = ""
     birth_date: Annotated[date | None, "DMG02"] = None
     gender: Annotated[str, "DMG03"] = ""
     provider_role: Annotated[str, "PRV01"] = ""
@@ -257,6 +259,9 @@ class Service(Loop, frozen=True, kw_only=True):
     place: Annotated[str, "SV105 SV303"] = ""
     diagnosis_pointers: Annotated[tuple[str, ...], "SV107.1-4 SV311.1-4"] = ()
     emergency: Annotated[str, "SV109"] = ""
+    early_screening: Annotated[str, "SV111"] = ""
+    family_planning: Annotated[str, "SV112"] = ""
+    copayment_status: Annotated[str, "SV115"] = ""
     non_covered: Annotated[Decimal | None, "SV207"] = None
     oral_cavity: Annotated[tuple[str, ...], "SV304.1-5"] = ()
     prosthesis: Annotated[str, "SV305"] = ""
