@@ -9,18 +9,17 @@ from consilium.applications.claims.formats.converter import convert
 from consilium.applications.claims.formats.x12.syntax import split
 from consilium.applications.claims.formats.x12.writer import assemble
 from consilium.applications.claims.tests.x12_samples import NOW
+from tests.conftest import test_data as test_data
 
 PEOPLE = ("IL", "QC", "03")
 REJECTED = {
-    "277-x12_277CA_accepted.x12": {"STC"},
-    "277-x12_277CA_rejected.x12": {"STC"},
     "999-x12_999_accepted.x12": {"IEA"},
     "271-subscriber-health-benefit-check-error.x12": {"SE"},
     "278-admission-request-for-review.x12": {"SE"},
     "278-request-for-home-health-care.x12": {"SE"},
-    "835-cob-contractural-adjustment.x12": {"BPR", "PER"},
-    "835-managed-care.x12": {"BPR", "PER"},
-    "835-secondary-payment.x12": {"BPR", "PER"},
+    "835-cob-contractural-adjustment.x12": {"BPR"},
+    "835-managed-care.x12": {"BPR"},
+    "835-secondary-payment.x12": {"BPR"},
     "837P-demo.example9.x12": {"SV1"},
 }
 """The files that break their guide, and the segments at fault."""

@@ -9,7 +9,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from consilium.applications.claims.formats.x12.findings import Findings
-from consilium.applications.claims.formats.x12.guides import GUIDES, ElementRule, Node, dictionary, guide
+from consilium.applications.claims.formats.x12.guides import (
+    GUIDES,
+    ElementRule,
+    Node,
+    dental_rules,
+    dictionary,
+    guide,
+)
 from consilium.applications.claims.formats.x12.model.base import Kind
 from consilium.applications.claims.formats.x12.model.common import day_of
 from consilium.applications.claims.formats.x12.syntax import Delimiters, Elements, element
@@ -21,6 +28,14 @@ _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffd]")
 _PERIOD_ELEMENT: Final = "1251"
 _QUALIFIED: Final = frozenset({"REF", "DTP", "AMT", "QTY", "NTE"})
 """Segments that the model holds with any qualifier."""
+_OFTEN_OMITTED: Final = frozenset(
+    {
+        "Payer Technical Contact Information",
+        "Provider of Service Information Trace Identifier",
+        "Billing Provider Status Information",
+    }
+)
+"""Segments that pyx12 requires, but that say nothing about a claim and that payers leave out."""
 
 
 @dataclass(slots=True)
@@ -52,11 +67,16 @@ class Checker:
     def check(self, kind: Kind) -> None:
         """Record the errors of the transaction."""
         stack = [_Frame(guide(kind))] if kind in GUIDES else []
+        is_in_claim = False
         for index in range(1, len(self._segments)):
             if self._findings.is_full:
                 return
             self._index, segment = index, self._segments[index]
             node = self._advance(stack, segment) if stack else dictionary().get(segment[0])
+            if kind == "837D":
+                is_in_claim = segment[0] == "CLM" or (is_in_claim and segment[0] != "HL")
+                if not is_in_claim:
+                    node = dental_rules().get((segment[0], element(segment, 1)), node)
             if node is not None and (key := (node, *segment)) not in self._valid:
                 self._has_failed = False
                 self._check_segment(node, segment, is_complete=bool(stack))
@@ -116,10 +136,14 @@ class Checker:
         """Report the required members that were passed on the way to a later place, or to the loop's end."""
         for node in frame.loop.required_children:
             if (
-                node not in frame.counts
-                and frame.order <= node.order
-                and (until is None or node.order < until)
+                node in frame.counts
+                or node.order < frame.order
+                or (until is not None and node.order >= until)
             ):
+                continue
+            if node.name in _OFTEN_OMITTED and not self._is_strict:
+                self._findings.note(f"{node.id} is missing ({node.name}).")
+            else:
                 self._findings.segment_error(self._index, node.id, "3", f"is missing ({node.name})")
 
     def _check_segment(self, node: Node, segment: Elements, *, is_complete: bool) -> None:

@@ -38,12 +38,10 @@ def check_claims(kind: Kind, segments: Sequence[Elements], findings: Findings) -
 
 
 def _check_parties(level: str, segments: Sequence[Elements], span: range, findings: Findings) -> None:
-    names = {element(segments[index], 1): index for index in span if segments[index][0] == "NM1"}
+    names = {element(segments[index], 1) for index in span if segments[index][0] == "NM1"}
     for role, title in _PARTIES.get(level, {}).items():
         if role not in names:
             findings.segment_error(span.stop, "NM1", "3", f"is missing ({title})")
-        elif not element(segments[names[role]], 3):
-            findings.element_error(names[role], (3, 0), "1", "is missing")
     if level == "22" and not any(segments[index][0] == "SBR" for index in span):
         findings.segment_error(span.start + 1, "SBR", "3", "is missing")
 

@@ -83,6 +83,19 @@ def dictionary() -> dict[str, Node]:
     return found
 
 
+@cache
+def dental_rules() -> dict[tuple[str, str], Node]:
+    """Return the rules for BHT and for the names above a claim, by id and first element. 837D shares them with 837P."""
+    found, loops = {}, [guide("837P")]
+    for loop in loops:
+        for node in (one for members in loop.children.values() for one in members):
+            if node.id == "HL":
+                loops.append(node)
+            elif node.id in ("BHT", "NM1") and node.key:
+                found.update({(node.id, code): node for code in node.key[1]})
+    return found
+
+
 def _map(name: str) -> ElementTree.Element:
     return ElementTree.fromstring(files("pyx12").joinpath("map", name).read_bytes())
 

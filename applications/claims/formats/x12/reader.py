@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 
+from consilium.applications.claims.errors import BAD_X12
 from consilium.applications.claims.formats.x12.checks import Checker
 from consilium.applications.claims.formats.x12.claim_rules import check_claims
 from consilium.applications.claims.formats.x12.findings import Findings, printable_id
@@ -29,7 +30,6 @@ from consilium.applications.claims.formats.x12.syntax import (
     element,
     split,
 )
-from consilium.ledger.api import Refused
 
 TRANSACTIONS_MAX: Final = 20_000
 """The most transactions and groups in one interchange."""
@@ -76,7 +76,7 @@ def _interchange(raw: RawInterchange, is_strict: bool) -> Interchange:
     header, *content = raw.segments
     trailer = content.pop() if content and content[-1][0] == "IEA" else None
     if sum(one[0] in ("ST", "GS", "TA1") for one in content) > TRANSACTIONS_MAX:
-        raise Refused("claims.bad_x12", f"the interchange has more than {TRANSACTIONS_MAX} transactions")
+        raise BAD_X12(f"the interchange has more than {TRANSACTIONS_MAX} transactions")
     groups, results, stray = [], [], ""
     controls: set[str] = set()
     for section in _sections(content, "GS", "GE"):

@@ -148,6 +148,9 @@ class ClaimOutcome(Struct, frozen=True):
     payer_claim_id: str = ""
 
 
+_Result = tuple[BilledClaim, ClaimOutcome]
+
+
 def claim_acknowledgment(
     batch: ClaimBatch, outcomes: Sequence[ClaimOutcome], reference: str, now: datetime
 ) -> ClaimStatus:
@@ -159,13 +162,13 @@ def claim_acknowledgment(
         tracking=(Tracking("1", reference, dates=(Period.of("050", day), Period.of("009", day))),),
     )
     providers = tuple(
-        StatusLevel(level="19", party=provider, children=tuple(_patient_level(*pair, day) for pair in group))
+        _provider_level(provider, list(group), reference, day)
         for provider, group in groupby(pairs, lambda pair: _provider(pair[0].provider))
     )
     receiver = StatusLevel(
         level="21",
         party=_name(batch.submitter, "41"),
-        tracking=(_totals(batch.header.reference or "0", pairs, day),),
+        tracking=(_totals(Tracking("2", batch.header.reference), pairs, ("90", "AA"), day),),
         children=providers,
     )
     return ClaimStatus(header=Header.of("277CA", reference, now), levels=(nest(source, receiver),))
@@ -190,15 +193,22 @@ def _provider(provider: Party) -> Party:
     return name if name.id else replace(name, id_type="FI", id=tax_id or "UNKNOWN")
 
 
-def _totals(number: str, pairs: list[tuple[BilledClaim, ClaimOutcome]], day: date) -> Tracking:
+def _provider_level(provider: Party, pairs: list[_Result], number: str, day: date) -> StatusLevel:
+    totals = _totals(Tracking("1", number), pairs, ("QA", "QC"), None)
+    patients = tuple(_patient_level(*pair, day) for pair in pairs)
+    return StatusLevel(level="19", party=provider, tracking=(totals,), children=patients)
+
+
+def _totals(trace: Tracking, pairs: list[_Result], counts: tuple[str, str], day: date | None) -> Tracking:
+    """Add up the accepted and the rejected claims. `counts` holds the qualifiers of the two numbers."""
     quantities, amounts = [], []
-    for accepted, count_code, amount_code in ((True, "90", "YU"), (False, "AA", "YY")):
+    for accepted, count_code, amount_code in ((True, counts[0], "YU"), (False, counts[1], "YY")):
         if charges := [billed.claim.charge for billed, outcome in pairs if outcome.accepted == accepted]:
             quantities.append(Quantity(count_code, Decimal(len(charges))))
             amounts.append(Amount(amount_code, sum(charges, Decimal(0))))
     total = sum((one.value for one in amounts), Decimal(0))
     status = Status(category="A1", code="19", entity="PR", day=day, action="WQ", charge=total)
-    return Tracking("2", number, statuses=(status,), quantities=tuple(quantities), amounts=tuple(amounts))
+    return replace(trace, statuses=(status,), quantities=tuple(quantities), amounts=tuple(amounts))
 
 
 def _patient_level(billed: BilledClaim, outcome: ClaimOutcome, day: date) -> StatusLevel:

@@ -9,6 +9,7 @@ from decimal import Decimal
 from itertools import groupby
 from typing import Any, Final
 
+from consilium.applications.claims.errors import X12_UNWRITABLE
 from consilium.applications.claims.formats.x12.claim_rules import SERVICE_SEGMENTS
 from consilium.applications.claims.formats.x12.layout import SERVICE_FORMS, Layout, Slot, layout_of
 from consilium.applications.claims.formats.x12.model.base import Kind, Level, Loop
@@ -19,7 +20,6 @@ from consilium.applications.claims.formats.x12.model.common import (
     day_text,
 )
 from consilium.applications.claims.formats.x12.syntax import Elements
-from consilium.ledger.api import Refused
 
 COMPONENT: Final = "\x01"
 REPETITION: Final = "\x02"
@@ -34,11 +34,6 @@ _PLAIN_LETTERS: Final = str.maketrans(
     | {"ß": "ss", "Æ": "AE", "æ": "ae", "Œ": "OE", "œ": "oe"}
 )
 _EMPTY: Final = (None, "", ())
-
-
-def unwritable(reason: str) -> Refused:
-    """Return the refusal for content that X12 cannot carry."""
-    return Refused("claims.x12_unwritable", reason)
 
 
 def without_accents(text: str) -> str:
@@ -66,7 +61,7 @@ class Serializer:
         order = ((self._kind.startswith("837") and loop.ORDER_837) or loop.ORDER).split()
         for segment_id in layout.accepts.difference(order):
             if self._has_content(loop, layout, segment_id):
-                raise unwritable(f"{order[0]} cannot be followed by {segment_id} in a {self._kind}")
+                raise X12_UNWRITABLE(f"{order[0]} cannot be followed by {segment_id} in a {self._kind}")
         form, start = self._form(loop, layout), len(self._segments)
         for segment_id in order:
             if segment_id in SERVICE_FORMS and form:
@@ -113,11 +108,11 @@ class Serializer:
             return ""
         form = loop.form or SERVICE_SEGMENTS.get(self._kind, "SV1")
         if form not in SERVICE_FORMS:
-            raise unwritable("the form of a service must be SV1, SV2 or SV3")
+            raise X12_UNWRITABLE("the form of a service must be SV1, SV2 or SV3")
         carried = {slot.name for slot in layout.slots[form]}
         for slot in (slot for other in SERVICE_FORMS for slot in layout.slots[other]):
             if slot.name not in carried and getattr(loop, slot.name) not in _EMPTY:
-                raise unwritable(f"{form} has no element for a service's {slot.name}")
+                raise X12_UNWRITABLE(f"{form} has no element for a service's {slot.name}")
         return form
 
     def _write_children(self, loop: Loop, layout: Layout, segment_id: str) -> None:
@@ -177,7 +172,7 @@ def _cells(slot: Slot, value: Any, place: str) -> dict[tuple[int, int], str]:
         return {(slot.element, 1): REPETITION.join(texts)}
     room = max(slot.last_element - slot.element, slot.last_component - slot.component, 0) + 1
     if len(texts) > room:
-        raise unwritable(f"{place} has room for {room} values of {slot.name}")
+        raise X12_UNWRITABLE(f"{place} has room for {room} values of {slot.name}")
     if slot.last_element:
         return {(slot.element + offset, 1): text for offset, text in enumerate(texts)}
     return {(slot.element, (slot.component or 1) + offset): text for offset, text in enumerate(texts)}
@@ -191,7 +186,7 @@ def _text(value: str | int | Decimal | date, place: str, *, is_prose: bool = Fal
     if is_prose and not value.isascii():
         value = without_accents(value)
     if not value.isprintable():
-        raise unwritable(f"{place} contains a line break or another control character")
+        raise X12_UNWRITABLE(f"{place} contains a line break or another control character")
     return value.strip()
 
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from consilium.ledger.api import Refused
+from consilium.applications.claims.errors import BAD_X12
 
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 SEGMENTS_MAX: Final = 1_000_000
@@ -55,7 +55,7 @@ def is_x12(head: bytes) -> bool:
 def split(data: bytes) -> Iterator[RawInterchange]:
     """Yield the interchanges of a file. Raises Refused `claims.bad_x12`."""
     if len(data) > FILE_BYTES_MAX:
-        raise _refusal(f"the file is larger than {FILE_BYTES_MAX} bytes")
+        raise BAD_X12(f"the file is larger than {FILE_BYTES_MAX} bytes")
     text = _decode(data)
     start, count = _skip_padding(text, 0), 0
     for _ in range(INTERCHANGES_MAX):
@@ -63,7 +63,7 @@ def split(data: bytes) -> Iterator[RawInterchange]:
         end = _end(text, start, delimiters)
         count += text.count(delimiters.segment, start, end) + 1
         if count > SEGMENTS_MAX:
-            raise _refusal(f"the file has more than {SEGMENTS_MAX} segments")
+            raise BAD_X12(f"the file has more than {SEGMENTS_MAX} segments")
         segments = _segments(text[start:end], delimiters)
         start = _skip_padding(text, end)
         is_last = text.find(delimiters.element, start) < 0 and text.find("ISA", start) < 0
@@ -71,7 +71,7 @@ def split(data: bytes) -> Iterator[RawInterchange]:
         yield RawInterchange(delimiters, segments, notes)
         if is_last:
             return
-    raise _refusal(f"the file has more than {INTERCHANGES_MAX} interchanges")
+    raise BAD_X12(f"the file has more than {INTERCHANGES_MAX} interchanges")
 
 
 def component_separator(segments: Iterable[Elements], declared: str) -> str:
@@ -118,13 +118,13 @@ def _delimiters(head: str, *, is_first: bool) -> Delimiters:
     flat = head.translate(_NO_BREAKS)
     if not _START.match(flat):
         place = "the file does not begin with" if is_first else "the text after IEA is not"
-        raise _refusal(f"{place} an ISA segment")
+        raise BAD_X12(f"{place} an ISA segment")
     separator = flat[3]
     *elements, rest = head.split(separator, ISA_ELEMENTS)
     rest = rest.lstrip("\r\n")
     following = rest[1:].lstrip("\r\n \t")
     if len(elements) < ISA_ELEMENTS or not following:
-        raise _refusal("the ISA segment is incomplete")
+        raise BAD_X12("the ISA segment is incomplete")
     # A line break after ISA16 ends the segment only if the next segment follows it directly.
     terminator = "\n" if following[0].isalnum() and rest[1] in "\r\n \t" else following[0]
     repetition = elements[11].translate(_NO_BREAKS)
@@ -132,7 +132,7 @@ def _delimiters(head: str, *, is_first: bool) -> Delimiters:
         repetition = ""
     chosen = (separator, rest[0], terminator)
     if len(set(chosen)) < len(chosen) or any(one.isalnum() or one == " " for one in chosen):
-        raise _refusal("ISA must have 16 elements, and its delimiters must be distinct punctuation marks")
+        raise BAD_X12("ISA must have 16 elements, and its delimiters must be distinct punctuation marks")
     return Delimiters(separator, rest[0], repetition, terminator)
 
 
@@ -150,7 +150,3 @@ def _segments(text: str, delimiters: Delimiters) -> list[Elements]:
     text = text.replace("\r", "\n") if delimiters.segment == "\n" else text.translate(_NO_BREAKS)
     lines = (line.strip(" \t\x00\x1a") for line in text.split(delimiters.segment))
     return [line.rstrip(delimiters.element).split(delimiters.element) for line in lines if line]
-
-
-def _refusal(reason: str) -> Refused:
-    return Refused("claims.bad_x12", reason)

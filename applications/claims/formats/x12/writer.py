@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Final
 
+from consilium.applications.claims.errors import X12_UNWRITABLE
 from consilium.applications.claims.formats.x12.model.acknowledgments import InterchangeResult
 from consilium.applications.claims.formats.x12.model.base import Kind
 from consilium.applications.claims.formats.x12.model.common import day_text
 from consilium.applications.claims.formats.x12.model.envelopes import STANDARDS, Body, Envelope
 from consilium.applications.claims.formats.x12.reader import read
-from consilium.applications.claims.formats.x12.serializer import COMPONENT, REPETITION, Serializer, unwritable
+from consilium.applications.claims.formats.x12.serializer import COMPONENT, REPETITION, Serializer
 from consilium.applications.claims.formats.x12.syntax import Delimiters, Elements
 from consilium.ledger.api import Refused
 
@@ -32,9 +33,9 @@ def write(kind: Kind, bodies: Sequence[Body], envelope: Envelope, now: datetime)
             one.message for interchange in read(data, is_strict=True) for one in interchange.problems()
         ]
     except Refused as refusal:
-        raise unwritable(refusal.words) from None
+        raise X12_UNWRITABLE(refusal.words) from None
     if problems:
-        raise unwritable(f"the {kind} would be invalid: {' '.join(problems[:ERRORS_SHOWN_MAX])}")
+        raise X12_UNWRITABLE(f"the {kind} would be invalid: {' '.join(problems[:ERRORS_SHOWN_MAX])}")
     return data
 
 
@@ -47,7 +48,7 @@ def assemble(
 ) -> bytes:
     """Return an interchange without checking it against the guide. `result` adds a TA1."""
     if not 0 < envelope.control <= CONTROL_MAX:
-        raise unwritable(f"the control number must be between 1 and {CONTROL_MAX}")
+        raise X12_UNWRITABLE(f"the control number must be between 1 and {CONTROL_MAX}")
     content = Serializer(kind).segments(result) if result else []
     if bodies:
         content += _group(kind, bodies, envelope, now)
@@ -94,6 +95,6 @@ def _encode(segments: list[Elements]) -> bytes:
     spare = (one for one in _SPARE_DELIMITERS if one not in used)
     chosen = Delimiters(*(next(spare, "") if usual in used else usual for usual in Delimiters()))
     if not all(chosen):
-        raise unwritable("the text leaves no character that could be a delimiter")
+        raise X12_UNWRITABLE("the text leaves no character that could be a delimiter")
     text = "".join(f"{chosen.element.join(segment)}{chosen.segment}\n" for segment in segments)
     return text.replace(COMPONENT, chosen.component).replace(REPETITION, chosen.repetition).encode()
