@@ -93,9 +93,9 @@ async def _measure(
     progress: Callable[[str], None],
 ) -> dict[str, Any]:
     total = chosen.patients * chosen.resources
-    machine = await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2)
     before, cpu_before_s, begun_ms = await glance(cluster, http, NODES), _children_cpu_s(), wall_ms()
-    memory = await _import(cluster, folder)
+    with ceiling.SpeedProbe() as machine:
+        memory = await _import(cluster, folder)
     took_s, importer_cpu_s = (wall_ms() - begun_ms) / 1e3, _children_cpu_s() - cpu_before_s
     progress("waiting for the custodians' copies")
     await _replicated(cluster, http, total)

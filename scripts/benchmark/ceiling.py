@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import statistics
 import threading
 import time
 from dataclasses import dataclass
@@ -19,6 +20,8 @@ from nacl import bindings
 MESSAGE_BYTES: Final = 512
 MEASURED_S: Final = 1.0
 BURST: Final = 64
+SAMPLE_BURST: Final = 21
+SAMPLE_INTERVAL_S: Final = 0.25
 REFERENCE_US: Final = 75.0
 """Absolute targets apply to a machine on which one verification takes this much CPU time."""
 
@@ -75,6 +78,42 @@ def measure(seconds: float = MEASURED_S) -> Ceiling:
     took_s = time.perf_counter() - started
     total = sum(counts)
     return Ceiling(len(counts), total / took_s, sum(cpu_s) / total * 1e6, sha256_us())
+
+
+class SpeedProbe:
+    """Samples the CPU time of one verification while a `with` block runs, using less than 1% of one core.
+
+    A virtual machine's speed can change by half within a minute, so a long run needs more than one measurement.
+    """
+
+    def __init__(self) -> None:
+        self._samples_us: list[float] = []
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._sample)
+
+    def __enter__(self) -> SpeedProbe:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stop.set()
+        self._thread.join()
+
+    @property
+    def verify_cpu_us(self) -> float:
+        """The time that corresponds to the mean speed of the samples."""
+        return statistics.harmonic_mean(self._samples_us)
+
+    def _sample(self) -> None:
+        key, secret = bindings.crypto_sign_seed_keypair(bytes(range(32)))
+        signed = bindings.crypto_sign(os.urandom(MESSAGE_BYTES), secret)
+        while not self._samples_us or not self._stop.wait(SAMPLE_INTERVAL_S):
+            times_s = []
+            for _ in range(SAMPLE_BURST):
+                begun_s = time.thread_time()
+                bindings.crypto_sign_open(signed, key)
+                times_s.append(time.thread_time() - begun_s)
+            self._samples_us.append(statistics.median(times_s) * 1e6)  # The median ignores cold caches.
 
 
 def sha256_us(count: int = 20_000) -> float:

@@ -3,7 +3,8 @@
 Concurrent senders write single resources or single results, to one patient, to twenty, or to each of many in turn. A
 resource counts when it is encrypted, stored, synced and anchored on a real cluster of four nodes. The readers read
 from open charts of other patients. With `--read-written` they read the charts that are written, and then often wait for
-the ledger to log their access to the new records. The targets are scaled by the time of one verification.
+the ledger to log their access to the new records. The targets are scaled by the time of one verification
+during each scenario.
 """
 
 from __future__ import annotations
@@ -53,12 +54,7 @@ Send = Callable[[int, int], Awaitable[None]]
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
     slowness = ceiling.scaled(1.0, ceiling.measure(0.3).verify_cpu_us)
-    found: dict[str, Any] = {
-        "target": {
-            "anchored_a_second": TARGET_A_SECOND / slowness,
-            "read_p99_ms": TARGET_READ_P99_MS * slowness,
-        }
-    }
+    found: dict[str, Any] = {}
     async with LocalCluster(4) as cluster:
         kim = Wallet.create("Kim", "practitioner")
         await sdk.records.enrol(cluster.session(0), "practitioner", kim)
@@ -230,7 +226,9 @@ class _Hospital:
             return written_s
 
         writing = asyncio.ensure_future(write())
-        read = await self.read(writing)
+        with ceiling.SpeedProbe() as machine:
+            read = await self.read(writing)
+        slowness = ceiling.scaled(1.0, machine.verify_cpu_us)
         written_s, anchored_s, after = await writing, time.perf_counter() - began, self._cpu_s()
         count = sum((await self._recorded()).values())
         if count < len(took):
@@ -238,6 +236,11 @@ class _Hospital:
         return {
             "accepted_a_second": count / written_s,
             "anchored_a_second": count / anchored_s,
+            "verify_cpu_us": machine.verify_cpu_us,
+            "target": {
+                "anchored_a_second": TARGET_A_SECOND / slowness,
+                "read_p99_ms": TARGET_READ_P99_MS * slowness,
+            },
             "drained_s": anchored_s - written_s,
             "accepted_ms": _latency(took),
             "read_ms": _latency(read),
