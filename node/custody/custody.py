@@ -31,6 +31,7 @@ from consilium.node.custody.resharing.service import Repair, RepairPolicy
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
+from consilium.runtime.clock import monotonic_s
 from consilium.storage.kv import KeyValue
 from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.releases import ReleaseJournal
@@ -42,6 +43,8 @@ from consilium.storage.vault.private_data import PrivateDataIndex
 KINDS: Final = (*ENVELOPE_KINDS, *REPAIR_KINDS)
 LOOK_S: Final = 2.0
 """The interval between checks for changes in the stored key shares."""
+PAUSE_PER_COUNT_S: Final = 100
+"""The pause for each second that a count took. A count reads every share, and a bulk load keeps adding more."""
 
 __all__: Final = ["KINDS", "Custody", "CustodyLimits", "CustodyStores"]
 
@@ -286,9 +289,10 @@ class SingleShareCounter:
     async def run(self) -> None:
         """Recount whenever the stored shares change, until cancelled."""
         while True:
+            began_s = monotonic_s()
             if self._shares.changes != self._counted_changes:
                 await asyncio.to_thread(self.look)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(max(LOOK_S, PAUSE_PER_COUNT_S * (monotonic_s() - began_s)))
 
     def look(self) -> None:
         """Recount if the stored shares have changed. Blocks on disk I/O."""
@@ -296,8 +300,8 @@ class SingleShareCounter:
             return
         self._counted_changes = self._shares.changes
         state = self._state()
-        found = [
+        found = (
             (compartment, records.EPOCHS.get(state, compartment, records.epoch_bytes(number)))
             for compartment, number in self._shares.kept()
-        ]
+        )
         self.count = len({one for one, epoch in found if epoch is not None and epoch.threshold == 1})
