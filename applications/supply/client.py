@@ -10,6 +10,8 @@ from collections.abc import Sequence
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods, packs
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.store.records import EpcisExport
 from consilium.client import CertifiedState, Committed, Session
 from consilium.contracts.api import ID_BYTES
 
@@ -272,6 +274,26 @@ async def clear(
         Refused: `supply.nothing_to_clear`, and as `Session.submit`.
     """
     return await session.act("supply.clear", contract.Clear(list(lots), list(pages), list(shipments)))
+
+
+async def export_epcis(
+    inventory: InventoryDatabase, since_ms: int | None = None, until_ms: int | None = None
+) -> EpcisExport:
+    """Export an institution's events as an EPCIS 2.0 document in JSON-LD, in the order in which they were recorded.
+
+    Args:
+        inventory: The institution's open inventory database.
+        since_ms: The earliest event time to include, in milliseconds since 1970.
+        until_ms: The event time from which events are excluded.
+
+    Returns:
+        The document, its number of events, and the number of events that an earlier release recorded without their
+        content, which are missing whatever the period.
+
+    Raises:
+        Refused: `database.*`.
+    """
+    return await inventory.export(since_ms, until_ms)
 
 
 async def lot(session: Session, lot: bytes) -> contract.Lot | None:

@@ -42,6 +42,12 @@ BAD_DOCUMENT: Final = Refusal(
     "The message names each event, counted from 0, and its element. Correct them in the system that "
     "exported the document, and submit it again.",
 )
+BAD_QUERY: Final = Refusal(
+    "supply.bad_query",
+    "A parameter of the EPCIS query is invalid or not supported.",
+    "Correct the parameter that the message names. The README of the supply application lists those that are "
+    "supported.",
+)
 BOOK_UNUSABLE: Final = Refusal(
     "supply.book_unusable",
     "An earlier release's inventory file cannot be imported, because the database already has an inventory.",
@@ -83,6 +89,11 @@ LOST_SEPARATOR: Final = Refusal(
     "The scanner omitted the separator between two fields, so the end of the first field is unknown.",
     "Configure the scanner to send FNC1 as the character GS (hexadecimal 1D), or type the code as "
     "(01)…(21)….",
+)
+NAME_TAKEN: Final = Refusal(
+    "supply.name_taken",
+    "Another query already has this name.",
+    "Choose another name, or delete the other query first.",
 )
 NESTING_CYCLE: Final = Refusal(
     "supply.nesting_cycle",
@@ -181,6 +192,7 @@ REFUSALS: Final = declared(
     BAD_CODE,
     BAD_DATE,
     BAD_DOCUMENT,
+    BAD_QUERY,
     BOOK_UNUSABLE,
     CAPS_LOCK,
     COMPRESSED_LINK,
@@ -189,6 +201,7 @@ REFUSALS: Final = declared(
     INSIDE_ANOTHER,
     KEYBOARD_LAYOUT,
     LOST_SEPARATOR,
+    NAME_TAKEN,
     NESTING_CYCLE,
     NO_CONTENTS,
     NO_NOTE,

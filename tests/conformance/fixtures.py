@@ -43,7 +43,7 @@ def fhir_validator(
 
 @pytest.fixture(scope="session")
 def node_tools() -> tuple[Path, dict[str, str]]:
-    """Provide Node.js, and an environment in which `require` finds `fhirclient` and `oidc-provider`."""
+    """Provide Node.js, and an environment in which `require` finds the packages of package.json."""
     try:
         return _portal.node(), tools.node_environment()
     except _portal.CannotBuild as error:

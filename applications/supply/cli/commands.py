@@ -36,6 +36,7 @@ from consilium.applications.supply.cli.context import (
     record,
 )
 from consilium.applications.supply.errors import TOO_PRECISE
+from consilium.applications.supply.formats import product_names
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.model import gs1_keys, pack_receipts as noted
 from consilium.applications.supply.model.events import (
@@ -60,6 +61,7 @@ from consilium.applications.supply.workflows import (
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.typed_events import ScannedGoods, manual_event
 from consilium.client import SECRET_MODE, Session, free_path, write_json, write_new
+from consilium.formats import dates
 from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
@@ -212,6 +214,65 @@ async def capture_(
             done = output.captured(captured)
             report.stands(done.value, lambda console, shown=done.shown: console.print(shown))  # type: ignore[misc]
     return output.captured(captured)
+
+
+@app.command(
+    "export",
+    epilog=example(
+        "consilium supply export --out events.jsonld --node demo/node-1",
+        "consilium supply export --since 2026-03-01 --before 2026-04-01 --out march.jsonld --node demo/node-1",
+    ),
+)
+@signed(by=anybody)
+async def export(
+    session: Session,
+    chosen: Node,
+    out: options.OutFile,
+    since: Annotated[
+        datetime | None,
+        option("--since DAY", "Export only events on or after this day in UTC.", formats=["%Y-%m-%d"]),
+    ] = None,
+    before: Annotated[
+        datetime | None,
+        option("--before DAY", "Export only events before this day in UTC.", formats=["%Y-%m-%d"]),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Export your institution's events as an EPCIS 2.0 document in JSON-LD. It names no patient."""
+    period = [None if one is None else dates.to_ms(one) for one in (since, before)]
+    async with opened(session, chosen, book) as inventory_database:
+        await capture.finish(session, inventory_database)
+        exported = await client.export_epcis(inventory_database, *period)
+    write_new(out, exported.document, SECRET_MODE)
+    text = f"{out}: {plural(exported.events, 'event')}"
+    if exported.omitted:
+        text += (
+            f"\nNot exported: {plural(exported.omitted, 'event')} that an earlier release recorded without content. "
+            "If you still have their documents, capture them again and repeat the export."
+        )
+    return Answer({"file": str(out), "events": exported.events, "omitted": exported.omitted}, text)
+
+
+@app.command("names", epilog=example("consilium supply names names.csv --node demo/node-1"))
+@signed(by=anybody)
+async def names(
+    session: Session,
+    chosen: Node,
+    file: Annotated[
+        Path,
+        argument(
+            "CSV", "A table with the columns code and name, and optionally strength, form and container."
+        ),
+    ],
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Store the names that the work pages show for products (by GTIN) and outside suppliers (by GLN)."""
+    by_code = product_names.from_table(dscsa.read_table(file))
+    async with opened(session, chosen, book) as inventory_database:
+        await inventory_database.set_names(by_code)
+    return Answer({"names": len(by_code)}, f"{plural(len(by_code), 'name')} stored")
 
 
 @app.command(

@@ -11,13 +11,14 @@ import gzip
 import io
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from consilium.applications.supply.errors import BAD_DOCUMENT
-from consilium.applications.supply.formats import epcis_json, epcis_xml
+from consilium.applications.supply.formats import epcis_json, epcis_xml, product_names
+from consilium.applications.supply.formats.event_bodies import EventBody, encode, json_ld
 from consilium.applications.supply.formats.event_kinds import events_of
 from consilium.applications.supply.formats.problems import Faults
 from consilium.applications.supply.model.events import ErrorDeclaration, Event
@@ -43,6 +44,27 @@ def read(raw: bytes) -> tuple[Event | ErrorDeclaration, ...]:
     events = events_of(parse(raw, faults), faults)
     faults.require_none()
     return tuple(events)
+
+
+class Contents(NamedTuple):
+    """A document's events, their bodies for the event log, and the names in its master data by GTIN or GLN."""
+
+    events: Sequence[Event | ErrorDeclaration]
+    bodies: Sequence[EventBody]
+    names: Mapping[str, str]
+
+
+def read_contents(raw: bytes) -> Contents:
+    """Return everything that a capture stores of a document. Raises the same errors as `read`."""
+    faults = Faults()
+    parsed = parse(raw, faults)
+    events = events_of(parsed, faults)
+    faults.require_none()
+    bodies = []
+    for event, (_, fields), prefixes in zip(events, parsed.events, parsed.prefixes, strict=True):
+        labels = getattr(event, "event", event).labels if parsed.master_data else ()
+        bodies.append(EventBody(encode(json_ld(fields, prefixes)), labels))
+    return Contents(events, bodies, product_names.from_master_data(parsed.master_data))
 
 
 @contextmanager

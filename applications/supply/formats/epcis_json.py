@@ -17,7 +17,7 @@ from consilium.formats import strict
 
 Json = dict[str, Any]
 
-_PREFIXES: Final = {
+PREFIXES: Final = {
     "cbv": "https://ref.gs1.org/cbv/",
     "cbvmda": "urn:epcglobal:cbv:mda",
     "epcis": "https://ref.gs1.org/epcis/",
@@ -26,6 +26,8 @@ _PREFIXES: Final = {
 }
 """The namespace prefixes that the standard EPCIS context declares."""
 _EPCIS: Final = ("epcis:", "https://ref.gs1.org/epcis/", "https://ns.gs1.org/epcis/")
+_PREFIXED: Final = frozenset({"epcis:bizRules", "epcis:certificationInfo", "epcis:persistentDisposition"})
+"""Standard fields that our export prefixes where the XML schema allows them and the JSON schema does not."""
 _REMARKS: Final = frozenset({"rdfs:comment", "comment"})
 
 
@@ -63,6 +65,8 @@ class Parsed(NamedTuple):
     master_data: Sequence[Attribute] = ()
     unhashed: frozenset[str] = frozenset()
     is_xml: bool = False
+    prefixes: Sequence[Mapping[str, str]] = ()
+    """The namespace prefixes that apply to each event."""
 
 
 def parse(value: Any, faults: Faults) -> Parsed:
@@ -73,32 +77,35 @@ def parse(value: Any, faults: Faults) -> Parsed:
     if not value.get("@context"):
         faults.add("@context", "it is missing; EPCIS in JSON requires it")
     kind = _kind(value)
-    prefixes = _declared(value.get("@context"), _PREFIXES, "@context", faults)
+    prefixes = _declared(value.get("@context"), PREFIXES, "@context", faults)
     if kind not in ("EPCISDocument", "EPCISQueryDocument"):
         if "epcisBody" in value or not kind:
             faults.add("type", f"{said(kind)} is not an EPCIS document type")
             return Parsed()
-        return Parsed([("event", _event(value, prefixes, "event", faults))])
+        return Parsed([("event", _event(value, prefixes, "event", faults))], prefixes=[prefixes])
     with strict.reading(value, "", _HARMLESS) as tracked:
         body, place = _body(tracked, kind, faults)
-        master_data = list(_master_data(tracked.get("epcisHeader")))
+        master_data = list(_master_data(tracked))
         listed = [tracked[name] for name in value if name.rpartition(":")[2] == IGNORE_FIELDS]
         strict.use([body, listed])
     names = [name for one in listed if isinstance(one, list) for name in one if isinstance(name, str)]
     unhashed = frozenset(_named(dict.fromkeys(names), prefixes, IGNORE_FIELDS, faults))
-    found = []
+    found, contexts = [], []
     for number, one in enumerate(body):
         here = f"{place}[{number}]"
         if isinstance(one, dict):
             inner = _declared(one.get("@context"), prefixes, f"{here}.@context", faults)
             found.append((here, _event(one, inner, here, faults)))
+            contexts.append(inner)
         else:
             faults.add(here, "it is not an object")
-    return Parsed(found, master_data, unhashed)
+    return Parsed(found, master_data, unhashed, prefixes=contexts)
 
 
-def _master_data(header: Any) -> Iterator[Attribute]:
-    for data in _objects(header, "epcisMasterData"):
+def _master_data(document: Json) -> Iterator[Attribute]:
+    results = _objects(document.get("epcisBody"), "queryResults")
+    sources = [body for one in results for body in _objects(one, "resultsBody")]
+    for data in (*_objects(document.get("epcisHeader"), "epcisMasterData"), *sources):
         for vocabulary in _objects(data, "vocabularyList"):
             for element in _objects(vocabulary, "vocabularyElementList"):
                 for one in _objects(element, "attributes"):
@@ -155,7 +162,7 @@ def _declared(context: Any, known: Mapping[str, str], place: str, faults: Faults
         if isinstance(one, dict):
             for name, target in one.items():
                 address = target.get("@id") if isinstance(target, dict) else target
-                if isinstance(address, str) and name not in _PREFIXES:
+                if isinstance(address, str) and name not in PREFIXES:
                     found[name] = address
         elif one is not None and not isinstance(one, str):
             faults.add(place, "it has an entry that is neither a URL nor an object")
@@ -182,6 +189,7 @@ def _named(value: Any, prefixes: Mapping[str, str], place: str, faults: Faults) 
     for name, one in value.items():
         if name in _REMARKS:
             continue
+        name = name.removeprefix("epcis:") if name in _PREFIXED else name
         if ":" in name:
             prefix, _, local = name.partition(":")
             if local.startswith("//"):

@@ -34,6 +34,8 @@ DOCUMENTS: Final = {
     "EPCISQueryDocument": "urn:epcglobal:epcis-query:xsd:",
 }
 """The supported root elements and the prefixes of their namespaces."""
+PREFIXES_MAX: Final = 256
+"""The number of namespace prefixes that are kept. Further namespaces get generated prefixes."""
 
 _WRAPPERS: Final = frozenset({"extension", "baseExtension"})
 _LISTS_OF_KEYS: Final = frozenset({"epcList", "inputEPCList", "outputEPCList", "childEPCs"})
@@ -93,11 +95,13 @@ def parse(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> Par
 
     Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
     """
-    root = _Tree(elements_max, depth_max).root(text)
+    tree = _Tree(elements_max, depth_max)
+    root = tree.root(text)
     if root.local_name == "Envelope" and len(enclosed := root.find("Body", "EPCISDocument")) == 1:
         (root,) = enclosed
     elif root.local_name in FIELDS:
-        return Parsed([("event", _event(root, root.local_name, "event", faults))], is_xml=True)
+        event = _event(root, root.local_name, "event", faults)
+        return Parsed([("event", event)], is_xml=True, prefixes=[tree.prefixes])
     elif not root.name.removeprefix("{").startswith(DOCUMENTS.get(root.local_name, "?")):
         faults.add("", f"its root element is {said(root.local_name)}, which is not an EPCIS document")
         return Parsed()
@@ -115,7 +119,7 @@ def parse(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> Par
         events.append((place, _event(one, one.name, place, faults)))
     _report_unread(root, "", {*path, "EPCISHeader"})
     unhashed = frozenset(one.name for listed in root.find(IGNORE_FIELDS) for one in listed.inner())
-    return Parsed(events, list(_master_data(root)), unhashed, is_xml=True)
+    return Parsed(events, list(_master_data(root)), unhashed, True, [tree.prefixes] * len(events))
 
 
 def _report_unread(element: _Element, place: str, containers: set[str]) -> None:
@@ -254,6 +258,8 @@ class _Tree:
         self._count = 0
         self._open: list[_Element] = []
         self._root: _Element | None = None
+        self.prefixes: dict[str, str] = {}
+        """The first namespace that the document declares for each prefix."""
 
     def root(self, text: bytes) -> _Element:
         """Parse a document and return its root.
@@ -264,6 +270,7 @@ class _Tree:
         parser.buffer_text = True
         parser.CharacterDataHandler = self._said
         parser.StartDoctypeDeclHandler = _require_empty_doctype
+        parser.StartNamespaceDeclHandler = self._declare
         parse_xml(parser, text)
         if self._root is None:
             raise Refused("bundle.not_xml", "it has no element")
@@ -283,6 +290,10 @@ class _Tree:
         else:
             self._root = element
         self._open.append(element)
+
+    def _declare(self, prefix: str | None, namespace: str | None) -> None:
+        if prefix and namespace and len(self.prefixes) < PREFIXES_MAX:
+            self.prefixes.setdefault(prefix, namespace)
 
     def _end(self, name: str) -> None:
         self._open.pop()

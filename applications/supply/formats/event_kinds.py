@@ -22,6 +22,7 @@ from consilium.applications.supply.formats.problems import Faults, said
 from consilium.applications.supply.model.events import (
     Amount,
     Commissioning,
+    Correction,
     Decommissioning,
     Destroying,
     Dispensing,
@@ -64,6 +65,9 @@ BLOCKED: Final = frozenset(
 )
 """The dispositions in which a pack must not be dispensed."""
 GIVEN: Final = ("dispensing", "retail_selling")
+SALE_REVERSAL: Final = "urn:consilium:epcis:bizstep:sale_reversal"
+VOID_COMMISSIONING: Final = "urn:consilium:epcis:bizstep:void_commissioning"
+"""Our business steps for manual corrections, which the CBV lacks."""
 
 _EVERY: Final = frozenset(
     (
@@ -302,6 +306,8 @@ def _seen(written: EventReader, told: dict[str, Any], is_end: bool) -> Event:
     lasting = written.inner("persistentDisposition")
     begun = lasting.words("set", DISPOSITIONS) if lasting else ()
     ended = lasting.words("unset", DISPOSITIONS) if lasting else ()
+    if step in (SALE_REVERSAL, VOID_COMMISSIONING):
+        return Correction(**told, of="selling" if step == SALE_REVERSAL else "making")
     if step == "destroying" or (is_end and state == "destroyed"):
         return Destroying(**told)
     if step in GIVEN or (is_end and state in ("dispensed", "retail_sold")):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import date
 from typing import Any, Final, NamedTuple
 
+from consilium.applications.supply.formats import product_names
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.formats.epcis_json import Attribute
 from consilium.applications.supply.formats.event_members import EventReader, key_at
@@ -50,7 +51,7 @@ def master_data(attributes: Iterable[Attribute], faults: Faults) -> MasterData:
         name = _local(one.name)
         if name in _NAMES and isinstance(key := key_at(one.subject), Pack | Lot):
             fields[key].append((name, one.value))
-        else:
+        elif not product_names.is_read(one):
             strict.skipped(f"master data {name}")
     return {
         key: _stated(some, lambda name, text: faults.add(f"master data of {key}, {name}", text))  # noqa: B023

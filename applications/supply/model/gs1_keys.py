@@ -25,6 +25,8 @@ SSCC_DIGITS: Final = 18
 SERIAL_CHARS_MAX: Final = 20
 LOT_CHARS_MAX: Final = 20
 PART_CHARS_MAX: Final = 20
+INTERNAL_PREFIX: Final = "04"
+"""The GS1 prefix for numbers that have a meaning only within one company."""
 
 _WRITTEN: Final = re.compile(r"[!\"%&'()*+,\-./0-9:;<=>?A-Z_a-z]+")
 """The characters that are allowed in serial and lot numbers: GS1 character set 82."""
@@ -132,6 +134,11 @@ def in_capitals(key: Key) -> Key | None:
         case Lot(lot=text) if text != text.upper():
             return Lot(key.gtin, text.upper())
     return None
+
+
+def is_internal(gln: str) -> bool:
+    """Return whether a GLN is only for use within one company."""
+    return gln.startswith(INTERNAL_PREFIX)
 
 
 def issued_under(gtin: str, prefix: str) -> bool:

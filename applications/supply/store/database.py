@@ -13,7 +13,7 @@ outcome, and undoes the change if the ledger rejected it. After a crash, the sto
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -25,6 +25,7 @@ from consilium.appkit import StoreLocation, lazy_module
 from consilium.applications.supply.errors import ANOTHERS_BOOK
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store.records import (
+    EpcisExport,
     Lot,
     Pack,
     PendingPrivateData,
@@ -36,10 +37,12 @@ from consilium.applications.supply.store.stock import lots_of
 from consilium.client import Outcome
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store import queries, schema, unit_of_work
+    from consilium.applications.supply.store import event_search, names, queries, schema, unit_of_work
     from consilium.applications.supply.store.unit_of_work import Inventory
     from consilium.database import Database, DatabaseTransaction
 else:  # These modules import SQLAlchemy, which commands without a database do not need.
+    event_search = lazy_module("consilium.applications.supply.store.event_search")
+    names = lazy_module("consilium.applications.supply.store.names")
     queries = lazy_module("consilium.applications.supply.store.queries")
     schema = lazy_module("consilium.applications.supply.store.schema")
     unit_of_work = lazy_module("consilium.applications.supply.store.unit_of_work")
@@ -125,6 +128,19 @@ class InventoryDatabase:
         """Map a location's or company's GLN to an institution."""
         await self._write(partial(queries.introduce, gln=gln, who=who))
 
+    async def names(self, codes: Iterable[str]) -> dict[str, str]:
+        """Return the names of the products and outside suppliers with these GTINs and GLNs, if they are known."""
+        return await self.ask(lambda store: names.find(store.transaction(), codes))
+
+    async def set_names(self, by_code: Mapping[str, str], *, replace: bool = True) -> None:
+        """Store the names of products and outside suppliers by GTIN or GLN. Unless `replace`, known names stay."""
+        if by_code:
+            await self._write(partial(names.save, by_code=by_code, replace=replace))
+
+    async def export(self, since_ms: int | None = None, until_ms: int | None = None) -> EpcisExport:
+        """Return the logged events of a period as an EPCIS document."""
+        return await self.ask(lambda store: event_search.export(store.transaction(), since_ms, until_ms))
+
     async def require_owner(self, institution: bytes) -> None:
         """Check that the store belongs to this institution, claiming it if it is new.
 
@@ -139,10 +155,10 @@ class InventoryDatabase:
     # --- changes ------------------------------------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def changing(self) -> AsyncIterator[None]:
+    async def changing(self, *, discard: bool = False) -> AsyncIterator[None]:
         """Exclude other writers, and collect this task's changes. Commit them on exit, or discard them on error.
 
-        `keep` commits them early.
+        `keep` commits them early. With `discard`, they are never committed.
         """
         async with self._turn, AsyncExitStack() as lock:
             await lock.enter_async_context(self.database.exclusive("supply", LOCK_TIMEOUT_S))
@@ -150,7 +166,7 @@ class InventoryDatabase:
             token = self._change.set(change)
             try:
                 yield
-                if change.store is not None:
+                if change.store is not None and not discard:
                     await self.database.run(change.store.commit)
             finally:
                 change.store = None

@@ -6,6 +6,7 @@ from collections import Counter
 
 import sqlalchemy as sa
 
+from consilium.applications.supply.model.gs1_keys import is_internal
 from consilium.applications.supply.store.records import PendingPrivateData, PendingTransaction, State, Stock
 from consilium.applications.supply.store.schema import LETTERS, OWNER, PACKS, PARTNERS, PENDING, UNDO
 from consilium.applications.supply.store.unit_of_work import Inventory
@@ -36,6 +37,12 @@ def gln_of(transaction: DatabaseTransaction, who: bytes) -> str | None:
     """Return the lowest GLN that has been mapped to an institution, or None."""
     found = _partners(transaction, PARTNERS.c.who == transaction.database.lookup("supply.partner", who))
     return min((gln for gln, _ in found), default=None)
+
+
+def public_gln_of(transaction: DatabaseTransaction, who: bytes) -> str:
+    """Return an institution's lowest GLN that is not internal, or an empty string."""
+    found = _partners(transaction, PARTNERS.c.who == transaction.database.lookup("supply.partner", who))
+    return min((gln for gln, _ in found if not is_internal(gln)), default="")
 
 
 def _partners(transaction: DatabaseTransaction, condition: sa.ColumnElement[bool]) -> list[tuple[str, bytes]]:

@@ -164,6 +164,40 @@ class RecordedEvent(NamedTuple):
     is_void: bool
 
 
+class LoggedEvent(NamedTuple):
+    """An event or an error declaration in the event log, which `sequence` orders.
+
+    `body` is its JSON-LD. `labels` holds the lot number and expiry date that master data states for a pack or lot,
+    which is given as a GS1 Digital Link. `is_own` is false for an event at another member's location.
+    """
+
+    id: str
+    hash: str
+    is_declaration: bool
+    is_own: bool
+    sequence: int
+    event_ms: int
+    recorded_ms: int
+    body: bytes
+    labels: tuple[tuple[str, str, date | None], ...]
+
+
+class CaptureJob(NamedTuple):
+    """A finished capture over HTTP. `report` is the job as JSON."""
+
+    id: str
+    created_ms: int
+    report: bytes
+
+
+class EpcisExport(NamedTuple):
+    """An EPCIS document with its number of events. `omitted` counts the events whose content was never stored."""
+
+    document: bytes
+    events: int
+    omitted: int
+
+
 class ListedRange(NamedTuple):
     """A range of one lot's packs on page `number` of a product's serial number list."""
 

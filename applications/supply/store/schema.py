@@ -1,18 +1,21 @@
 """The tables of the supply application in the institution's database.
 
 They name no patient, so the institution's key encrypts each record. A lookup column holds either a keyed hash or a
-value that the ledger also has: a lot's or shipment's id, a pack's number in its lot, a state or an expiry time.
+value that identifies no product: a lot's or shipment's id, a pack's number in its lot, a state or a time.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 import sqlalchemy as sa
 
 from consilium.applications.supply.store import records
 from consilium.database import DatabaseTransaction, StoreSchema
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema("supply", legacy="consilium.applications.supply.store.legacy")
 
@@ -111,6 +114,21 @@ TRANSFERS: Final = Collection(
     lot=sa.LargeBinary,
 )
 EVENTS: Final = Collection("events", records.RecordedEvent, ("id",), ("hash",), hashed=("hash",))
+EVENT_LOG: Final = Collection(
+    "event_log",
+    records.LoggedEvent,
+    ("id", "hash", "is_declaration"),
+    ("hash",),
+    ("sequence",),
+    ("event_ms", "sequence"),
+    ("recorded_ms", "sequence"),
+    hashed=("hash",),
+    is_declaration=sa.Boolean,
+    is_own=sa.Boolean,
+    sequence=sa.BigInteger,
+    event_ms=sa.BigInteger,
+    recorded_ms=sa.BigInteger,
+)
 PAGES: Final = Collection(
     "pages",
     records.ListedRange,
@@ -152,6 +170,44 @@ UNDO: Final = SCHEMA.table(
     sa.Column("records", sa.LargeBinary, nullable=False),
 )
 """The records that were written and replaced since the pending transaction was signed."""
+EVENT_TERMS: Final = SCHEMA.table(
+    "event_terms",
+    sa.Column("term", sa.LargeBinary, primary_key=True),
+    sa.Column("sequence", sa.BigInteger, primary_key=True),
+    sa.Index("ix_supply_event_terms_sequence", "sequence"),
+)
+"""The search index of the event log. A term is the keyed hash of a field and its value."""
+EVENT_VALUES: Final = SCHEMA.table(
+    "event_values",
+    sa.Column("field", sa.Text, primary_key=True),
+    sa.Column("term", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+"""The encrypted value of each term, for the lists of EPCs, business steps and locations."""
+CAPTURE_JOBS: Final = SCHEMA.table(
+    "capture_jobs",
+    sa.Column("id", sa.Text, primary_key=True),
+    sa.Column("sequence", sa.BigInteger, nullable=False, index=True),
+    sa.Column("created_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("record", sa.LargeBinary, nullable=False),
+)
+NAMED_QUERIES: Final = SCHEMA.table(
+    "named_queries",
+    sa.Column("name", sa.LargeBinary, primary_key=True),
+    sa.Column("record", sa.LargeBinary, nullable=False),
+)
+NAMES: Final = SCHEMA.table(
+    "names",
+    sa.Column("code", sa.LargeBinary, primary_key=True),
+    sa.Column("name", sa.LargeBinary, nullable=False),
+)
+"""The encrypted name of each product and outside supplier, by the keyed hash of its GTIN or GLN."""
+
+
+@SCHEMA.migration
+def _add_event_log(operations: Operations, transaction: DatabaseTransaction) -> None:
+    for table in (EVENT_LOG.table, EVENT_TERMS, EVENT_VALUES, CAPTURE_JOBS, NAMED_QUERIES, NAMES):
+        table.create(transaction.connection)
 
 
 @SCHEMA.after_restore

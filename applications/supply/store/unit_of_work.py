@@ -226,6 +226,7 @@ class Inventory:
         self.shipments = Records(self, schema.SHIPMENTS)
         self.transfers = Records(self, schema.TRANSFERS)
         self.events = Records(self, schema.EVENTS)
+        self.event_log = Records(self, schema.EVENT_LOG)
         self.pages = Records(self, schema.PAGES)
         self.notes = Records(self, schema.NOTES)
         self.letters = Records(self, schema.LETTERS)

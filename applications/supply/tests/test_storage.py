@@ -57,7 +57,8 @@ def write_released_file(database):
 
 
 def records_of(book):
-    return book.ask(lambda store: {name: one.where() for name, one in store.collections.items()})
+    names = [name for name, _ in legacy._TABLES.values()]
+    return book.ask(lambda store: {name: store.collections[name].where() for name in names})
 
 
 async def test_the_released_file_is_imported_with_its_pending_transaction(database):

@@ -16,8 +16,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from datetime import date
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -28,7 +29,9 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract import version_2
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE
+from consilium.applications.supply.errors import REPEATED_EVENT
 from consilium.applications.supply.formats import documents, supplier_files
+from consilium.applications.supply.formats.event_bodies import EventBody
 from consilium.applications.supply.model import gs1_keys, packing_lists, serial_lookup
 from consilium.applications.supply.model.events import (
     Commissioning,
@@ -97,9 +100,20 @@ class Outcome(NamedTuple):
     is_known: bool = False
 
 
-class _Document(NamedTuple):
+class ParsedDocument(NamedTuple):
+    """An EPCIS document that has been read and validated."""
+
     events: Sequence[Event | ErrorDeclaration]
     digest: bytes
+    bodies: Sequence[EventBody]
+    names: Mapping[str, str]
+
+    @property
+    def reported(self) -> list[ReportedEvent]:
+        """The events with their bodies."""
+        return [
+            ReportedEvent(one, self.digest, body) for one, body in zip(self.events, self.bodies, strict=True)
+        ]
 
     @property
     def size(self) -> int:
@@ -108,12 +122,14 @@ class _Document(NamedTuple):
         return sum(1 + len(one.items) + len(one.amounts) + len(one.contents) for one in events)
 
 
-def _parse(raw: bytes, by_count: bool) -> _Document:
+def parse(raw: bytes, by_count: bool = False) -> ParsedDocument:
+    """Read a document. This blocks. Raises NotValid (`supply.bad_document`) and Refused `bundle.*`."""
+    contents = documents.read_contents(raw)
     events = [
         msgspec.structs.replace(event, by_count=by_count) if isinstance(event, Commissioning) else event
-        for event in documents.read(raw)
+        for event in contents.events
     ]
-    return _Document(events, hashlib.sha256(raw).digest())
+    return ParsedDocument(events, hashlib.sha256(raw).digest(), contents.bodies, contents.names)
 
 
 async def capture(
@@ -149,8 +165,24 @@ class Recorder:
 
     async def capture(self, document: bytes, *, by_count: bool = False) -> list[Outcome]:
         """Record the events of an EPCIS document. Raises the same errors as the module's `capture`."""
-        (parsed,) = await self._with_suppliers([await asyncio.to_thread(_parse, document, by_count)])
+        (parsed,) = await self._with_suppliers([await asyncio.to_thread(parse, document, by_count)])
         return await self._record_document(parsed)
+
+    async def capture_parsed(
+        self, document: ParsedDocument, *, all_or_none: bool
+    ) -> tuple[list[Outcome], bool]:
+        """Record a parsed document. Return the outcomes, and whether they are only those of a dry run.
+
+        With `all_or_none`, nothing is recorded unless a dry run accepts every event. The ledger cannot undo a
+        transaction, so if its state changes after the dry run, one event can still fail while others are recorded.
+        """
+        (document,) = await self._with_suppliers([document])
+        if all_or_none and len(document.events) > 1:
+            outcomes = await _DryRun(self.session, self.book, self._others).run(document.reported)
+            if any(one.refusal and one.refusal.code != REPEATED_EVENT.code for one in outcomes):
+                _note_remedies(outcomes)
+                return outcomes, True
+        return await self._record_document(document), False
 
     async def capture_files(
         self, paths: Iterable[Path], *, by_count: bool = False
@@ -161,7 +193,7 @@ class Recorder:
         """
         waiting = deque(paths)
         while waiting:
-            group: list[tuple[Path, _Document]] = []
+            group: list[tuple[Path, ParsedDocument]] = []
             refusal: Refused | None = None
             size = 0
             try:
@@ -169,7 +201,7 @@ class Recorder:
                     path = waiting.popleft()
                     raw = await asyncio.to_thread(read_given, path, documents.DOCUMENT_BYTES_MAX)
                     with documents.naming(path):
-                        group.append((path, await asyncio.to_thread(_parse, raw, by_count)))
+                        group.append((path, await asyncio.to_thread(parse, raw, by_count)))
                     size += group[-1][1].size
             except Refused as invalid:
                 refusal = invalid
@@ -179,24 +211,18 @@ class Recorder:
             if refusal is not None:
                 raise refusal
 
-    async def _record_document(self, document: _Document) -> list[Outcome]:
-        outcomes = await self.record([ReportedEvent(event, document.digest) for event in document.events])
+    async def _record_document(self, document: ParsedDocument) -> list[Outcome]:
+        outcomes = await self.record(document.reported)
+        if any(one.refusal is None for one in outcomes):
+            await self.book.set_names(document.names, replace=False)
         today = dates.day_of(self.session.clock_ms)
         for one in outcomes:
             if one.refusal is None and not one.is_known and not isinstance(one.event, ErrorDeclaration):
                 _note_gaps(one.event, today)
-            elif isinstance(one.event, Shipping) and one.refusal and one.refusal.detail == one.event.receiver:
-                strict.note(
-                    f"If the GLN {one.event.receiver} is yours or a member's, map it with `consilium supply introduce`."
-                )
-            elif one.refusal and one.refusal.code == contract.NOT_ACCREDITED.code:
-                strict.note(
-                    "If a supplier outside the network commissioned these goods, capture this file in one command "
-                    "with the file that ships them to you."
-                )
+        _note_remedies(outcomes)
         return outcomes
 
-    async def _with_suppliers(self, files: list[_Document]) -> list[_Document]:
+    async def _with_suppliers(self, files: list[ParsedDocument]) -> list[ParsedDocument]:
         """Recognise the shipments that suppliers outside the network address to this institution."""
         members: dict[str, bytes | None] = {}
         me, events = self.session.identity, [one for file in files for one in file.events]
@@ -412,6 +438,42 @@ class _EventBatch:
             )
         sent.text = letter_digest(text)
         return PendingPrivateData(shipment, "shipment", text)
+
+
+class _DryRun(_EventBatch):
+    """Tries all events of a document in order, and then discards their changes."""
+
+    async def run(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
+        """Return the outcome that each event would have."""
+        outcomes = []
+        await finish(self._session, self._book, self._others)
+        async with self._book.changing(discard=True):
+            self._facts.time_ms = await self._session.tip_ms()
+            for one in told:
+                self._acts.clear()
+                self._facts.shipments.clear()
+                outcomes.append(await self._try(one))
+                for shipment in self._sent():  # A later event can cancel the shipment.
+                    sent = self._facts.shipments[shipment]
+                    await self._book.ask(partial(arrivals.listed, shipment=shipment, sent=sent))
+        return outcomes
+
+    def _alone(self, act: Act) -> list[Operation]:
+        return operations(act, self._facts.shipments)
+
+
+def _note_remedies(outcomes: Iterable[Outcome]) -> None:
+    """Tell the user how to avoid the rejections that have a common cause."""
+    for one in outcomes:
+        if isinstance(one.event, Shipping) and one.refusal and one.refusal.detail == one.event.receiver:
+            strict.note(
+                f"If the GLN {one.event.receiver} is yours or a member's, map it with `consilium supply introduce`."
+            )
+        elif one.refusal and one.refusal.code == contract.NOT_ACCREDITED.code:
+            strict.note(
+                "If a supplier outside the network commissioned these goods, capture this file in one command "
+                "with the file that ships them to you."
+            )
 
 
 def _note_gaps(event: Event, today: date) -> None:

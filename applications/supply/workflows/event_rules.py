@@ -29,6 +29,7 @@ from consilium.applications.supply.errors import (
     SERIAL_TAKEN,
 )
 from consilium.applications.supply.formats import supplier_files
+from consilium.applications.supply.formats.event_bodies import EventBody
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import (
     Amount,
@@ -66,7 +67,7 @@ from consilium.applications.supply.store.records import (
     State,
 )
 from consilium.applications.supply.store.stock import lots_of, pack_of
-from consilium.applications.supply.workflows import lot_transfers, new_lots, supplier_shipments
+from consilium.applications.supply.workflows import event_logging, lot_transfers, new_lots, supplier_shipments
 from consilium.contracts.api import DAY_MS
 
 if TYPE_CHECKING:
@@ -93,10 +94,11 @@ class MissingInformation(Exception):
 
 
 class ReportedEvent(NamedTuple):
-    """An event and the digest of its document."""
+    """An event, the digest of its document, and its body for the event log. A manual event has no body yet."""
 
     event: Event | ErrorDeclaration
     document: bytes
+    body: EventBody | None = None
 
 
 class UnpackedContents(NamedTuple):
@@ -173,19 +175,27 @@ def decide(store: Inventory, told: ReportedEvent, facts: Facts) -> EventEffects:
     """Apply an event and return its ledger operations. Raises Refused `supply.*`, Unknown, `stock.LookupNeeded`."""
     event = told.event
     if isinstance(event, ErrorDeclaration):
-        return _written(store, _take_back(store, _with_cases(store, event.event), facts), facts)
-    if _is_known(store, event, told.document):
+        decided = _written(store, _take_back(store, _with_cases(store, event.event), facts), facts)
+        _log(store, told, _recorded(store, event.event), facts)
+        return decided
+    if (known := _duplicate_of(store, event, told.document)) is not None:
+        _log(store, told, known, facts)  # An earlier release recorded events without their bodies.
         return EventEffects(is_known=True)
     if event.place and facts.at(event.place) not in (None, facts.me):
-        return EventEffects(
-            is_known=True
-        )  # upstream history, which the institution at that location recorded
+        _log(
+            store, told, None, facts
+        )  # The institution at that location has recorded this event on the ledger.
+        return EventEffects(is_known=True)
     decided = _written(store, _decide(store, _with_cases(store, event), facts), facts)
     kind = type(event).__name__
-    store.events.put(
-        RecordedEvent(event.id, event.hash, told.document, event.number, kind, event.time_ms, False)
-    )
+    record = RecordedEvent(event.id, event.hash, told.document, event.number, kind, event.time_ms, False)
+    store.events.put(record)
+    _log(store, told, record, facts)
     return decided
+
+
+def _log(store: Inventory, told: ReportedEvent, record: RecordedEvent | None, facts: Facts) -> None:
+    event_logging.append(store, told.event, told.body, record, facts.me, facts.time_ms)
 
 
 def _with_cases(store: Inventory, event: Event) -> Event:
@@ -224,7 +234,7 @@ def _recorded(store: Inventory, event: Event) -> RecordedEvent | None:
     """Return the record with an event's id, or None. Raises Refused `supply.id_conflict` if its content differs."""
     for name in _hashes(event) if event.id == event.hash else [event.id]:
         if (known := store.events.get(name)) is not None:
-            if known.hash not in _hashes(event):
+            if known.hash not in _hashes(event) and not event_logging.is_exported(store, known, event):
                 raise ID_CONFLICT(event.id)
             return known
     return None
@@ -234,16 +244,14 @@ def _hashes(event: Event) -> list[str]:
     return [one for one in (event.hash, event.legacy_hash) if one]
 
 
-def _is_known(store: Inventory, event: Event, document: bytes) -> bool:
-    """Return whether an event is already recorded. Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
+def _duplicate_of(store: Inventory, event: Event, document: bytes) -> RecordedEvent | None:
+    """Return an event's earlier record, or None. Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
     known = _recorded(store, event)
     if known is None and event.id == event.hash:
         known = next((one for digest in _hashes(event) for one in store.events.where(hash=digest)), None)
-    if known is None:
-        return False
-    if known.document == document and known.number != event.number:
+    if known is not None and known.document == document and known.number != event.number:
         raise REPEATED_EVENT(f"it repeats event {known.number}")
-    return True
+    return known
 
 
 def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:

@@ -17,7 +17,7 @@ from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.client import Session
 from consilium.ledger.api import Refused
 
-OWN_USE: Final = "04"
+OWN_USE: Final = gs1_keys.INTERNAL_PREFIX
 """The GS1 prefix for internal numbers. These GLNs never leave the database."""
 
 _E = TypeVar("_E", bound=Event)

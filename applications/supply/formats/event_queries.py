@@ -1,0 +1,329 @@
+"""Parse the parameters of an EPCIS `SimpleEventQuery`. A parameter that is not supported is refused.
+
+Source: EPCIS 2.0, section 8.2.7, and the query schema of its REST bindings.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Any, Final, TypeAlias
+
+from consilium.applications.supply.errors import BAD_QUERY
+from consilium.applications.supply.formats.codes import identified
+from consilium.applications.supply.formats.epcis_json import PREFIXES, Json
+from consilium.applications.supply.formats.event_bodies import QUANTITY_LISTS
+from consilium.applications.supply.formats.event_fields import INSTANCES, at, canonical, texts
+from consilium.applications.supply.formats.event_kinds import ACTIONS, FIELDS
+from consilium.applications.supply.formats.event_members import key_at
+from consilium.applications.supply.formats.problems import said
+from consilium.applications.supply.model import gs1_keys, timestamps, vocabulary
+from consilium.applications.supply.model.vocabulary import Vocabulary
+from consilium.ledger.api import Refused
+
+PARAMETERS_MAX: Final = 50
+VALUES_MAX: Final = 500
+"""The maximum number of alternatives in one parameter."""
+
+Condition: TypeAlias = Callable[[Json], bool]
+
+_COMPARISONS: Final[Mapping[str, Callable[[Any, Any], Any]]] = {
+    "EQ": operator.eq,
+    "GT": operator.gt,
+    "GE": operator.ge,
+    "LT": operator.lt,
+    "LE": operator.le,
+}
+_EQUALS: Final[Mapping[str, tuple[tuple[str, ...], Vocabulary | None]]] = {
+    "eventType": (("type",), None),
+    "EQ_eventID": (("eventID",), None),
+    "EQ_action": (("action",), None),
+    "EQ_bizStep": (("bizStep",), vocabulary.STEPS),
+    "EQ_disposition": (("disposition",), vocabulary.DISPOSITIONS),
+    "EQ_persistentDisposition_set": (("persistentDisposition", "set"), vocabulary.DISPOSITIONS),
+    "EQ_persistentDisposition_unset": (("persistentDisposition", "unset"), vocabulary.DISPOSITIONS),
+    "EQ_readPoint": (("readPoint", "id"), None),
+    "EQ_bizLocation": (("bizLocation", "id"), None),
+    "EQ_transformationID": (("transformationID",), None),
+    "EQ_errorReason": (("errorDeclaration", "reason"), vocabulary.ERRORS),
+    "EQ_correctiveEventID": (("errorDeclaration", "correctiveEventIDs"), None),
+}
+"""The path of the field that each parameter compares, and the vocabulary of its values."""
+_INDEXED: Final = ("eventType", "eventID", "bizStep", "disposition", "readPoint", "bizLocation")
+_MATCHES: Final = {
+    "MATCH_epc": ("epcList", "childEPCs"),
+    "MATCH_parentID": ("parentID",),
+    "MATCH_inputEPC": ("inputEPCList",),
+    "MATCH_outputEPC": ("outputEPCList",),
+    "MATCH_anyEPC": INSTANCES,
+    "MATCH_epcClass": ("quantityList", "childQuantityList"),
+    "MATCH_inputEPCClass": ("inputQuantityList",),
+    "MATCH_outputEPCClass": ("outputQuantityList",),
+    "MATCH_anyEPCClass": QUANTITY_LISTS,
+}
+_TIME: Final = re.compile(r"(GE|LT)_(eventTime|recordTime|errorDeclaration_?Time)")
+_TYPED: Final = re.compile(r"EQ_(bizTransaction|source|destination)_(.+)")
+_QUANTITY: Final = re.compile(r"(EQ|GT|GE|LT|LE)_quantity")
+_EXTENSION: Final = re.compile(r"(EQ|GT|GE|LT|LE|EXISTS)_(INNER_)?(ILMD_|ERROR_DECLARATION_)?(.+[:#].+)")
+_COMPANY_PATTERN: Final = re.compile(r"urn:epc:idpat:(sgtin|sscc):([0-9]{6,12}|\*)(?:\.\*){1,2}")
+_NUMBER: Final = re.compile(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?")
+
+
+@dataclass(slots=True)
+class EventQuery:
+    """A parsed query. An event matches if it meets all `conditions`.
+
+    `terms` and `times` repeat some conditions for the indexes: a matching event has one term of each set, and its
+    `eventTime` and `recordTime` satisfy each bound.
+    """
+
+    conditions: list[Condition] = field(default_factory=list)
+    terms: list[set[tuple[str, str]]] = field(default_factory=list)
+    times: list[tuple[str, Callable[[Any, Any], Any], int]] = field(default_factory=list)
+    order_by: str = ""
+    is_descending: bool = False
+    count_limit: int | None = None
+    count_max: int | None = None
+
+    def matches(self, event: Json) -> bool:
+        """Return whether an event is a result of this query."""
+        return all(condition(event) for condition in self.conditions)
+
+
+def parse(parameters: Iterable[tuple[str, str]], prefixes: Mapping[str, str] | None = None) -> EventQuery:
+    """Parse a query, in which `|` separates alternatives. `prefixes` declares the namespaces of extension fields.
+
+    Raises Refused `supply.bad_query`, whose detail begins with the parameter's name.
+    """
+    query, given = EventQuery(), list(parameters)
+    if len(given) > PARAMETERS_MAX:
+        raise BAD_QUERY(f"the query has more than {PARAMETERS_MAX} parameters")
+    for name, text in given:
+        try:
+            _add(query, name, text, {**(prefixes or {}), **PREFIXES})
+        except ValueError as error:
+            raise BAD_QUERY(f"{name[:200]}: {error}") from None
+    named = dict(given)
+    query.is_descending = bool(query.order_by) and named.get("orderDirection") != "ASC"
+    if "orderDirection" in named and not query.order_by:
+        raise BAD_QUERY("orderDirection: it needs orderBy")
+    if query.count_limit is not None and query.count_max is not None:
+        raise BAD_QUERY("maxEventCount: it cannot be combined with eventCountLimit")
+    return query
+
+
+def positive_integer(text: str) -> int:
+    """Parse a count. Raises ValueError."""
+    if not re.fullmatch(r"[0-9]{1,9}", text) or not int(text):
+        raise ValueError(f"{said(text)} is not a positive whole number")
+    return int(text)
+
+
+def _add(query: EventQuery, name: str, text: str, prefixes: Mapping[str, str]) -> None:
+    if name in _EQUALS:
+        _add_equality(query, name, _values(text))
+    elif name in _MATCHES:
+        _add_match(query, name, _values(text))
+    elif time := _TIME.fullmatch(name):
+        compare, bound = _COMPARISONS[time[1]], _time(text)
+        is_indexed = time[2] in ("eventTime", "recordTime")
+        path = (time[2],) if is_indexed else ("errorDeclaration", "declarationTime")
+        query.times += [(time[2], compare, bound)] if is_indexed else []
+        query.conditions.append(lambda event: _any(at(event, *path), timestamps.ms_of, compare, bound))
+    elif typed := _TYPED.fullmatch(name):
+        query.conditions.append(_typed(typed[1], typed[2], _values(text)))
+    elif quantity := _QUANTITY.fullmatch(name):
+        if (number := _number(text)) is None:
+            raise ValueError(f"{said(text)} is not a number")
+        test = _comparison(quantity[1], str(number))
+        query.conditions.append(
+            lambda event: test([n for one in QUANTITY_LISTS for n in at(event, one, "quantity")])
+        )
+    elif name == "EXISTS_errorDeclaration":
+        test = _comparison("EXISTS", text)
+        query.conditions.append(lambda event: test(at(event, "errorDeclaration")))
+    elif extension := _EXTENSION.fullmatch(name):
+        query.conditions.append(_extension(extension, text, prefixes))
+    elif name == "orderBy":
+        query.order_by = _one_of(text, ("eventTime", "recordTime"))
+    elif name == "orderDirection":
+        _one_of(text, ("ASC", "DESC"))
+    elif name == "eventCountLimit":
+        query.count_limit = positive_integer(text)
+    elif name == "maxEventCount":
+        query.count_max = positive_integer(text)
+    else:
+        raise ValueError("this parameter is not supported")
+
+
+def _add_equality(query: EventQuery, name: str, values: list[str]) -> None:
+    (path, terms), indexed = _EQUALS[name], name.removeprefix("EQ_")
+    for one in values:
+        if name == "EQ_action":
+            _one_of(one, ACTIONS)
+        elif name == "eventType" and not vocabulary.is_uri(one):
+            _one_of(one, tuple(FIELDS))
+        elif path[-1] == "id":
+            _key(one)
+        elif terms is None and name != "eventType":
+            _uri(one)
+    wanted = {_term(one, terms) if terms else canonical(indexed, one) for one in values}
+    query.terms += [{(indexed, one) for one in wanted}] if indexed in _INDEXED else []
+    query.conditions.append(
+        lambda event: any(canonical(indexed, one) in wanted for one in texts(event, path[:1], *path[1:]))
+    )
+
+
+def _add_match(query: EventQuery, name: str, values: list[str]) -> None:
+    """Add a `MATCH_` parameter. A product matches its packs and lots, and a company pattern all of its keys."""
+    companies = [
+        (found[1], found[2].strip("*")) for one in values if (found := _COMPANY_PATTERN.fullmatch(one))
+    ]
+    keys = {_key(one) for one in values if not _COMPANY_PATTERN.fullmatch(one)}
+    is_class = name.endswith("Class")
+    if not is_class and any(isinstance(one, gs1_keys.Lot) for one in keys):
+        raise ValueError("a lot is not an EPC: use MATCH_anyEPCClass or EQ_ILMD_cbvmda:lotNumber")
+
+    def is_wanted(key: gs1_keys.Key | None) -> bool:
+        numbers = {"sgtin": getattr(key, "gtin", ""), "sscc": getattr(key, "sscc", "")}
+        is_of_company = any(
+            numbers[kind] and numbers[kind][1:].startswith(prefix) for kind, prefix in companies
+        )
+        return key in keys or gs1_keys.Product(numbers["sgtin"]) in keys or is_of_company
+
+    path = ("epcClass",) if is_class else ()
+    query.conditions.append(
+        lambda event: any(is_wanted(key_at(one)) for one in texts(event, _MATCHES[name], *path))
+    )
+    if not companies and (not is_class or all(hasattr(one, "gtin") for one in keys)):
+        query.terms.append({_goods_term(one, is_class) for one in values})
+
+
+def _goods_term(uri: str, is_class: bool) -> tuple[str, str]:
+    key = _key(uri)
+    if is_class or isinstance(key, gs1_keys.Product):
+        return "gtin", getattr(key, "gtin", "")
+    return "epc", canonical("epc", uri)
+
+
+def _typed(item: str, kind: str, values: list[str]) -> Condition:
+    term = _term(kind, vocabulary.TRANSACTIONS if item == "bizTransaction" else vocabulary.PARTIES)
+    wanted = {canonical(item, _uri(one)) for one in values}
+    return lambda event: any(
+        isinstance(one, dict) and one.get("type") == term and canonical(item, str(one.get(item))) in wanted
+        for one in at(event, f"{item}List")
+    )
+
+
+def _extension(parts: re.Match[str], text: str, prefixes: Mapping[str, str]) -> Condition:
+    comparison, is_inner, scope, name = parts.groups()
+    namespace, mark, local = name.rpartition("#" if "#" in name else ":")
+    if mark == ":" and namespace not in prefixes:
+        raise ValueError(
+            f"declare the prefix {said(namespace)} in the header GS1-Extensions, or write namespace#name"
+        )
+    wanted = ((namespace if mark == "#" else prefixes[namespace]).rstrip("#/:"), local)
+    path = {"ILMD_": ("ilmd",), "ERROR_DECLARATION_": ("errorDeclaration",)}.get(scope, ())
+    test = _comparison(comparison, text)
+
+    def condition(event: Json) -> bool:
+        declared = PREFIXES | {
+            prefix: uri for one in event.get("@context", ()) for prefix, uri in one.items()
+        }
+        parents = at(event, *path)
+        if is_inner:
+            outer = [value for one in parents for key, value in one.items() if ":" in key]
+            parents = list(_objects(outer))
+        found = [
+            value
+            for one in parents
+            for key, value in one.items()
+            if (declared.get(key.partition(":")[0], "").rstrip("#/:"), key.partition(":")[2]) == wanted
+        ]
+        return test(at(found))
+
+    return condition
+
+
+def _objects(value: Any) -> Iterator[Json]:
+    for one in at(value):
+        if isinstance(one, dict):
+            yield one
+            yield from _objects(list(one.values()))
+
+
+def _comparison(name: str, text: str) -> Callable[[list[Any]], bool]:
+    """Return a test for a field's values. They are compared as numbers or times if the parameter is one."""
+    if name == "EXISTS":
+        _one_of(text, ("", "true"))
+        return lambda found: any(one not in ("", {}) for one in found)
+    readers: tuple[Callable[[str], Any], ...] = (_number, timestamps.ms_of, _day)
+    has_leading_zero = name == "EQ" and re.match(r"0[0-9]", text)  # A lot number such as 007 is text.
+    read = next((one for one in readers if one(text) is not None), None)
+    if read is not None and not has_leading_zero:
+        return lambda found: _any(found, read, _COMPARISONS[name], read(text))
+    if name != "EQ":
+        raise ValueError(f"{said(text)} is not a number, a date, or a time with an offset")
+    wanted = set(_values(text))
+    return lambda found: any(
+        (str(one).lower() if isinstance(one, bool) else str(one)) in wanted for one in found
+    )
+
+
+def _any(
+    found: list[Any], read: Callable[[str], Any], compare: Callable[[Any, Any], Any], bound: Any
+) -> bool:
+    return any((value := read(str(one))) is not None and compare(value, bound) for one in found)
+
+
+def _values(text: str) -> list[str]:
+    values = [one.strip() for one in text.split("|")]
+    if not all(values) or len(values) > VALUES_MAX:
+        raise ValueError(f"it needs between 1 and {VALUES_MAX} values, none of which is empty")
+    return values
+
+
+def _number(text: str) -> Decimal | None:
+    return Decimal(text) if _NUMBER.fullmatch(text) else None
+
+
+def _day(text: str) -> str | None:
+    return text if re.fullmatch(r"[0-9]{4}-[0-9]{2}-[0-9]{2}", text) else None
+
+
+def _time(text: str) -> int:
+    time_ms = timestamps.ms_of(text.replace(" ", "+"))  # A plus sign that is not encoded arrives as a space.
+    if time_ms is None:
+        raise ValueError(f"{said(text)} is not a date with a time and an offset")
+    return time_ms
+
+
+def _one_of(text: str, allowed: tuple[str, ...]) -> str:
+    if text not in allowed:
+        raise ValueError(f"{said(text)} is not one of {', '.join(filter(None, allowed))}")
+    return text
+
+
+def _term(text: str, terms: Vocabulary) -> str:
+    if (term := terms.word(text)) is None:
+        raise ValueError(f"{said(text)} is not a term of the Core Business Vocabulary")
+    return term
+
+
+def _uri(text: str) -> str:
+    if not vocabulary.is_uri(text):
+        raise ValueError(f"{said(text)} is not a URI")
+    return text
+
+
+def _key(text: str) -> gs1_keys.Key:
+    try:
+        key = identified(text)
+    except Refused as refusal:
+        raise ValueError(refusal.detail) from None
+    if text.startswith("urn:epc:idpat:") and "*" in text and not isinstance(key, gs1_keys.Product):
+        raise ValueError(f"the pattern {said(text)} is not supported: only SGTIN and SSCC patterns are")
+    return key

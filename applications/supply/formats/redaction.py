@@ -1,0 +1,91 @@
+"""Remove what must not be stored in the event log: data about patients, and GLNs that are only for internal use.
+
+The inventory has no patients' keys, so an erasure could not reach such data.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consilium.applications.supply.formats.epcis_json import Json
+from consilium.applications.supply.formats.event_kinds import GIVEN
+from consilium.applications.supply.formats.event_members import gln_at, key_at
+from consilium.applications.supply.model import gs1_keys
+from consilium.formats import strict
+
+WITHHELD: Final = "urn:consilium:epcis:withheld"
+
+_DISPENSED: Final = ("dispensed", "partially_dispensed", "retail_sold")
+_KEPT_IN_DISPENSING: Final = frozenset(
+    (
+        *("type", "eventTime", "eventTimeZoneOffset", "action", "bizStep", "disposition", "errorDeclaration"),
+        *("epcList", "quantityList", "parentID", "childEPCs", "childQuantityList", "persistentDisposition"),
+        *("inputEPCList", "inputQuantityList", "outputEPCList", "outputQuantityList", "transformationID"),
+        *("readPoint", "bizLocation", "sourceList", "destinationList"),
+    )
+)
+_PLACES: Final = {
+    "readPoint": "id",
+    "bizLocation": "id",
+    "sourceList": "source",
+    "destinationList": "destination",
+}
+"""The fields that identify a location or party, and the name of the identifier in each."""
+_SERVICE_RECIPIENT: Final = "8018/"
+"""The start of a Global Service Relation Number, which hospitals use to identify patients."""
+
+
+def redacted(event: Json) -> Json:
+    """Return a normalised event without patient data and internal GLNs, and report each field that was removed.
+
+    A dispensing event keeps only its goods, times, vocabulary terms and GLNs, because an extension, a prescription
+    number or a delivery address can identify the patient.
+    """
+    is_dispensing = event.get("bizStep") in GIVEN or event.get("disposition") in _DISPENSED
+    body = _without_patient_fields(event) if is_dispensing else dict(event)
+    for name, identifier in _PLACES.items():
+        if name not in body:
+            continue
+        entries = body[name] if isinstance(body[name], list) else [body[name]]
+        kept = [one for one in entries if _may_keep(one, identifier, is_dispensing)]
+        if len(kept) < len(entries):
+            strict.note(f"Not stored: an entry of {name} that is an internal GLN or can identify a patient.")
+            body[name] = kept
+            if not kept:
+                del body[name]
+    if isinstance(body.get("epcList"), list) and any(map(_is_patient, body["epcList"])):
+        strict.note("Not stored: an entry of epcList that identifies a patient.")
+        body["epcList"] = [one for one in body["epcList"] if not _is_patient(one)]
+    return body
+
+
+def _without_patient_fields(event: Json) -> Json:
+    body = {}
+    for name, value in event.items():
+        if name in _KEPT_IN_DISPENSING:
+            body[name] = _without_extensions(value)
+        if body.get(name) != value:
+            field = name.rpartition("}")[2]
+            part = f"the extensions in {field}" if name in body else field
+            strict.note(f"Not stored: {part} of a dispensing event, which can identify a patient.")
+    if body["type"] == "TransactionEvent":  # This type is invalid without a business transaction.
+        body["bizTransactionList"] = [{"bizTransaction": WITHHELD}]
+    return body
+
+
+def _without_extensions(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: one for name, one in value.items() if not name.startswith("{")}
+    return [_without_extensions(one) for one in value] if isinstance(value, list) else value
+
+
+def _may_keep(entry: Any, identifier: str, is_dispensing: bool) -> bool:
+    uri = entry.get(identifier) if isinstance(entry, dict) else None
+    gln = gln_at(uri) if isinstance(uri, str) else ""
+    return not gs1_keys.is_internal(gln) if gln else not (is_dispensing or _is_patient(uri))
+
+
+def _is_patient(uri: object) -> bool:
+    if not isinstance(uri, str) or not ("8018" in uri or "gsrn" in uri.lower()):
+        return False
+    return str(key_at(uri)).startswith(_SERVICE_RECIPIENT)

@@ -1,0 +1,79 @@
+"""Append events to the event log, from which EPCIS exports and queries are answered.
+
+These functions run within `InventoryDatabase.trying`, so an event that the ledger rejects also leaves the log.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from consilium.appkit import lazy_module
+from consilium.applications.supply.formats import epcis_json, epcis_writer, manual_bodies
+from consilium.applications.supply.formats.event_bodies import EventBody, decode, encode
+from consilium.applications.supply.formats.event_hash import event_hash
+from consilium.applications.supply.formats.problems import Faults
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.model.events import Commissioning, ErrorDeclaration, Event, Receiving
+from consilium.applications.supply.store.records import LoggedEvent, RecordedEvent
+from consilium.applications.supply.store.stock import lots_of
+from consilium.formats import dates
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store import queries
+    from consilium.applications.supply.store.unit_of_work import Inventory
+else:  # This module imports SQLAlchemy, which commands without a database do not need.
+    queries = lazy_module("consilium.applications.supply.store.queries")
+
+
+def append(
+    store: Inventory,
+    reported: Event | ErrorDeclaration,
+    body: EventBody | None,
+    record: RecordedEvent | None,
+    institution: bytes,
+    time_ms: int,
+) -> None:
+    """Append an event unless the log has it already. `record` is None if the event is another member's."""
+    is_declaration = isinstance(reported, ErrorDeclaration)
+    event = reported.event if isinstance(reported, ErrorDeclaration) else reported
+    name, digest = (event.id, event.hash) if record is None else (record.id, record.hash)
+    if store.event_log.get(name, digest, is_declaration) is not None:
+        return
+    if record is None and name == digest and store.event_log.where(hash=digest):
+        return
+    if body is None:
+        body = _manual_body(store, event, institution)
+        if isinstance(reported, ErrorDeclaration):
+            declaration = {"declarationTime": dates.format_instant(reported.declared_ms)}
+            body = body._replace(json=encode(decode(body.json) | {"errorDeclaration": declaration}))
+    labels = tuple(
+        (one.of.link, one.lot, one.last_day)
+        for one in body.labels
+        if isinstance(one.of, gs1_keys.Pack | gs1_keys.Lot) and (one.lot or one.last_day)
+    )
+    is_own, sequence = record is not None, store.next_number()
+    store.event_log.put(
+        LoggedEvent(name, digest, is_declaration, is_own, sequence, event.time_ms, time_ms, body.json, labels)
+    )
+
+
+def is_exported(store: Inventory, record: RecordedEvent, event: Event) -> bool:
+    """Return whether an event is the export of a recorded one. Redaction gives the export another hash."""
+    logged = store.event_log.get(record.id, record.hash, False)
+    if logged is None:
+        return False
+    ((_, fields),) = epcis_json.parse(epcis_writer.single_event(decode(logged.body)), Faults()).events
+    return event_hash(fields) == event.hash
+
+
+def _manual_body(store: Inventory, event: Event, institution: bytes) -> EventBody:
+    partner_gln = getattr(event, "sender" if isinstance(event, Receiving) else "receiver", "")
+    if gs1_keys.is_internal(partner_gln):
+        partner = queries.partner(store.transaction(), partner_gln)
+        partner_gln = "" if partner is None else queries.public_gln_of(store.transaction(), partner)
+    gtins = {getattr(one.of, "gtin", "") for one in event.labels}
+    has_labels = isinstance(event, Commissioning) or (
+        isinstance(event, Receiving) and any(lots_of(store, gtin, origin="outside") for gtin in gtins)
+    )
+    own_gln = queries.public_gln_of(store.transaction(), institution)
+    return manual_bodies.body_of(event, own_gln, partner_gln, has_labels)
