@@ -4,16 +4,28 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
 
 from consilium.appkit import Node
 from consilium.applications.supply.cli import context, selling
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows import typed_events
 from consilium.client import Session
 
+if TYPE_CHECKING:
+    from consilium.database import Database
+
 
 @asynccontextmanager
-async def packs(session: Session, chosen: Node, codes: Sequence[str]) -> AsyncIterator[selling.Sale]:
-    """Prepare a sale of the packs with these codes."""
+async def packs(
+    session: Session, chosen: Node | Database, codes: Sequence[str]
+) -> AsyncIterator[selling.Sale]:
+    """Prepare a sale of the packs with these codes, from a node's inventory or the institution's open database."""
     named = typed_events.named(codes)
-    async with context.opened(session, chosen, None) as book:
+    from consilium.database import Database  # Commands without a database must not import SQLAlchemy.
+
+    inventory = (
+        InventoryDatabase(chosen) if isinstance(chosen, Database) else context.opened(session, chosen, None)
+    )
+    async with inventory as book:
         yield await selling.prepared(session, book, named)

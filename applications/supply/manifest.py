@@ -19,6 +19,8 @@ APPLICATION = Application(
     ),
     converter="formats.converter",
     hooks="hooks",
+    routes="routes",
     portal="portal",
+    demo_data="demo_data",
     demo="demo",
 )

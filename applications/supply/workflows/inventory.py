@@ -131,7 +131,7 @@ def _goods(store: Inventory, shipment: bytes) -> tuple[ScannedGoods, int]:
         store.packs.where(shipment=shipment, state="coming"),
     )
     amounts = store.amounts.where(shipment=shipment, state="coming")
-    items = [_case(one.name) for one in cases if not one.inside]
+    items = [case_key(one.name) for one in cases if not one.inside]
     items += [gs1_keys.Pack(one.gtin, one.serial) for one in packs if not one.inside]
     loose = [
         Amount(
@@ -146,7 +146,7 @@ def _goods(store: Inventory, shipment: bytes) -> tuple[ScannedGoods, int]:
     return ScannedGoods(tuple(items), tuple(loose)), len(packs) + counted
 
 
-def _case(name: str) -> gs1_keys.Key:
+def case_key(name: str) -> gs1_keys.Key:
     """Parse a case's name from the database into its key."""
     return codes.identified(gs1_keys.SITE + name if name[0].isdigit() else name)
 

@@ -194,14 +194,17 @@ def _require_as_printed(found: Verdict, scan: Scan, time_ms: int) -> None:
 
     An earlier release may have recorded a placeholder expiry, so an earlier scanned date is accepted.
     """
-    if scan.expiry is not None:
-        if found.last_day is not None and scan.expiry > found.last_day + timedelta(days=1):
-            raise NOT_AS_PRINTED(
-                f"its code says {scan.expiry}, but its manufacturer recorded {found.last_day}"
-            )
-        if scan.expiry < datetime.fromtimestamp(time_ms / 1000, UTC).date():
-            raise contract.EXPIRED(f"its code says {scan.expiry}")
-    if scan.lot and found.number and scan.lot != found.number:
-        raise scanner_faults.fault_in(scan.lot, found.number, "lot number") or NOT_AS_PRINTED(
-            f"its code says lot {scan.lot}, but its manufacturer recorded {found.number}"
+    has_expired = scan.expiry is not None and scan.expiry < datetime.fromtimestamp(time_ms / 1000, UTC).date()
+    require_label(scan, "" if has_expired else found.number, found.last_day)
+    if has_expired:
+        raise contract.EXPIRED(f"its code says {scan.expiry}")
+
+
+def require_label(scan: Scan, lot: str, last_day: date | None) -> None:
+    """Raise Refused `supply.not_as_printed`, or the scanner's fault, if a code contradicts the recorded label."""
+    if scan.expiry is not None and last_day is not None and scan.expiry > last_day + timedelta(days=1):
+        raise NOT_AS_PRINTED(f"its code says {scan.expiry}, but its manufacturer recorded {last_day}")
+    if scan.lot and lot and scan.lot != lot:
+        raise scanner_faults.fault_in(scan.lot, lot, "lot number") or NOT_AS_PRINTED(
+            f"its code says lot {scan.lot}, but its manufacturer recorded {lot}"
         )

@@ -1,0 +1,226 @@
+"""The routes of the work pages for goods-in, the shelf and recalls."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable
+from decimal import Decimal
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.appkit import Context, Request, Route, RouteError
+from consilium.applications.supply import contract
+from consilium.applications.supply.formats import product_names
+from consilium.applications.supply.formats.codes import CODE_CHARS_MAX, scanned
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.store.records import Lot
+from consilium.applications.supply.workflows import capture, goods_in, lot_actions, worklists
+from consilium.applications.supply.workflows.goods_in import ScanResult
+from consilium.applications.supply.workflows.lot_actions import Action
+from consilium.applications.supply.workflows.typed_events import ScannedGoods
+from consilium.applications.supply.workflows.worklists import (
+    Delivery,
+    LotDetails,
+    LotLine,
+    RecalledLot,
+    ShelfLot,
+)
+from consilium.ledger.api import Refused
+
+_Code = Annotated[str, msgspec.Meta(min_length=1, max_length=CODE_CHARS_MAX)]
+_Quantity = Annotated[str, msgspec.Meta(pattern=r"^(?=.*[1-9])[0-9]{1,15}(\.[0-9]{1,9})?$")]
+
+
+class Check(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A scanned or typed code."""
+
+    code: _Code
+
+
+class DeliveryReceipt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """With `unpack`, cases are emptied on receipt, so that their packs can be dispensed."""
+
+    unpack: bool = True
+
+
+class ScanReceipt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A code to receive. `quantity` is for goods without serial numbers, and `accept` overrides a bad verdict."""
+
+    code: _Code
+    quantity: _Quantity | None = None
+    accept: bool = False
+    unpack: bool = True
+
+
+class Quarantine(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The code of one pack of the lot, or none for all of its stock."""
+
+    code: _Code | None = None
+
+
+class ProductName(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The name that the pages show for a product."""
+
+    name: Annotated[str, msgspec.Meta(pattern=r"\S", max_length=product_names.NAME_CHARS_MAX)]
+
+
+async def _deliveries(action: Action, _: Request) -> list[Delivery]:
+    return await worklists.deliveries(action.session, action.book)
+
+
+async def _receive_delivery(action: Action, request: Request) -> list[LotLine]:
+    return await goods_in.receive_delivery(action, _id(request, "delivery"), request.value.unpack)
+
+
+async def _receive_scan(action: Action, request: Request) -> ScanResult:
+    given: ScanReceipt = request.value
+    quantity = None if given.quantity is None else Decimal(given.quantity)
+    return await goods_in.receive_scan(
+        action, given.code, goods_in.Receipt(quantity, given.accept, given.unpack)
+    )
+
+
+async def _check(action: Action, request: Request) -> ScanResult:
+    return await goods_in.check(action.session, action.book, request.value.code)
+
+
+async def _shelf(action: Action, _: Request) -> list[ShelfLot]:
+    return await worklists.shelf(action.session, action.book)
+
+
+async def _recalls(action: Action, _: Request) -> list[RecalledLot]:
+    return await worklists.recalls(action.session, action.book)
+
+
+async def _lot_details(action: Action, request: Request) -> LotDetails:
+    lot = await _lot(action, request)
+    supplier = await lot_actions.supplier_of(action.book, lot)
+    return await worklists.lot_details(action.session, action.book, lot.id, supplier)
+
+
+async def _quarantine(action: Action, request: Request) -> None:
+    lot, code = await _lot(action, request), request.value.code
+    key = None if code is None else scanned(code).key
+    if key is None:
+        await lot_actions.quarantine(action, lot)
+        return
+    pack = await action.book.pack(key) if isinstance(key, gs1_keys.Pack) else None
+    if not isinstance(key, gs1_keys.Pack) or pack is None or pack.lot != lot.id:
+        raise RouteError(
+            Refused("gateway.bad_request", "this is not the code of a pack of this lot"), field="code"
+        )
+    if pack.state not in worklists.QUARANTINED:
+        await lot_actions.quarantine(action, lot, ScannedGoods((key,), ()))
+
+
+async def _report(action: Action, request: Request) -> None:
+    await lot_actions.report(action, await _lot(action, request))
+
+
+async def _return(action: Action, request: Request) -> None:
+    await lot_actions.return_to_supplier(action, await _lot(action, request))
+
+
+async def _destroy(action: Action, request: Request) -> None:
+    await lot_actions.destroy(action, await _lot(action, request))
+
+
+async def _name_product(action: Action, request: Request) -> None:
+    gtin = gs1_keys.gtin(request.path["gtin"])
+    await action.book.set_names({gtin: product_names.joined([request.value.name])})
+
+
+def _id(request: Request, what: str) -> bytes:
+    if not re.fullmatch(r"[0-9a-f]{32}", request.path["id"]):
+        raise RouteError(Refused("gateway.not_found", f"there is no such {what}"), 404)
+    return bytes.fromhex(request.path["id"])
+
+
+async def _lot(action: Action, request: Request) -> Lot:
+    if (lot := await action.book.lot(_id(request, "lot"))) is None:
+        raise RouteError(contract.UNKNOWN("this institution has no such lot"), 404)
+    return lot
+
+
+def _route(
+    method: Any,
+    path: str,
+    handler: Callable[[Action, Request], Awaitable[Any]],
+    permission: str | tuple[str, ...],
+    summary: str,
+    **options: Any,
+) -> Route:
+    async def handle(context: Context, request: Request) -> Any:
+        async with InventoryDatabase(context.database) as book:
+            await capture.finish(context.session, book)
+            return await handler(Action(context.session, book, context.idempotency_key), request)
+
+    return Route(
+        method, path, handle, permission, summary, status=200 if "returns" in options else 204, **options
+    )
+
+
+ROUTES: Final = (
+    _route(
+        "GET", "deliveries", _deliveries, "receive", "List the expected deliveries.", returns=list[Delivery]
+    ),
+    _route(
+        "POST",
+        "deliveries/{id}/receipt",
+        _receive_delivery,
+        "receive",
+        "Receive the rest of a delivery without scanning it.",
+        body=DeliveryReceipt,
+        returns=list[LotLine],
+    ),
+    _route(
+        "POST",
+        "receipts",
+        _receive_scan,
+        "receive",
+        "Verify a scanned pack or case, and receive it if the verdict allows that.",
+        body=ScanReceipt,
+        returns=ScanResult,
+    ),
+    _route(
+        "POST",
+        "verifications",
+        _check,
+        "stock",
+        "Verify that a pack may be dispensed.",
+        body=Check,
+        returns=ScanResult,
+        is_read=True,
+    ),
+    _route("GET", "lots", _shelf, "stock", "List the lots on the premises.", returns=list[ShelfLot]),
+    _route(
+        "GET",
+        "recalls",
+        _recalls,
+        "stock",
+        "List the institution's recalled lots.",
+        returns=list[RecalledLot],
+    ),
+    _route("GET", "lots/{id}", _lot_details, "stock", "List a lot's packs.", returns=LotDetails),
+    _route(
+        "POST", "lots/{id}/quarantine", _quarantine, "stock", "Quarantine a pack or a lot.", body=Quarantine
+    ),
+    _route(
+        "POST",
+        "lots/{id}/recall-response",
+        _report,
+        "stock",
+        "Report the withdrawn quantity of a recalled lot.",
+    ),
+    _route("POST", "lots/{id}/return", _return, "stock", "Return a lot's quarantined stock to its supplier."),
+    _route(
+        "POST",
+        "lots/{id}/destruction",
+        _destroy,
+        "stock",
+        "Record that a lot's quarantined stock was destroyed.",
+    ),
+    _route("PUT", "products/{gtin}", _name_product, "stock", "Name a product.", body=ProductName),
+)

@@ -1,0 +1,212 @@
+"""What all routes of the EPCIS 2.0 REST bindings share: version headers, problem documents and paging."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from consilium.appkit import Context, Problem, Request, Response, Route, RouteError
+from consilium.applications.supply.errors import BAD_QUERY
+from consilium.applications.supply.formats.epcis_writer import VERSION
+from consilium.applications.supply.formats.event_bodies import encode
+from consilium.applications.supply.formats.event_queries import positive_integer
+from consilium.applications.supply.formats.problems import NotValid, said
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.ledger.api import Refused
+
+ROOT: Final = "epcis"
+CAPTURE_EVENTS_MAX: Final = 5_000
+CAPTURE_BYTES_MAX: Final = 16 * 1024 * 1024
+PAGE_ITEMS_DEFAULT: Final = 30
+PAGE_ITEMS_MAX: Final = 1_000
+JSON_LD: Final = "application/ld+json"
+PAGING: Final = ("perPage", "nextPageToken")
+DIGITAL_LINKS: Final = "Always_GS1_Digital_Link"
+
+VERSIONS: Final = {
+    "GS1-EPCIS-Version": VERSION,
+    "GS1-EPCIS-Min": VERSION,
+    "GS1-EPCIS-Max": VERSION,
+    "GS1-CBV-Version": VERSION,
+    "GS1-CBV-Min": VERSION,
+    "GS1-CBV-Max": VERSION,
+}
+CAPTURE_LIMITS: Final = {
+    "GS1-EPCIS-Capture-Limit": str(CAPTURE_EVENTS_MAX),
+    "GS1-EPCIS-Capture-File-Size-Limit": str(CAPTURE_BYTES_MAX),
+}
+
+_EXCEPTIONS: Final = {
+    400: ("ValidationException", "The request is invalid"),
+    401: ("SecurityException", "The request is not authenticated"),
+    403: ("SecurityException", "The client lacks a permission"),
+    404: ("NoSuchNameException", "The resource does not exist"),
+    406: ("ImplementationException", "The requested representation is not available"),
+    409: ("ResourceAlreadyExistsException", "The resource already exists"),
+    413: ("CaptureLimitExceededException", "The document is too large"),
+    415: ("ImplementationException", "The media type is not supported"),
+    422: ("ValidationException", "The request is invalid"),
+}
+_QUERY_EXCEPTIONS: Final = {
+    "supply.bad_query": ("QueryParameterException", "A query parameter is invalid"),
+    "gateway.too_costly": ("QueryTooLargeException", "The query has too many results"),
+}
+_VERSION: Final = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){0,2}")
+_ACCEPTABLE: Final = re.compile(r"application/(?:(?:ld\+)?json|\*)|\*/\*", re.IGNORECASE)
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request to an EPCIS route, with the open inventory. `path` is the route's path template."""
+
+    context: Context
+    request: Request
+    inventory: InventoryDatabase
+    path: str
+
+    def url(self, *segments: str) -> str:
+        """Return the URL of an EPCIS resource."""
+        return "/".join((self.context.base_url, ROOT, *(quote(one, safe="") for one in segments)))
+
+    async def run(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        """Call a blocking function of the store with the database and further arguments."""
+        database = self.inventory.database
+        return await database.run(lambda: function(database, *arguments))
+
+    def page_size(self) -> int:
+        """Return `perPage`, capped at PAGE_ITEMS_MAX. Raises Refused `supply.bad_query`."""
+        try:
+            return min(positive_integer(self._single("perPage") or str(PAGE_ITEMS_DEFAULT)), PAGE_ITEMS_MAX)
+        except ValueError as error:
+            raise bad_parameter("perPage", str(error)) from None
+
+    def position(self, kind: type[_T]) -> _T | None:
+        """Return the value in `nextPageToken`, or None for the first page. Raises Refused `supply.bad_query`."""
+        if (token := self._single("nextPageToken")) is None:
+            return None
+        try:
+            return msgspec.msgpack.decode(base64.urlsafe_b64decode(token + "=="), type=kind)
+        except (ValueError, msgspec.DecodeError):
+            raise bad_parameter(
+                "nextPageToken", "it is not a token from this resource's Link header"
+            ) from None
+
+    def next_link(self, position: object | None) -> dict[str, str]:
+        """Return the `Link` header of the next page, if there is one. A token is a position, so it never expires."""
+        if position is None:
+            return {}
+        token = base64.urlsafe_b64encode(msgspec.msgpack.encode(position)).decode().rstrip("=")
+        query = urlencode({**self.request.query, "nextPageToken": [token]}, doseq=True, quote_via=quote)
+        url = self.url(*(one.format_map(self.request.path) for one in self.path.split("/")))
+        return {"Link": f'<{url}?{query}>; rel="next"'}
+
+    def reply(self, body: object, status: int = 200, headers: Mapping[str, str] | None = None) -> Response:
+        """Return a response in JSON, labelled as JSON-LD if the client asks for that."""
+        media_type = JSON_LD if JSON_LD in self.request.headers.get("accept", "") else "application/json"
+        raw = body if body is None or isinstance(body, bytes) else encode(body)
+        return Response(raw, status, content_type=media_type, headers={**VERSIONS, **(headers or {})})
+
+    def _single(self, name: str) -> str | None:
+        values = self.request.query.get(name, ())
+        if len(values) > 1 or "" in values:
+            raise bad_parameter(name, "it needs exactly one value")
+        return values[0] if values else None
+
+
+def route(
+    method: Any,
+    path: str,
+    handler: Callable[[Call], Awaitable[Response]],
+    permission: str | tuple[str, ...],
+    summary: str,
+    parameters: tuple[str, ...] | None = (),
+    **options: Any,
+) -> Route:
+    """Declare an EPCIS route. It refuses other query `parameters`; with None, the handler must check them."""
+
+    async def handle(context: Context, request: Request) -> Response:
+        _negotiate(request)
+        for name in request.query:
+            if parameters is not None and name not in parameters:
+                raise bad_parameter(name, "this parameter is not supported")
+        async with InventoryDatabase(context.database) as inventory:
+            await inventory.require_owner(context.session.identity)
+            try:
+                return await handler(Call(context, request, inventory, path))
+            except NotValid as invalid:
+                return _invalid_document(invalid)
+
+    full_path = f"{ROOT}/{path}".removesuffix("/")
+    return Route(method, full_path, handle, permission, summary, render_error=problem_response, **options)
+
+
+def bad_parameter(name: str, text: str) -> RouteError:
+    """Return the error for a query parameter."""
+    return RouteError(BAD_QUERY(f"{name[:200]}: {text}"), 400, field=name[:200])
+
+
+def bad_header(name: str, text: str, status: int = 400) -> RouteError:
+    """Return the error for a request header."""
+    return RouteError(Refused("gateway.bad_request", f"{name}: {text}"), status, field=name)
+
+
+def not_found(what: str, name: str) -> RouteError:
+    """Return the error for a resource that does not exist."""
+    return RouteError(Refused("gateway.not_found", f"there is no {what} {said(name)}"), 404)
+
+
+def problem_document(problem: Problem) -> dict[str, Any]:
+    """Return an RFC 7807 document with the EPCIS exception type. `code`, `field` and `remedy` are our extensions."""
+    default = _EXCEPTIONS.get(problem.status, ("ImplementationException", "The server could not answer"))
+    kind, title = _QUERY_EXCEPTIONS.get(problem.code, default)
+    extensions = {"code": problem.code, "field": problem.field, "remedy": problem.remedy}
+    standard = {
+        "type": f"epcisException:{kind}",
+        "title": title,
+        "status": problem.status,
+        "detail": problem.message,
+    }
+    return standard | {name: value for name, value in extensions.items() if value}
+
+
+def problem_response(problem: Problem, **members: Any) -> Response:
+    """Return the response to an error, with further members in its problem document."""
+    headers = VERSIONS | (CAPTURE_LIMITS if problem.status == 413 else {})
+    body = encode(problem_document(problem) | members)
+    return Response(body, problem.status, content_type="application/problem+json", headers=headers)
+
+
+def _invalid_document(invalid: NotValid) -> Response:
+    problem = Problem(400, invalid.code, invalid.detail, invalid.entry.remedy, invalid.faults[0].place)
+    return problem_response(
+        problem, errors=[{"field": one.place, "detail": one.text} for one in invalid.faults]
+    )
+
+
+def _negotiate(request: Request) -> None:
+    """Refuse a request for a version or representation that the server cannot provide."""
+    headers, is_capture = request.headers, request.method == "POST"
+    if not is_capture and not _ACCEPTABLE.search(headers.get("accept") or "*/*"):
+        raise bad_header("Accept", f"responses are application/json or {JSON_LD}", 406)
+    for name in VERSIONS:
+        if (text := headers.get(name.lower(), "").strip()) == "":
+            continue
+        if not _VERSION.fullmatch(text):
+            raise bad_header(name, f"{said(text)} is not a version such as {VERSION}")
+        version = tuple(map(int, f"{text}.0".split(".")))[:2]
+        allows_older = name.endswith("-Min") or is_capture
+        if (version > (2, 0) and not name.endswith("-Max")) or (version < (2, 0) and not allows_older):
+            raise bad_header(
+                name, f"the server answers in version {VERSION}, and captures versions up to it", 406
+            )
+    epc_format = headers.get("gs1-epc-format", "No_Preference")
+    if epc_format not in ("No_Preference", "Never_Translates", DIGITAL_LINKS) and not is_capture:
+        raise bad_header("GS1-EPC-Format", f"the server supports Never_Translates and {DIGITAL_LINKS}", 406)

@@ -1,0 +1,279 @@
+"""Give a verdict on a scanned pack or case, and receive it if it is expected and sound."""
+
+from __future__ import annotations
+
+from collections import Counter
+from datetime import date
+from decimal import Decimal
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+import msgspec
+
+from consilium.applications.supply import contract
+from consilium.applications.supply.errors import HERE_ALREADY, NO_SERIAL
+from consilium.applications.supply.formats.codes import Scan, scanned
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.model.events import Amount, Label, Receiving, Unpacking
+from consilium.applications.supply.store import stock, tally
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.workflows import inventory, lot_actions, verify, worklists
+from consilium.applications.supply.workflows.lot_actions import Action
+from consilium.applications.supply.workflows.typed_events import ScannedGoods
+from consilium.applications.supply.workflows.worklists import LotLine
+from consilium.client import Session
+from consilium.formats import dates
+from consilium.ledger.api import Refused
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
+
+Verdict = Literal[
+    "good",
+    "recalled",
+    "expired",
+    "duplicate",
+    "dispensed",
+    "blocked",
+    "mismatch",
+    "unknown",
+    "unverifiable",
+    "not_expected",
+    "in_transit",
+    "needs_quantity",
+    "needs_serial",
+    "unreadable",
+]
+_VERDICTS: Final[dict[str, Verdict]] = {
+    "supply.recalled": "recalled",
+    "supply.expired": "expired",
+    "supply.here_already": "duplicate",
+    "supply.sold_already": "dispensed",
+    "supply.suspect": "blocked",
+    "supply.stolen": "blocked",
+    "supply.removed": "blocked",
+    "supply.not_as_printed": "mismatch",
+    "supply.not_listed": "unknown",
+    "supply.unknown": "unknown",
+    "supply.unknown_pack": "unknown",
+    "supply.not_made_here": "unverifiable",
+    "supply.not_the_holder": "not_expected",
+    "supply.not_in_shipment": "not_expected",
+    "supply.more_than_there": "not_expected",
+    "supply.on_its_way": "in_transit",
+    "supply.no_serial": "needs_serial",
+}
+"""The verdict for each error. Any other error of this application means that the code was not read correctly."""
+_ON_PREMISES: Final = ("held", *worklists.QUARANTINED)
+_UNFIT: Final = ("recalled", "expired")
+
+
+class ScanResult(msgspec.Struct, kw_only=True):
+    """The verdict on a scan, with the fields of its code and the lots that it stands for.
+
+    `error` is the code of the error behind the verdict. `can_accept` means that a user may receive the goods anyway.
+    """
+
+    verdict: Verdict
+    error: str = ""
+    gtin: str = ""
+    product: str = ""
+    serial: str = ""
+    sscc: str = ""
+    lot: str = ""
+    expiry: date | None = None
+    lines: list[LotLine] = []
+    is_received: bool = False
+    can_accept: bool = False
+
+
+class Receipt(NamedTuple):
+    """How to receive goods. `accept` overrides a verdict that allows it, and `unpack` empties cases onto the shelf."""
+
+    quantity: Decimal | None = None
+    accept: bool = False
+    unpack: bool = True
+
+
+async def check(session: Session, book: InventoryDatabase, code: str) -> ScanResult:
+    """Return whether a pack on the shelf may be dispensed. This changes nothing."""
+    result = ScanResult(verdict="good")
+    try:
+        scan = await _read(book, code, result)
+        found = await verify.verify(session, book, scan)
+        result.lines = await worklists.lines_of(session, book, {found.lot: 1})
+        if found.against is not None:
+            raise found.against
+        if (
+            isinstance(found.key, gs1_keys.Pack)
+            and (pack := await book.pack(found.key))
+            and pack.state == "aside"
+        ):
+            raise contract.SUSPECT("it is in quarantine")
+    except Refused as refusal:
+        return _rejected(result, refusal)
+    return result
+
+
+async def receive_scan(action: Action, code: str, receipt: Receipt) -> ScanResult:
+    """Receive what a code identifies, unless the verdict is bad. Accepted goods that are unfit go into quarantine."""
+    result = ScanResult(verdict="good")
+    try:
+        scan, is_retry = await _read(action.book, code, result), await action.is_done("receive")
+        goods = await _identify(action, scan, receipt, result, is_retry)
+        if result.verdict == "good":
+            result.verdict = _fitness(result.lines, scan.expiry, dates.day_of(await action.session.tip_ms()))
+        result.can_accept = result.verdict in (*_UNFIT, "unverifiable") and bool(goods)
+        if result.verdict == "good" or (result.can_accept and receipt.accept):
+            await _receive(action, goods, result.lines, receipt.unpack)
+            result.is_received, result.can_accept = True, False
+    except Refused as refusal:
+        return _rejected(result, refusal)
+    return result
+
+
+async def receive_delivery(action: Action, shipment: bytes, unpack: bool) -> list[LotLine]:
+    """Receive the rest of a delivery, and quarantine its unfit lots. Raises Refused `supply.not_in_shipment`."""
+    if await action.is_done("receive"):
+        return []
+    found = [
+        one for one in await inventory.coming(action.session, action.book) if one.id == shipment and one.goods
+    ]
+    if not found:
+        raise contract.NOT_IN_SHIPMENT("this delivery is not expected, or its packing list cannot be read")
+    counts = await action.book.ask(lambda store: worklists.in_transit(store, shipment))
+    lines = await worklists.lines_of(action.session, action.book, counts)
+    await _receive(action, found[0].goods, lines, unpack)
+    return lines
+
+
+async def _read(book: InventoryDatabase, code: str, result: ScanResult) -> Scan:
+    scan = scanned(code)
+    result.gtin, result.serial, result.sscc = getattr(scan.key, "gtin", ""), scan.serial, scan.sscc
+    result.lot, result.expiry = scan.lot, scan.expiry
+    result.product = (await book.names([result.gtin])).get(result.gtin, "")
+    return scan
+
+
+def _rejected(result: ScanResult, refusal: Refused) -> ScanResult:
+    if not refusal.code.startswith("supply.") or refusal.code == "supply.anothers_book":
+        raise refusal
+    verdict = _VERDICTS.get(refusal.code, "unreadable")
+    return msgspec.structs.replace(result, verdict=verdict, error=refusal.code, can_accept=False)
+
+
+async def _identify(
+    action: Action, scan: Scan, receipt: Receipt, result: ScanResult, is_retry: bool
+) -> ScannedGoods:
+    """Return the expected goods that a scan stands for, and describe them in `result`. Raises the reason against."""
+    session, book, key = action.session, action.book, scan.key
+    state, counts = await book.ask(lambda store: _local(store, key))
+    if state != "coming" and state not in _ON_PREMISES:
+        await inventory.coming(session, book)
+        state, counts = await book.ask(lambda store: _local(store, key))
+    result.lines = await worklists.lines_of(session, book, counts)
+    if isinstance(key, gs1_keys.Lot | gs1_keys.Product):
+        return await _counted(action, key, receipt.quantity, result, is_retry)
+    if state in _ON_PREMISES and not is_retry:
+        raise HERE_ALREADY(str(key))
+    goods = ScannedGoods((key,), (), (Label(key, scan.lot, scan.expiry),))
+    if state != "coming" and not is_retry:
+        if not isinstance(key, gs1_keys.Pack):
+            raise contract.NOT_IN_SHIPMENT(str(key))
+        goods = await _unlisted(action, scan, result) or goods
+    if isinstance(key, gs1_keys.Pack) and len(result.lines) == 1:
+        verify.require_label(scan, result.lines[0].lot, result.lines[0].expiry)
+    return goods
+
+
+async def _unlisted(action: Action, scan: Scan, result: ScanResult) -> ScannedGoods | None:
+    """Examine a pack that no packing list names. It can be part of a quantity, or come from outside the network."""
+    found = await verify.verify(action.session, action.book, scan)
+    code = found.against.code if found.against else ""
+    if code == "supply.not_made_here":
+        result.verdict, result.error = "unverifiable", code
+        return None
+    result.lines = await worklists.lines_of(action.session, action.book, {found.lot: 1})
+    quantities = await action.book.ask(lambda store: tally.quantities(store, found.lot, ("coming",)))
+    is_counted = bool(quantities) and found.party is not None and found.party.state == "loose"
+    is_listed = (
+        isinstance(found.key, gs1_keys.Pack) and (pack := await action.book.pack(found.key)) is not None
+    )
+    if is_counted or (is_listed and pack is not None and pack.state == "coming"):
+        return ScannedGoods((found.key,), ())  # The serial number may have been typed in lower case.
+    if found.against is None or code == "supply.on_its_way":
+        raise (HERE_ALREADY if is_listed and not code else contract.NOT_IN_SHIPMENT)(str(found.key))
+    raise found.against
+
+
+async def _counted(
+    action: Action,
+    key: gs1_keys.Lot | gs1_keys.Product,
+    quantity: Decimal | None,
+    result: ScanResult,
+    is_retry: bool,
+) -> ScannedGoods:
+    """Return a quantity of the one expected lot that a code without a serial number stands for."""
+    if is_retry:
+        return ScannedGoods((), (Amount(key),))
+    lots = {one.lot for one in result.lines}
+    if len(lots) != 1:
+        is_serialised = any(one.told == "packs" for one in await action.book.lots(key.gtin))
+        raise (NO_SERIAL if lots or is_serialised else contract.NOT_IN_SHIPMENT)(str(key))
+    if quantity is None:
+        result.verdict = "needs_quantity"
+        return ScannedGoods((), ())
+    line = result.lines[0]
+    result.lines = [msgspec.structs.replace(line, quantity=f"{quantity:f}")]
+    count = quantity if line.unit or quantity % 1 else int(quantity)
+    return ScannedGoods((), (Amount(gs1_keys.Lot(key.gtin, line.lot), count, line.unit),))
+
+
+def _local(store: Inventory, key: gs1_keys.Key) -> tuple[str | None, Counter[bytes]]:
+    """Return the state of a pack or case and the quantities in it, or the expected quantities of a lot or product."""
+    if isinstance(key, gs1_keys.Lot | gs1_keys.Product):
+        lots = stock.lots_of(store, key.gtin, key.lot if isinstance(key, gs1_keys.Lot) else None)
+        amounts = [one for lot in lots for one in tally.quantities(store, lot.id, ("coming",))]
+        return "coming" if amounts else None, worklists.counts_of(stock.Goods(amounts=amounts))
+    if (state := stock.case_state(store, str(key))) is not None:
+        return state, worklists.counts_of(stock.contents(store, str(key)))
+    pack = stock.pack_of(store, key) if isinstance(key, gs1_keys.Pack) else None
+    return (None, Counter()) if pack is None else (pack.state, Counter([pack.lot]))
+
+
+def _fitness(lines: list[LotLine], printed_expiry: date | None, today: date) -> Verdict:
+    conditions = {one.condition for one in lines}
+    if "recalled" in conditions:
+        return "recalled"
+    return "expired" if "expired" in conditions or (printed_expiry or today) < today else "good"
+
+
+async def _receive(action: Action, goods: ScannedGoods, lines: list[LotLine], unpack: bool) -> None:
+    book = action.book
+    await action.record("receive", Receiving, goods)
+    arrived = await book.ask(lambda store: _contents(store, goods))
+    for name in arrived.cases if unpack else ():
+        await action.record(f"unpack {name}", Unpacking, ScannedGoods((), ()), case=inventory.case_key(name))
+    # Only these goods go into quarantine, because nobody has taken the rest of their lot off the shelf yet.
+    unfit = {bytes.fromhex(one.lot_id): Decimal(one.quantity) for one in lines if one.condition in _UNFIT}
+    printed_expiry = next((one.last_day for one in goods.labels), None)
+    if _fitness([], printed_expiry, dates.day_of(await action.session.tip_ms())) == "expired":
+        unfit = dict.fromkeys((one.lot for one in arrived.packs.values()), Decimal(0)) | unfit
+    for lot in await book.ask(lambda store: store.lots.get_many((one,) for one in unfit)):
+        keys = tuple(gs1_keys.Pack(*name) for name, one in arrived.packs.items() if one.lot == lot.id)
+        rest = unfit[lot.id] - len(keys)
+        amount = Amount(gs1_keys.Lot(lot.gtin, lot.lot), rest if lot.unit else int(rest), lot.unit)
+        has_amount = rest > 0 and lot.told != "packs"
+        await lot_actions.quarantine(action, lot, ScannedGoods(keys, (amount,) if has_amount else ()))
+
+
+def _contents(store: Inventory, goods: ScannedGoods) -> stock.Goods:
+    """Return the serialised packs and the cases among some goods, at any depth. Outer cases come first."""
+    found = stock.Goods()
+    for item in goods.items:
+        if stock.case_state(store, str(item)) == "held":
+            inside = stock.contents(store, str(item))
+            found.cases |= inside.cases
+            found.packs |= inside.packs
+        elif isinstance(item, gs1_keys.Pack) and (pack := stock.pack_of(store, item)) is not None:
+            found.packs[item.gtin, item.serial] = pack
+    return found

@@ -1,0 +1,124 @@
+"""Quarantine, return or destroy an institution's stock of a lot."""
+
+from __future__ import annotations
+
+import hashlib
+import uuid
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from consilium.applications.supply import client, contract
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.model.events import Amount, Destroying, Event, Hold, Shipping, Unpacking
+from consilium.applications.supply.store import tally, trades
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.store.records import Lot, PackQuantity, State
+from consilium.applications.supply.workflows import capture, inventory, typed_events, worklists
+from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.typed_events import ScannedGoods
+from consilium.applications.supply.workflows.worklists import QUARANTINED
+from consilium.client import Session
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.store.unit_of_work import Inventory
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """One request of a user. Its events have ids that derive from `key`, so a retry records none of them twice."""
+
+    session: Session
+    book: InventoryDatabase
+    key: str
+
+    async def is_done(self, step: str) -> bool:
+        """Return whether an earlier attempt has recorded a step."""
+        await capture.finish(self.session, self.book)
+        return await self.book.ask(lambda store: store.events.get(self._event_id(step))) is not None
+
+    async def record(self, step: str, kind: Callable[..., Event], goods: ScannedGoods, **fields: Any) -> None:
+        """Record one event. Raises Refused `supply.*` if it is rejected."""
+        reported, name = (
+            typed_events.manual_event(kind, goods, self.session.clock_ms, **fields),
+            self._event_id(step),
+        )
+        event = msgspec.structs.replace(reported.event, id=name, hash=name)
+        (outcome,) = await capture.Recorder(self.session, self.book).record(
+            [ReportedEvent(event, reported.document)]
+        )
+        if outcome.refusal is not None:
+            raise outcome.refusal
+
+    def _event_id(self, step: str) -> str:
+        return uuid.UUID(bytes=hashlib.sha256(f"{self.key} {step}".encode()).digest()[:16], version=4).urn
+
+
+async def quarantine(action: Action, lot: Lot, goods: ScannedGoods | None = None) -> None:
+    """Take some goods of a lot, or else all, off the shelf. They can be returned or destroyed, but not dispensed."""
+    if goods is None:
+        goods = await action.book.ask(lambda store: _goods(store, lot, "held"))
+    if goods.amounts:
+        for packed in await action.book.ask(lambda store: tally.quantities(store, lot.id, ("held",))):
+            if packed.inside:  # A quantity cannot leave its case without an event.
+                contents, case = ScannedGoods((), _amounts(lot, [packed])), inventory.case_key(packed.inside)
+                await action.record(f"unpack {lot.id.hex()} {case}", Unpacking, contents, case=case)
+    if goods:
+        await action.record(f"quarantine {lot.id.hex()}", Hold, goods, reason="non_sellable_other")
+
+
+async def report(action: Action, lot: Lot) -> None:
+    """Respond to a lot's recall with the quantity that is in quarantine, was destroyed or has been returned.
+
+    The number of dispensed packs that an earlier response accounted for is kept. Raises Refused `supply.not_recalled`.
+    """
+    stock = [one for one in await action.book.stock() if one.lot == lot.id]
+    returns = await action.book.ask(lambda store: trades.of_lot(store, lot.id))
+    withdrawn = sum(one.packs for one in stock if one.state in (*QUARANTINED, "destroyed"))
+    withdrawn += sum(one.packs for one in returns if one.is_mine and one.is_return)
+    earlier = await worklists.own_answer(action.session, lot.id)
+    if earlier is None or earlier.aside != withdrawn:
+        await client.answer(action.session, lot.id, withdrawn, 0 if earlier is None else earlier.heard)
+
+
+async def supplier_of(book: InventoryDatabase, lot: Lot) -> bytes | None:
+    """Return the member that supplied a lot, or None if it came from outside the network or from several members."""
+    transfers = await book.ask(lambda store: trades.of_lot(store, lot.id))
+    senders = {one.partner for one in transfers if not one.is_mine and not one.is_return}
+    return (senders.pop() or None) if len(senders) == 1 else None
+
+
+async def return_to_supplier(action: Action, lot: Lot) -> None:
+    """Ship a lot's quarantined stock back. Raises Refused `supply.not_an_institution`, `supply.more_than_there`."""
+    if (supplier := await supplier_of(action.book, lot)) is None:
+        raise contract.NOT_AN_INSTITUTION("this lot did not come from exactly one member")
+    receiver = await typed_events.gln_of(action.book, supplier)
+    await _dispose(action, lot, Shipping, receiver=receiver, is_return=True)
+
+
+async def destroy(action: Action, lot: Lot) -> None:
+    """Record that a lot's quarantined stock was destroyed. Raises Refused `supply.more_than_there`."""
+    await _dispose(action, lot, Destroying)
+
+
+async def _dispose(action: Action, lot: Lot, kind: Callable[..., Event], **fields: Any) -> None:
+    if await action.is_done("dispose"):
+        return
+    goods = await action.book.ask(lambda store: _goods(store, lot, "aside"))
+    if not goods:
+        raise contract.MORE_THAN_THERE(
+            "none of this lot is in quarantine, apart from packs that are reported as suspect"
+        )
+    await action.record("dispose", kind, goods, **fields)
+
+
+def _goods(store: Inventory, lot: Lot, state: State) -> ScannedGoods:
+    items = tuple(gs1_keys.Pack(one.gtin, one.serial) for one in store.packs.where(lot=lot.id, state=state))
+    return ScannedGoods(items, _amounts(lot, tally.quantities(store, lot.id, (state,))))
+
+
+def _amounts(lot: Lot, quantities: Iterable[PackQuantity]) -> tuple[Amount, ...]:
+    steps = sum(one.packs for one in quantities)
+    return (Amount(gs1_keys.Lot(lot.gtin, lot.lot), lot.step.quantity(steps), lot.unit),) if steps else ()
