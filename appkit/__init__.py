@@ -106,10 +106,11 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.privacy import PrivacyHooks
-    from consilium.appkit.route_context import Caller, Context
+    from consilium.appkit.route_context import Caller, Context, JobContext
     from consilium.appkit.routes import (
         PUBLIC,
         FhirOperation,
+        Job,
         Problem,
         Request,
         Response,
@@ -169,6 +170,8 @@ __all__ = [
     "FindPrice",
     "Funds",
     "Issue",
+    "Job",
+    "JobContext",
     "Keep",
     "LazyStore",
     "Made",

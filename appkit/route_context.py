@@ -37,8 +37,8 @@ class Caller:
     patient: bytes | None = None
 
 
-class Context(Protocol):
-    """The context of one request. In a public route, `caller` and the methods raise Refused `gateway.unauthorised`."""
+class JobContext(Protocol):
+    """The institution's resources, which background jobs and request handlers both receive."""
 
     @property
     def session(self) -> Session:
@@ -53,14 +53,6 @@ class Context(Protocol):
         """The gateway's folder, against which paths in `settings` are resolved. Keep no state in it."""
 
     @property
-    def caller(self) -> Caller:
-        """The sender of the request."""
-
-    @property
-    def desk(self) -> Desk:
-        """The same context as a staff action receives it."""
-
-    @property
     def base_url(self) -> str:
         """The public URL of the application's routes, such as `https://host/apps/claims`."""
 
@@ -71,6 +63,25 @@ class Context(Protocol):
     @property
     def settings(self) -> Any:
         """The operator's settings as the type `Routes.settings`, or None if the application declares none."""
+
+    @property
+    def state(self) -> dict[str, Any]:
+        """The application's memory in this gateway process, for caches and events. Other gateways have their own."""
+
+    def institution_name(self, institution: bytes) -> str:
+        """Return the name of one of the network's institutions, or an empty string if it is unknown."""
+
+
+class Context(JobContext, Protocol):
+    """The context of one request. In a public route, `caller` and the methods raise Refused `gateway.unauthorised`."""
+
+    @property
+    def caller(self) -> Caller:
+        """The sender of the request."""
+
+    @property
+    def desk(self) -> Desk:
+        """The same context as a staff action receives it."""
 
     @property
     def idempotency_key(self) -> str:

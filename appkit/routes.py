@@ -21,7 +21,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 
-from consilium.appkit.route_context import Context
+from consilium.appkit.route_context import Context, JobContext
 from consilium.ledger.errors import Refused
 
 PUBLIC: Final = "<public>"
@@ -110,7 +110,7 @@ Handler: TypeAlias = Callable[[Context, Request], Awaitable[Any]]
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A route at `/apps/<application>/<path>`. Every method except GET is a write, unless `is_read` is set.
+    """A route at `/apps/<application>/<path>`. Every method except GET and OPTIONS is a write, unless `is_read` is set.
 
     Attributes:
         path: Such as `claims/{id}` or `crl/{kid}.json`. The first matching route wins.
@@ -125,7 +125,7 @@ class Route:
         is_read: Whether a POST changes nothing, so that the gateway stores no response for it.
     """
 
-    method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"]
+    method: Literal["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
     path: str
     handler: Handler
     permission: str | tuple[str, ...]
@@ -197,6 +197,18 @@ class Role:
     permissions: tuple[str, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class Job:
+    """Background work that repeats `interval_s` after its last run, while the network runs the application.
+
+    Only one of an institution's gateways runs a job at a time. If a run fails, the gateway logs the error and goes on.
+    """
+
+    name: str
+    interval_s: float
+    run: Callable[[JobContext], Awaitable[object]]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Routes:
     """An application's HTTP interface.
@@ -206,6 +218,7 @@ class Routes:
         settings: The type of the table `[<application>]` in the operator's `applications.toml`. Give every field a
             default.
         statuses: The HTTP status of each error code whose status is not 400.
+        smart_capabilities: What the application adds to `capabilities` in `.well-known/smart-configuration`.
     """
 
     permissions: Mapping[str, str]
@@ -213,9 +226,11 @@ class Routes:
     roles: Mapping[str, Role] = field(default_factory=dict)
     settings: type[msgspec.Struct] | None = None
     statuses: Mapping[str, int] = field(default_factory=dict)
+    jobs: Sequence[Job] = ()
+    smart_capabilities: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        for name in (*self.permissions, *self.roles):
+        for name in (*self.permissions, *self.roles, *(job.name for job in self.jobs)):
             if not _NAME.fullmatch(name):
                 raise ValueError(f"{name!r}: use at most 32 lowercase letters, digits and hyphens")
         used = {name for route in self.routes for name in permissions_of(route)} - {PUBLIC}

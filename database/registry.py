@@ -26,6 +26,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.consent.schema",
     "consilium.gateway.subscriptions.schema",
     "consilium.gateway.staff.schema",
+    "consilium.gateway.applications.schema",
     "consilium.gateway.bulk.wards.schema",
     "consilium.gateway.bulk.export.schema",
     "consilium.gateway.audit.outbox",

@@ -43,6 +43,28 @@ AREAS: Final = {
             "Use a public `https://` URL. To use an internal address, ask the node operator to add its "
             "network to `hook_networks` in the `[gateway]` configuration section.",
         ),
+        "gateway.in_progress": CatalogueEntry(
+            "Another request with the same idempotency key is still running.",
+            "Repeat the request with the same key in a few seconds, to receive that request's response.",
+        ),
+        "gateway.key_reused": CatalogueEntry(
+            "The idempotency key has already been used for a request with another URL or body.",
+            "Send a new `Idempotency-Key` with each new request. Reuse a key only to retry the same request.",
+        ),
+        "gateway.no_permission": CatalogueEntry(
+            "The access token lacks the scope for this route, or the staff member lacks the role.",
+            "Ask the operator to register the client with the scope that the message names, or to give you the "
+            "role with `consilium gateway staff roles`.",
+        ),
+        "gateway.response_gone": CatalogueEntry(
+            "The request with this idempotency key has been carried out, but its response is not stored, because "
+            "a patient's data has been erased since or because it was too large.",
+            "Do not send the request again with a new key. Read the current state instead.",
+        ),
+        "gateway.too_large": CatalogueEntry(
+            "The request's body exceeds the size limit of this route.",
+            "Split the content into several requests. `/apps/openapi.json` gives each route's limit.",
+        ),
         "gateway.no_format": CatalogueEntry(
             "The FHIR endpoint does not support any of the response formats that the request accepts.",
             "Accept `application/fhir+json` or `application/fhir+xml`, in FHIR version 4.0.",

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
+from consilium.appkit import plugins
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
@@ -27,6 +28,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 if TYPE_CHECKING:
+    from consilium.gateway.applications.roles import StaffRoles
     from consilium.gateway.smart.store import Person, Store
 
 RENEWED_AT_ONCE: Final = 16
@@ -44,6 +46,23 @@ def _logins(node: Path, wallet: Wallet | None = None) -> Iterator[Store]:
         yield Store(database, wall_ms)
 
 
+def _roles(store: Store) -> StaffRoles:
+    from consilium.gateway.applications.roles import StaffRoles
+
+    return StaffRoles(store.database)
+
+
+def _require_declared(roles: Sequence[str]) -> None:
+    if not roles:
+        return
+    from consilium.gateway.applications.roles import declared_roles
+
+    known = declared_roles(plugins.routes())
+    for name in roles:
+        if name not in known:
+            raise Refused("cli.bad_value", f"{name} is not a role; the roles are {', '.join(known)}")
+
+
 @app.command("add", epilog=example("consilium gateway staff add grace 9f3e… --node demo/node-1"))
 @signed(by=institution)
 async def add(
@@ -54,8 +73,12 @@ async def add(
         bytes, argument("ID", "A practitioner that this institution enrolled.", parser=identity_id)
     ],
     name: Annotated[str, option("--name", "The practitioner's display name.")] = "",
+    role: Annotated[
+        list[str] | None, option("--role", "A role, such as claims.billing-clerk. Repeatable.")
+    ] = None,
 ) -> Answer:
     """Map a login at the FHIR gateway to a practitioner, replacing any earlier mapping."""
+    _require_declared(role or ())
     known = await session.identity_of(practitioner)
     if known.kind != identity.PRACTITIONER or known.sponsor != session.identity:
         raise Refused("identity.not_the_sponsor", practitioner.hex())
@@ -71,6 +94,8 @@ async def add(
 
         with _logins(folder, session.wallet) as store:
             store.put_person(Person(subject, practitioner, name))
+            if role:
+                _roles(store).assign(practitioner, role)
         if name:
             note_name(chosen, practitioner, name)
 
@@ -78,6 +103,30 @@ async def add(
     return Answer(
         {"subject": subject, "practitioner": practitioner.hex()}, f"{subject} is {practitioner.hex()}"
     )
+
+
+@app.command(
+    "roles", epilog=example("consilium gateway staff roles grace claims.billing-clerk --node demo/node-1")
+)
+@reported
+def set_roles(
+    subject: SubjectArgument,
+    node: options.NodeFolder,
+    roles: Annotated[list[str] | None, argument("ROLE...", "The new roles. If omitted, they stay.")] = None,
+    none: Annotated[bool, option("--none", "Remove all roles.")] = False,
+) -> Answer:
+    """Show or replace the roles that give a staff member the applications' work pages and routes."""
+    if roles and none:
+        raise Refused("cli.bad_value", "give either roles or --none")
+    _require_declared(roles or ())
+    with _logins(node) as store:
+        if (person := store.person(subject)) is None:
+            raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
+        if roles or none:
+            _roles(store).assign(person.practitioner, roles or ())
+            require_in_backup(store.database)
+        held = _roles(store).of(person.practitioner)
+    return Answer({"subject": subject, "roles": held}, f"{subject} has {', '.join(held) or 'no role'}")
 
 
 @app.command("renew", epilog=example("consilium gateway staff renew --node demo/node-1"))
@@ -133,11 +182,14 @@ def list_(node: options.NodeFolder) -> Answer:
 @app.command("remove", epilog=example("consilium gateway staff remove grace --node demo/node-1"))
 @reported
 def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
-    """Remove a login and revoke its tokens. To block the practitioner everywhere, use `consilium staff suspend`."""
+    """Remove a login with its tokens and roles. To block the practitioner everywhere, use `consilium staff suspend`."""
     from consilium.gateway.smart.store import Store
 
     with database_of(node) as database:
-        if not Store(database, wall_ms).forget_person(subject):
+        store = Store(database, wall_ms)
+        if (person := store.person(subject)) is None or not store.forget_person(subject):
             raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
+        if all(one.practitioner != person.practitioner for one in store.people()):
+            _roles(store).assign(person.practitioner, ())
         require_in_backup(database)
     return Answer({"subject": subject}, f"{subject} can no longer log in")

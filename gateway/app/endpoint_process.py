@@ -163,6 +163,7 @@ async def _run(
                     pages=_pages(config),
                     named=named,
                     patient_apps=partial(PortalApps, institution, portal),
+                    declared=plugins.routes(),
                 )
             )
             askers, subscribers = smart.askers, smart.standing
@@ -187,6 +188,7 @@ async def _run(
                 plugins.staff_actions(),
                 audit,
                 at_node.recorder,
+                plugins.routes(),
             ),
             hospital,
             askers,

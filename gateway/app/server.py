@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol
 import structlog
 from aiohttp import web
 
+from consilium.appkit.routes import Routes
 from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
@@ -21,6 +22,8 @@ from consilium.database.schema import IDENTITY
 from consilium.gateway import us_core
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.stores import EndpointStores
+from consilium.gateway.applications.context import Services
+from consilium.gateway.applications.wiring import ApplicationRoutes
 from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.routes import AuditLogRoutes
 from consilium.gateway.bulk import wiring
@@ -45,12 +48,14 @@ from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.metrics import add_metrics
 from consilium.gateway.rest.responses import SUBSET
+from consilium.gateway.rest.route_options import ROUTE_OPTIONS
 from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.review.routes import ReviewRoutes
 from consilium.gateway.search import routes as searching
 from consilium.gateway.search.projection import subset_for_read
 from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
 from consilium.gateway.shared.upkeep import periodically
+from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.wiring import Smart
 from consilium.gateway.staff import actions as desks, chart_status
 from consilium.gateway.staff.routes import StaffWorkspace
@@ -114,6 +119,7 @@ class InstitutionContext:
         desks: The applications' staff action handlers.
         audit: The audit feed, if one is configured.
         recorder: The supervisor of the recorder process, if there is one.
+        applications: The applications' HTTP routes.
     """
 
     session: Session
@@ -124,6 +130,7 @@ class InstitutionContext:
     desks: StaffActionsByApplication
     audit: AuditFeed | None = None
     recorder: RecorderSupervisor | None = None
+    applications: Mapping[str, Routes] = field(default_factory=dict)
 
 
 def routes_of(
@@ -133,6 +140,7 @@ def routes_of(
     *parts: Iterable[web.RouteDef],
     served: Sequence[DeclaredCapabilities] = SERVED,
     institutions: Institutions = NO_INSTITUTIONS,
+    applications: metadata.Applications | None = None,
 ) -> list[web.RouteDef]:
     """Return all routes. The first match wins, so the routes for any resource type come last."""
     routes = [
@@ -141,7 +149,7 @@ def routes_of(
         *searching.routes(askers, charts, institutions=institutions),
         *reads.routes(askers, charts, institutions),
     ]
-    return [*metadata.routes(served, routes, health), *routes]
+    return [*metadata.routes(served, routes, health, applications), *routes]
 
 
 async def serve(
@@ -203,6 +211,19 @@ async def serve(
     audit_log = await asyncio.to_thread(
         AuditLogRoutes, database, askers, stores.cursors, settings.privacy_officers, settings.audit_log_days
     )
+    patients = Patients(session, hospital.known, hospital.systems)
+    services = Services(
+        session,
+        database,
+        own.folder,
+        gate,
+        patients,
+        exchange.directory,
+        stores.senders,
+        exchange.writer,
+        hospital.names,
+    )
+    applications = await asyncio.to_thread(ApplicationRoutes, own.applications, services, askers)
     health = partial(_health, session.rpc, charts, database, own.recorder)
     routes = routes_of(
         askers,
@@ -217,9 +238,11 @@ async def serve(
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
         exchange.routes(askers),
         stores.bulk.routes(askers, stores.charts, exchange.directory.describe),
+        applications.routes,
         writing.routes(askers, stores.senders, exchange.writer),
         served=[*SERVED, smart.served] if smart else SERVED,
         institutions=Institutions(hospital.names, session.identity),
+        applications=applications,
     )
     entrances: list[HttpListenerPort] = []
 
@@ -237,6 +260,7 @@ async def serve(
         gate=gate,
     )
     app[searching.CURSORS] = stores.cursors
+    app[ROUTE_OPTIONS] = applications.options
     app[SUBSET] = subset_for_read
     app[searching.PATIENT_FINDER] = exchange.search
     app[SENDERS] = stores.senders
@@ -256,6 +280,7 @@ async def serve(
         ),
         asyncio.create_task(periodically(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
         asyncio.create_task(periodically(EXPIRY_INTERVAL_S, audit_log.sweep), name="gateway.audit_log"),
+        asyncio.create_task(applications.run_jobs(own.url), name="gateway.applications"),
     ]
     try:
         if runner.server is None:

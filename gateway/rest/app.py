@@ -12,7 +12,6 @@ import re
 from collections.abc import Awaitable, Callable, Container, Iterable
 from typing import Final, Protocol, runtime_checkable
 
-import structlog
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Middleware
 
@@ -22,14 +21,13 @@ from consilium.gateway.rest.addresses import BASE, route_of
 from consilium.gateway.rest.enforcement import GATE, gate_middleware
 from consilium.gateway.rest.outcomes import (
     RETRY_AFTER_S,
-    HttpError,
-    is_outage,
     kind_of,
     outcome,
     outcome_of,
-    public_refusal,
+    reportable,
 )
 from consilium.gateway.rest.responses import BODY_BYTES_MAX, encode, fhir_response, require_readable_body
+from consilium.gateway.rest.route_options import options_of
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.net.abort import abort_transport
@@ -38,7 +36,9 @@ ANSWERED_S: Final = 60.0
 """The timeout for handling a request, including reading its body and waiting for access decisions."""
 WRITTEN_S: Final = 60.0
 PREFLIGHT_AGE_S: Final = 600
-EXPOSED: Final = "ETag, Last-Modified, Location, Content-Location, Retry-After, WWW-Authenticate"
+EXPOSED: Final = (
+    "ETag, Last-Modified, Location, Content-Location, Retry-After, WWW-Authenticate, Idempotent-Replayed"
+)
 DISCOVERY: Final = frozenset(
     {
         "/fhir/metadata",
@@ -46,6 +46,7 @@ DISCOVERY: Final = frozenset(
         "/smart/.well-known/openid-configuration",
         "/smart/keys",
         "/smart/style",
+        "/apps/openapi.json",
     }
 )
 """The public documents that every origin may read, as SMART requires."""
@@ -59,7 +60,6 @@ _A_PATIENT: Final = re.compile(r"/fhir/Patient/[0-9a-f]{32}")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 OriginCheck = Callable[[str], Awaitable[bool]]
 _ALLOWS_ORIGIN: Final = web.AppKey[OriginCheck]("allows origin")
-_log = structlog.get_logger("gateway")
 
 
 @runtime_checkable
@@ -129,12 +129,13 @@ def application(
 
 async def _written(request: web.Request, handler: _Handler) -> web.StreamResponse:
     """Handle a request and write its response, each with a timeout, so that a stalled client cannot hold resources."""
+    timeout_s = options_of(request).timeout_s or ANSWERED_S
     try:
-        async with asyncio.timeout(ANSWERED_S):
+        async with asyncio.timeout(timeout_s):
             response = await handler(request)
     except TimeoutError:
         response = _plain(
-            503, outcome_of("error", "timeout", f"The request timed out after {ANSWERED_S:g} s.")
+            503, outcome_of("error", "timeout", f"The request timed out after {timeout_s:g} s.")
         )
         response.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
         response.force_close()
@@ -192,17 +193,7 @@ async def _error_middleware(request: web.Request, handler: _Handler) -> web.Stre
 
 async def _refused(request: web.Request, refusal: Refused) -> web.StreamResponse:
     kind = kind_of(refusal)
-    headers: dict[str, str] = {}
-    if kind.status == 401:
-        headers[hdrs.WWW_AUTHENTICATE] = 'Bearer realm="fhir"'
-    if kind.status in (429, 503):
-        headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
-    if is_outage(refusal):
-        refusal = public_refusal(refusal)
-    elif kind.status >= 500:
-        _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
-        if not isinstance(refusal, HttpError):  # The node's internal details belong in the log only.
-            refusal = Refused("gateway.unreachable")
+    refusal, headers = reportable(refusal)
     if refusal.code == "gateway.no_format":
         return _plain(kind.status, outcome(refusal), headers)
     try:
@@ -221,9 +212,13 @@ def _plain(status: int, told: object, headers: dict[str, str] | None = None) -> 
 @web.middleware
 async def _cors_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
     origin = request.headers.get(hdrs.ORIGIN)
-    if origin is None or not (route_of(request) in DISCOVERY or await request.app[_ALLOWS_ORIGIN](origin)):
+    is_public = route_of(request) in DISCOVERY or options_of(request).allows_any_origin
+    if origin is None or not (is_public or await request.app[_ALLOWS_ORIGIN](origin)):
         return await handler(request)
-    if request.method == hdrs.METH_OPTIONS:
+    is_routed = request.match_info.http_exception is None
+    if request.method == hdrs.METH_OPTIONS and (
+        hdrs.ACCESS_CONTROL_REQUEST_METHOD in request.headers or not is_routed
+    ):
         asked = request.headers.get(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, "authorization, content-type")
         response: web.StreamResponse = web.Response(status=204)
         response.headers[hdrs.ACCESS_CONTROL_ALLOW_METHODS] = "GET, POST, PUT, PATCH, DELETE"

@@ -22,6 +22,8 @@ from consilium.ledger.errors import Refused
 GATE: Final = web.AppKey("gate", Gate)
 ADMITTED: Final = web.RequestKey("admitted", FhirRequester)
 """The requester whom the gate has admitted."""
+HAS_NO_DATA: Final = web.RequestKey("has no data", bool)
+"""Set for a response that needs no access token: that of an application's public route, or an error."""
 
 _NO_DATA: Final = "It has no data about patients."
 _LOGIN: Final = "It is a step of OAuth 2.0, which has its own authentication."
@@ -31,6 +33,7 @@ OPEN_ROUTES: Final[Mapping[str, str]] = {
     "/smart/.well-known/openid-configuration": _NO_DATA,
     "/smart/keys": _NO_DATA,
     "/smart/style": _NO_DATA,
+    "/apps/openapi.json": _NO_DATA,
     "/health": _NO_DATA,
     "/healthz": _NO_DATA,
     "/livez": _NO_DATA,
@@ -70,7 +73,7 @@ async def gate_middleware(
     request_facts.report(patients=[one.patient for one in declared if one.patient])
     requester = request.get(ADMITTED)
     if requester is None:
-        if declared or route_of(request) not in OPEN_ROUTES:
+        if declared or not (route_of(request) in OPEN_ROUTES or HAS_NO_DATA in request):
             _log.error("gateway.gate_bypassed", route=route_of(request))
             raise Refused("gateway.unauthorised", "the request did not pass the authorization gate")
         return response

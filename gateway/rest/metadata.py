@@ -7,9 +7,9 @@ Source: FHIR R4 http.html#capabilities.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from aiohttp import web
 
@@ -27,10 +27,22 @@ MODES: Final = ("full", "normative")
 WEBSOCKET_EXTENSION: Final = "http://hl7.org/fhir/StructureDefinition/capabilitystatement-websocket"
 
 
+class Applications(Protocol):
+    """The installed applications. The CapabilityStatement lists the operations of those that the network runs."""
+
+    @property
+    def capabilities(self) -> Mapping[str, DeclaredCapabilities]:
+        """Each application's operations."""
+
+    async def running(self) -> frozenset[str]:
+        """Return the names of the applications that the network runs."""
+
+
 def routes(
     parts: Sequence[DeclaredCapabilities],
     others: Iterable[web.RouteDef],
     health: Callable[[], Awaitable[dict[str, Any]]],
+    applications: Applications | None = None,
 ) -> list[web.RouteDef]:
     """Return the metadata and health routes.
 
@@ -42,17 +54,19 @@ def routes(
     served = [part.limited_to(routed) for part in parts]
 
     @lru_cache(maxsize=1)
-    def statement_at(base: str) -> dict[str, Any]:
+    def statement_at(base: str, running: frozenset[str]) -> dict[str, Any]:
         websocket = {"url": WEBSOCKET_EXTENSION, "valueUri": f"ws{base.removeprefix('http')}/notifications"}
         extensions = [websocket] if Capability("Subscription", "create") in routed else []
         own = DeclaredCapabilities(details={"": {"extension": extensions}})
-        return statement([*served, own], base, started)
+        added = [applications.capabilities[name] for name in sorted(running)] if applications else []
+        return statement([*served, *added, own], base, started)
 
     async def metadata(request: web.Request) -> web.StreamResponse:
         for mode in request.query.getall("mode", ()):
             if mode not in MODES:
                 raise Refused("gateway.bad_request", f"mode={mode[:100]} is not supported; use mode=full")
-        return await fhir_response(request, statement_at(base_of(request)))
+        running = await applications.running() if applications else frozenset()
+        return await fhir_response(request, statement_at(base_of(request), running))
 
     async def say(request: web.Request) -> web.StreamResponse:
         told = await health()

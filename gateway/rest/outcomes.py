@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import structlog
 
+from consilium.ledger.catalogue import CatalogueEntry
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
@@ -44,6 +45,11 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "credential.lapsed": ErrorStatus(403, "forbidden"),
     "gateway.denied": ErrorStatus(403, "forbidden"),
     "gateway.ended": ErrorStatus(403, "expired"),
+    "gateway.in_progress": ErrorStatus(409, "conflict"),
+    "gateway.key_reused": ErrorStatus(422, "conflict"),
+    "gateway.no_permission": ErrorStatus(403, "forbidden"),
+    "gateway.response_gone": ErrorStatus(410, "deleted"),
+    "gateway.too_large": ErrorStatus(413, "too-long"),
     "gateway.no_format": ErrorStatus(406, "not-supported"),
     "gateway.not_found": ErrorStatus(404, "not-found"),
     "gateway.out_of_scope": ErrorStatus(403, "forbidden"),
@@ -87,8 +93,9 @@ class HttpError(Refused):
         kind: ErrorStatus,
         places: Sequence[ElementProblem] = (),
         remedy: str = "",
+        entry: CatalogueEntry | None = None,
     ) -> None:
-        super().__init__(code, detail)
+        super().__init__(code, detail, entry)
         self.remedy = remedy
         self.kind = kind
         self.places = places
@@ -113,6 +120,22 @@ def public_refusal(refusal: Refused) -> Refused:
         return refusal
     _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
     return Refused(refusal.code)
+
+
+def reportable(refusal: Refused) -> tuple[Refused, dict[str, str]]:
+    """Return an error as a client may see it, and the headers of its response. Log the details that it loses."""
+    status, headers = kind_of(refusal).status, dict[str, str]()
+    if status == 401:
+        headers["WWW-Authenticate"] = 'Bearer realm="fhir"'
+    if status in (429, 503) or refusal.code == "gateway.in_progress":
+        headers["Retry-After"] = str(RETRY_AFTER_S)
+    if is_outage(refusal):
+        return public_refusal(refusal), headers
+    if status >= 500:
+        _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
+        if not isinstance(refusal, HttpError):  # The node's internal details belong in the log only.
+            return Refused("gateway.unreachable"), headers
+    return refusal, headers
 
 
 def outcome(refusal: Refused) -> dict[str, Any]:

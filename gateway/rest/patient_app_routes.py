@@ -8,6 +8,7 @@ from aiohttp import web
 
 from consilium.gateway.core.purpose import PURPOSE_HEADER
 from consilium.gateway.rest.enforcement import is_read
+from consilium.gateway.rest.route_options import options_of
 from consilium.ledger.errors import Refused
 
 PATIENT_APP_ROUTES: Final = frozenset(
@@ -34,7 +35,8 @@ def require_patient_app_route(request: web.Request) -> None:
     resource = request.match_info.route.resource
     route = "" if resource is None else resource.canonical.removesuffix("{slash}")
     is_record = request.match_info.get("type") not in _NOT_RECORDS
-    if not (is_read(request) and is_record and route in PATIENT_APP_ROUTES):
+    is_listed = route in PATIENT_APP_ROUTES or options_of(request).allows_patient_apps
+    if not (is_read(request) and is_record and is_listed):
         raise Refused("gateway.out_of_scope", "a patient's application can only read the patient's records")
     if PURPOSE_HEADER in request.headers:
         raise Refused("gateway.out_of_scope", f"a patient's application cannot send {PURPOSE_HEADER}")

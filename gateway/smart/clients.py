@@ -214,7 +214,7 @@ class AuthlibClient(ClientMixin):
             scopes.read(str(granted))  # Restrictions can make the result longer than the limit.
         except scopes.BadScope as error:
             raise InvalidScopeError(sanitise_description(str(error))) from None
-        if not granted.rights and not granted.plain:
+        if not (granted.rights or granted.plain or granted.permissions):
             unregistered = f"The application is not registered for any of these scopes: {scope}"
             raise InvalidScopeError(sanitise_description(" ".join(asked.dropped) or unregistered))
         return str(granted)

@@ -118,7 +118,7 @@ class RefreshGrant(RefreshTokenGrant):
         asked = scopes.read(self.request.payload.scope) if self.request.payload.scope else original
         lasting = (scopes.ONLINE, scopes.OFFLINE)
         plain = tuple(one for one in original.plain if one in asked.plain or one in lasting)
-        narrowed = scopes.ScopeSet(plain, asked.rights, original.purpose)
+        narrowed = scopes.ScopeSet(plain, asked.rights, original.purpose, permissions=asked.permissions)
         token: dict[str, Any] = self.generate_token(user=user, scope=str(narrowed))
         return token
 

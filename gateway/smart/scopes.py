@@ -33,6 +33,8 @@ PLAIN: Final = (LAUNCH, LAUNCH_PATIENT, LAUNCH_ENCOUNTER, OPENID, FHIR_USER, ONL
 """The supported scopes that do not name a resource."""
 PURPOSE: Final = "purpose_of_use="
 """The prefix of a Consilium-specific scope, followed by an HL7 PurposeOfUse code."""
+PERMISSION: Final = "__"
+"""The prefix of a scope for an application's routes, such as `__claims.submit`. SMART reserves it for extensions."""
 
 ALL: Final = "*"
 PATIENT: Final = "patient"
@@ -46,6 +48,7 @@ SERVED_TO_SYSTEMS: Final[Mapping[str, str]] = {**SERVED, "Group": "ruds", "List"
 """The supported interactions for `system` scopes, which can also maintain patient lists."""
 
 _RESOURCE: Final = re.compile(r"(patient|user|system)/(\*|[A-Z][A-Za-z]{1,63})\.([^?]*)(?:\?(.*))?")
+_PERMISSION: Final = re.compile(rf"{PERMISSION}[a-z][a-z0-9_]{{0,31}}\.[a-z][a-z0-9-]{{0,31}}")
 _LETTERS: Final = re.compile(r"c?r?u?d?s?")
 _VERSION_1: Final[Mapping[str, str]] = {"read": "rs", "write": "cud", "*": "cruds"}
 """Maps SMART v1 permissions to v2."""
@@ -92,12 +95,14 @@ class ScopeSet:
     """A parsed set of scopes, which implements `Scopes`.
 
     `plain` holds those that name no resource, and `dropped` says why each unsupported scope was left out.
+    `permissions` holds the scopes for applications' routes, which no resource scope implies.
     """
 
     plain: tuple[str, ...] = ()
     rights: tuple[ResourceScope, ...] = ()
     purpose: str | None = None
     dropped: tuple[str, ...] = ()
+    permissions: tuple[str, ...] = ()
 
     @property
     def restrictions(self) -> tuple[str, ...]:
@@ -158,11 +163,11 @@ class ScopeSet:
     def asked_by(self, *, is_service: bool) -> ScopeSet:
         """Return only the scopes that apply to a backend service, or only those that apply to a user."""
         rights = tuple(one for one in self.rights if (one.whose == SYSTEM) is is_service)
-        return ScopeSet(() if is_service else self.plain, rights, self.purpose)
+        return ScopeSet(() if is_service else self.plain, rights, self.purpose, permissions=self.permissions)
 
     def __str__(self) -> str:
         purpose = [] if self.purpose is None else [f"{PURPOSE}{self.purpose}"]
-        return " ".join([*self.plain, *map(str, self.rights), *purpose])
+        return " ".join([*self.plain, *map(str, self.rights), *self.permissions, *purpose])
 
 
 def read(text: str) -> ScopeSet:
@@ -189,7 +194,8 @@ def read(text: str) -> ScopeSet:
                 rights[_right(word)] = None
             except ValueError as error:
                 dropped.append(f"{word}: {error}.")
-    return ScopeSet(tuple(plain), tuple(rights), purpose, tuple(dropped))
+    permissions = tuple(dict.fromkeys(filter(_PERMISSION.fullmatch, words)))
+    return ScopeSet(tuple(plain), tuple(rights), purpose, tuple(dropped), permissions)
 
 
 def grant(asked: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATMENT,)) -> ScopeSet:
@@ -204,7 +210,8 @@ def grant(asked: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATME
     wanted = (ONLINE if one == OFFLINE and one not in allowed.plain else one for one in asked.plain)
     plain = tuple(one for one in dict.fromkeys(wanted) if one in allowed.plain)
     rights = (right for one in asked.rights for given in allowed.rights for right in _common(one, given))
-    return ScopeSet(plain, _without_redundant(rights), purpose)
+    permissions = tuple(one for one in asked.permissions if one in allowed.permissions)
+    return ScopeSet(plain, _without_redundant(rights), purpose, permissions=permissions)
 
 
 def beyond(asked: ScopeSet, granted: ScopeSet) -> list[str]:
@@ -213,6 +220,7 @@ def beyond(asked: ScopeSet, granted: ScopeSet) -> list[str]:
     return [
         *(one for one in asked.plain if one not in plain),
         *(str(one) for one in asked.rights if not any(given.includes(one) for given in granted.rights)),
+        *(one for one in asked.permissions if one not in granted.permissions),
         *([f"{PURPOSE}{asked.purpose}"] if asked.purpose not in (None, granted.purpose) else []),
     ]
 

@@ -17,6 +17,7 @@ from typing import Final
 import aiohttp
 from aiohttp import web
 
+from consilium.appkit.routes import Routes
 from consilium.client.session import Session
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.capability import DeclaredCapabilities
@@ -75,11 +76,13 @@ async def open_smart_server(
     pages: Sequence[str] = (),
     named: Named = lambda practitioner, name: None,
     patient_apps: Callable[[Server], PatientApps] = lambda server: NoPatientApps(),
+    declared: Mapping[str, Routes] | None = None,
 ) -> AsyncIterator[Smart]:
     """Start the SMART server and yield its components.
 
     `fhir` is the endpoint's public URL, `host` its listening address, and `pages` the portal's URLs. `named` is
-    passed to `Staff`. Raises Refused `smart.*`, `config.*`, `database.*`.
+    passed to `Staff`, and discovery lists the scopes of the `declared` applications.
+    Raises Refused `smart.*`, `config.*`, `database.*`.
     """
     database, place = hospital.database, EndpointUrls(fhir.rstrip("/"))
     clients = await asyncio.to_thread(Clients, database, pages)
@@ -110,7 +113,7 @@ async def open_smart_server(
                 at_portal=at_portal,
                 staff=staff,
                 routes=[
-                    *discovery.routes(server),
+                    *discovery.routes(server, declared or {}),
                     *people.routes(server, logins, is_demo=settings.demo),
                     *tokens.routes(),
                     *apps.routes(),

@@ -5,10 +5,12 @@ Source: SMART App Launch 2.2.0, conformance.html; OpenID Connect Discovery 1.0.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from aiohttp import web
 
+from consilium.appkit.routes import Routes
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart import scopes
@@ -66,9 +68,14 @@ STYLE: Final = {
 _FRESH: Final = {"Cache-Control": "no-cache"}
 
 
-def routes(server: Server) -> list[web.RouteDef]:
+def routes(server: Server, applications: Mapping[str, Routes]) -> list[web.RouteDef]:
     """Return the routes for the discovery documents and the JWKS, which are fixed at start-up."""
     configuration = smart_configuration(server.place.issuer)
+    for name, declared in applications.items():
+        configuration["scopes_supported"] += [
+            f"{scopes.PERMISSION}{name}.{one}" for one in declared.permissions
+        ]
+        configuration["capabilities"] += declared.smart_capabilities
     openid = {
         **{name: value for name, value in configuration.items() if name != "capabilities"},
         "subject_types_supported": ["public"],

@@ -35,7 +35,7 @@ WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift")
 
 
 @asynccontextmanager
-async def complete_gateway(database, tmp_path, tokens):
+async def complete_gateway(database, tmp_path, tokens, applications=None):
     """Yield the application that `serve` builds, and its network. `tokens` maps access tokens to requesters."""
 
     async def resolve(self, token):
@@ -60,7 +60,13 @@ async def complete_gateway(database, tmp_path, tokens):
         async with hospital(database, demo=True) as north, asyncio.TaskGroup() as group:
             smart, session = north.smart, north.care.north
             context = server.InstitutionContext(
-                session, [], "", mock.AsyncMock(), tmp_path, plugins.staff_actions()
+                session,
+                [],
+                "",
+                mock.AsyncMock(),
+                tmp_path,
+                plugins.staff_actions(),
+                applications=applications or plugins.routes(),
             )
             arguments = (GatewaySection(), context, Hospital(database), smart.askers, smart.standing, smart)
             group.create_task(server.serve(*arguments, lambda _: listener, stop, listening.set))

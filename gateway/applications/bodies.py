@@ -1,0 +1,150 @@
+"""Turn an HTTP request into the `Request` of an application's handler, and its result into a `Reply`."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from codecs import BOM_UTF8
+from collections.abc import Callable, Mapping
+from functools import cache
+from typing import Any, Final, TypeVar
+
+import msgspec
+from aiohttp import hdrs, web
+
+from consilium.appkit.routes import FhirOperation, Request, Response, Route, RouteError
+from consilium.gateway.applications.idempotency import Reply
+from consilium.gateway.rest import responses
+from consilium.ledger.errors import Refused
+
+_CREDENTIALS: Final = frozenset({"authorization", "cookie", "proxy-authorization"})
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]")
+_LOCATION: Final = re.compile(r" - at `\$\.?(.*)`$")
+_T = TypeVar("_T")
+
+
+async def parse(request: web.Request, route: Route | FhirOperation, path: Mapping[str, str]) -> Request:
+    """Read and decode a request. Raises Refused `gateway.bad_request`, `.too_large` or `.unsupported_media`."""
+    query = {name: request.query.getall(name) for name in request.query}
+    parameters = value = None
+    if isinstance(route, FhirOperation):
+        body, value = await _resource(request, route)
+    else:
+        parameters = None if route.query is None else _parameters(query, route.query)
+        _require_media_type(request, route)
+        body = await _read(request, route.bytes_max)
+        if route.body is not None:
+            value = await _decoded(
+                body.removeprefix(BOM_UTF8) or b"{}", lambda raw: msgspec.json.decode(raw, type=route.body)
+            )
+    headers = {name.lower(): one for name, one in request.headers.items() if name.lower() not in _CREDENTIALS}
+    return Request(request.method, path, query, headers, body, value, parameters, request.content_type)
+
+
+def encode(result: Any, route: Route | FhirOperation) -> Reply:
+    """Encode what a handler has returned."""
+    response = result if isinstance(result, Response) else Response(result)
+    body = response.body
+    content_type = response.content_type or ("" if isinstance(route, FhirOperation) else route.produces)
+    if not isinstance(body, bytes):
+        body = b"" if body is None else responses.encode(body)
+    headers = {name: _CONTROL.sub(" ", value) for name, value in response.headers.items()}
+    return Reply(response.status or route.status, content_type, headers, body, tuple(response.patients))
+
+
+async def http_response(request: web.Request, reply: Reply) -> web.Response:
+    """Return a reply as an HTTP response that a browser neither caches nor renders as a page."""
+    if reply.body and not reply.content_type:
+        resource = msgspec.Raw(reply.body)
+        return await responses.fhir_response(request, resource, status=reply.status, headers=reply.headers)
+    response = web.Response(status=reply.status, body=reply.body or None, headers=responses.PRIVATE)
+    response.headers["Content-Security-Policy"] = "sandbox"
+    if reply.body:
+        response.headers[hdrs.CONTENT_TYPE] = reply.content_type
+    response.headers.update(reply.headers)
+    return response
+
+
+async def _resource(request: web.Request, route: FhirOperation) -> tuple[bytes, Any]:
+    """Return an operation's body as JSON, and the resource in it."""
+    responses.format_of(request)  # Refuse an unsupported response format before anything changes.
+    if not (body := (await _read(request, route.bytes_max)).removeprefix(BOM_UTF8)):
+        return b"", None
+    responses.require_utf8(request)
+    if request.content_type in responses.XML_TYPES:
+        body = await responses.json_of_xml(body)
+    elif request.content_type not in responses.JSON_TYPES:
+        raise Refused("gateway.unsupported_media", f"Content-Type: {request.content_type[:100]}")
+    value = await _decoded(body, responses.decode)
+    if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):
+        error = Refused("gateway.bad_request", "the body is not a FHIR resource")
+        raise RouteError(error, field="resourceType", issue="structure")
+    return body, value
+
+
+def _require_media_type(request: web.Request, route: Route) -> None:
+    kind = request.content_type
+    if not request.body_exists or "*/*" in route.accepts or kind in route.accepts:
+        return
+    if route.accepts or (route.body is not None and not kind.endswith(("/json", "+json"))):
+        expected = " or ".join(route.accepts) or "application/json"
+        raise Refused("gateway.unsupported_media", f"Content-Type: {kind[:100]}; expected {expected}")
+
+
+async def _read(request: web.Request, bytes_max: int) -> bytes:
+    """Read a body, and stop as soon as its declared or decompressed size exceeds the limit."""
+    body, size = bytearray(), request.content_length or 0
+    try:
+        while size <= bytes_max and (chunk := await request.content.readany()):
+            body += chunk
+            size = len(body)
+    except web.RequestPayloadError:
+        raise Refused(
+            "gateway.bad_request", "the body does not match its Content-Encoding or Transfer-Encoding"
+        ) from None
+    if size > bytes_max:
+        raise Refused("gateway.too_large", f"the body has more than {bytes_max} bytes")
+    return bytes(body)
+
+
+async def _decoded(raw: bytes, decode: Callable[[bytes], _T]) -> _T:
+    try:
+        return await asyncio.to_thread(decode, raw) if len(raw) >= responses.HEAVY_BYTES else decode(raw)
+    except msgspec.ValidationError as error:
+        raise _invalid(error) from None
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ArithmeticError) as error:
+        raise Refused("gateway.bad_request", f"the body is not valid UTF-8 JSON: {error}") from None
+
+
+def _parameters(query: Mapping[str, list[str]], kind: type[msgspec.Struct]) -> msgspec.Struct:
+    given: dict[str, Any] = {}
+    for name, values in query.items():
+        is_list = name in _list_fields(kind)
+        if len(values) > 1 and not is_list:
+            raise RouteError(Refused("gateway.bad_request", "may be given only once"), field=name[:100])
+        given[name] = values if is_list else values[0]
+    try:
+        return msgspec.convert(given, kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise _invalid(error) from None
+    except UnicodeError:
+        raise Refused("gateway.bad_request", "the query is not valid UTF-8") from None
+
+
+@cache
+def _list_fields(kind: type[msgspec.Struct]) -> frozenset[str]:
+    def is_list(info: Any) -> bool:
+        if isinstance(info, msgspec.inspect.Metadata):
+            return is_list(info.type)
+        if isinstance(info, msgspec.inspect.UnionType):
+            return any(map(is_list, info.types))
+        return isinstance(info, msgspec.inspect.CollectionType)
+
+    struct: Any = msgspec.inspect.type_info(kind)
+    return frozenset(field.encode_name for field in struct.fields if is_list(field.type))
+
+
+def _invalid(error: msgspec.ValidationError) -> RouteError:
+    location = _LOCATION.search(str(error))
+    message = _LOCATION.sub("", str(error))
+    return RouteError(Refused("gateway.bad_request", message), field=location[1] if location else "")

@@ -1,0 +1,231 @@
+"""The gateway's implementation of `appkit.route_context.Context`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from consilium.appkit.route_context import Caller
+from consilium.appkit.staff_actions import Desk
+from consilium.client.rpc import Committed
+from consilium.client.session import Keep, Session
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.database import Database
+from consilium.formats.fhir.values import parts
+from consilium.gateway.applications.idempotency import Attempt
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.gate.disclosures import Disclosure
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.token_limits import (
+    covered_patients,
+    covers_patient,
+    require_patient,
+    require_scope,
+)
+from consilium.gateway.ihe.directory import PatientDirectory
+from consilium.gateway.rest.addresses import ROOT
+from consilium.gateway.rest.responses import decode, encode
+from consilium.gateway.smart.patients import NAME_CHARS_MAX, Patients
+from consilium.gateway.writes.requests import Writer, WriteRequest
+from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.ledger.errors import Refused
+
+APPS: Final = "/apps"
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Services:
+    """The parts of the gateway that handlers use through their context."""
+
+    session: Session
+    database: Database
+    folder: Path
+    gate: Gate
+    patients: Patients
+    directory: PatientDirectory
+    senders: SenderIds
+    writer: Writer
+    names: Mapping[bytes, str]
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationContext:
+    """The context of an application's background job. `JobContext` documents the members."""
+
+    services: Services
+    application: str
+    fhir_url: str
+    settings: Any
+    state: dict[str, Any]
+
+    @property
+    def session(self) -> Session:
+        """The institution's session."""
+        return self.services.session
+
+    @property
+    def database(self) -> Database:
+        """The institution's database."""
+        return self.services.database
+
+    @property
+    def folder(self) -> Path:
+        """The gateway's folder."""
+        return self.services.folder
+
+    @property
+    def base_url(self) -> str:
+        """The public URL of the application's routes."""
+        return f"{self.fhir_url.removesuffix(ROOT)}{APPS}/{self.application}"
+
+    def institution_name(self, institution: bytes) -> str:
+        """Return an institution's name, or an empty string."""
+        return self.services.names.get(institution, "")
+
+
+@dataclass(frozen=True, slots=True)
+class RouteContext(ApplicationContext):
+    """The context of one request. `authenticated` is None in a public route. `Context` documents the members."""
+
+    authenticated: FhirRequester | None
+    permissions: frozenset[str]
+    attempt: Attempt
+
+    @property
+    def caller(self) -> Caller:
+        """The sender of the request."""
+        one = self._requester
+        return Caller(
+            one.session.identity,
+            one.name,
+            one.client,
+            one.session,
+            self.permissions,
+            one.automated,
+            one.patient,
+        )
+
+    @property
+    def desk(self) -> Desk:
+        """The context as a staff action receives it."""
+        return Desk(self.session, self.caller.person, self.folder, self.database)
+
+    @property
+    def idempotency_key(self) -> str:
+        """A name that is the same in each retry."""
+        return self.attempt.secret("key")[:16].hex()
+
+    @property
+    def _requester(self) -> FhirRequester:
+        if self.authenticated is None:
+            raise Refused("gateway.unauthorised", "a public route has no caller")
+        return self.authenticated
+
+    def stable_secret(self, name: str) -> bytes:
+        """Return 32 bytes that are the same in each retry."""
+        return self.attempt.secret(f"secret {name}")
+
+    async def once(self, step: str, perform: Callable[[Keep], Awaitable[_T]]) -> _T | Committed:
+        """Submit one ledger transaction through the request's outbox."""
+        return await self.attempt.once(self.session, step, perform)
+
+    async def account(self, reference: str | Mapping[str, Any]) -> bytes | None:
+        """Return the account of the patient whom a reference or an identifier names."""
+        requester, name = self._requester, _text_of(reference).removeprefix(f"{self.fhir_url}/")
+        if not name or len(name) > NAME_CHARS_MAX or not name.isprintable():
+            return None
+        name = name.removeprefix(f"{IDENTITY_SYSTEM}|")
+        if "|" not in name:
+            identifier = name.removeprefix("Patient/").partition("/_history/")[0]
+            found = await self.services.senders.chart_id(requester, "Patient", identifier)
+            # A reference has an id, which must not be mistaken for a record number.
+            name = f"Patient/{found}" if found != name else name
+        account = await self.services.patients.find(name)
+        return account if covers_patient(requester, account) else None
+
+    async def visible(self, accounts: Collection[bytes]) -> set[bytes]:
+        """Return the patients whom neither the token nor the ledger hides from the caller."""
+        covered = covered_patients(self._requester, accounts)
+        return set(covered) - await self.services.gate.hidden_patients(self._requester, covered)
+
+    async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
+        """Return the names in the institution's own Patient resources."""
+        requester = replace(self._requester, scopes=UnrestrictedScopes())
+        charts = await self.services.directory.demographics(requester, sorted(await self.visible(accounts)))
+        people = await self._released(requester, [entry for chart in charts for entry in chart])
+        request_facts.report(patients=[one.patient for one in people])
+        return {one.patient: name for one in people if (name := _name_of(one.resource))}
+
+    async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:
+        """Return the current resources that the gate releases to the caller."""
+        requester = self._requester
+        require_patient(requester, patient)
+        for kind in types:
+            require_scope(requester, "r", kind)
+        if not await self.visible([patient]):
+            raise Refused("gateway.denied")
+        chart = await self.services.senders.writes.open(requester, patient)
+        if chart.is_incomplete:
+            raise Refused("gateway.unreachable", "some of the chart's records cannot be retrieved at present")
+        entries = await self._released(requester, chart.of_types(types))
+        request_facts.report(patients=[patient], records=[one.record for one in entries if one.record])
+        return await asyncio.to_thread(lambda: [decode(one.body or encode(one.resource)) for one in entries])
+
+    async def file(self, *resources: Mapping[str, Any]) -> list[str]:
+        """File resources as updates under ids that belong to the application."""
+        if self._requester.is_patient_app:
+            raise Refused(
+                "gateway.out_of_scope", "a patient's application can only read the patient's records"
+            )
+        # A space keeps this name apart from the id of any SMART client.
+        sender = f"application {self.application}"
+        requester = replace(self._requester, scopes=UnrestrictedScopes(), client=sender)
+        requests = await asyncio.to_thread(_updates, resources)
+        results = await self.services.writer.write(requester, requests, self.fhir_url) if requests else []
+        return [f"{one.entry.type}/{one.entry.id}" if one.entry else "" for one in results]
+
+    async def _released(self, requester: FhirRequester, entries: list[Entry]) -> list[Entry]:
+        disclosures = {one: Disclosure(one.type, one.patient, one.record, one) for one in entries}
+        withheld = await self.services.gate.withheld(requester, disclosures.values())
+        return [one for one in entries if disclosures[one] not in withheld]
+
+
+def _updates(resources: Collection[Mapping[str, Any]]) -> list[WriteRequest]:
+    found = []
+    for index, resource in enumerate(resources):
+        value = decode(raw := encode(resource))
+        position = index if len(resources) > 1 else None
+        found.append(
+            WriteRequest("PUT", value["resourceType"], value["id"], raw=raw, value=value, index=position)
+        )
+    return found
+
+
+def _text_of(reference: object) -> str:
+    """Return a FHIR Reference's URL, or its identifier as a search token. Return "" if it is malformed."""
+    if isinstance(reference, Mapping):
+        identifier = reference.get("identifier")
+        if "reference" in reference or not isinstance(identifier, Mapping):
+            reference = reference.get("reference")
+        elif isinstance(value := identifier.get("value"), str):
+            reference = f"{identifier['system']}|{value}" if identifier.get("system") else value
+    return reference if isinstance(reference, str) else ""
+
+
+def _name_of(patient: Mapping[str, Any]) -> str:
+    """Return a Patient's official name, or else the first one that is in use."""
+    names = sorted(
+        parts(patient.get("name")), key=lambda one: (one.get("use") != "official", one.get("use") == "old")
+    )
+    for name in names:
+        words = [*name.get("given", ()), name.get("family")]
+        if text := name.get("text") or " ".join(one for one in words if one):
+            return str(text)
+    return ""

@@ -1,0 +1,232 @@
+"""Give a write one effect, however often a client repeats it with the same `Idempotency-Key`.
+
+A gateway leases the key's row while its handler runs. If it crashes or freezes, a retry at any gateway takes over the
+row and resumes the ledger transactions in its outbox. Only the row's current holder can add to that outbox.
+
+Source: IETF draft-ietf-httpapi-idempotency-key-header.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import secrets
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import Final, NamedTuple, TypeVar
+
+import sqlalchemy as sa
+
+from consilium.client.rpc import Committed
+from consilium.client.session import Keep, Session
+from consilium.client.transactions.outbox import Outbox
+from consilium.database import Database, DatabaseTransaction
+from consilium.gateway.applications.schema import MENTIONS, REQUESTS, SCHEMA, STEPS
+from consilium.gateway.shared import rows
+from consilium.gateway.shared.leases import LEASE_MS, RENEWAL_INTERVAL_MS, new_holder
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.retry import Retry
+
+KEPT_MS: Final = 24 * 3_600_000
+"""How long a key is remembered after its first use."""
+WAIT_S: Final = 20.0
+"""How long a request waits for another one with the same key. It exceeds the lease of a crashed gateway."""
+RESPONSE_BYTES_MAX: Final = 32 * 1024 * 1024
+SEED_BYTES: Final = 32
+
+_WAITING: Final = Retry(first_s=0.05, max_s=0.5, within_s=WAIT_S)
+_T = TypeVar("_T")
+
+
+class Reply(NamedTuple):
+    """A handler's encoded response. An empty `content_type` stands for FHIR JSON that has yet to be negotiated."""
+
+    status: int
+    content_type: str
+    headers: dict[str, str]
+    body: bytes
+    patients: tuple[bytes, ...] = ()
+
+
+class _Step(NamedTuple):
+    transaction: bytes
+
+
+class Attempt:
+    """One run of a handler. This base class stores nothing, and serves requests without a key."""
+
+    def __init__(self, seed: bytes = b"") -> None:
+        self._seed = seed or secrets.token_bytes(SEED_BYTES)
+
+    def secret(self, name: str) -> bytes:
+        """Return 32 bytes that are the same in every attempt of a request."""
+        return hmac.digest(self._seed, rows.utf8(name), "sha256")
+
+    async def once(
+        self, session: Session, step: str, perform: Callable[[Keep], Awaitable[_T]]
+    ) -> _T | Committed:
+        """Resume the step's saved transaction. If there is none, or it had no effect, call `perform`."""
+
+        async def save(entry: _Step) -> None:
+            await self._save(step, entry.transaction)
+
+        outbox = Outbox[_Step](session, save)
+        saved = await self._load(step)
+        if saved is not None and (committed := await outbox.resume(_Step(saved))) is not None:
+            return committed
+        return await outbox.run(perform, _Step)
+
+    async def finish(self, reply: Reply) -> None:
+        """Store the response for later retries."""
+
+    async def _load(self, step: str) -> bytes | None:
+        return None
+
+    async def _save(self, step: str, signed: bytes) -> None:
+        """Save a step's transaction before it is submitted."""
+
+
+class _StoredAttempt(Attempt):
+    def __init__(self, database: Database, request: bytes, holder: str, seed: bytes, until_ms: int) -> None:
+        super().__init__(seed)
+        self._database = database
+        self._request = request
+        self._until_ms = until_ms
+        self._is_held = sa.and_(REQUESTS.c.id == request, REQUESTS.c.holder == holder)
+        self.is_finished = False
+
+    async def finish(self, reply: Reply) -> None:
+        await self._database.run(self._finish, reply)
+        self.is_finished = True
+
+    async def keep_lease(self) -> None:
+        while True:
+            await asyncio.sleep(RENEWAL_INTERVAL_MS / 1_000)
+            await self.set_lease(LEASE_MS)
+
+    async def set_lease(self, duration_ms: int) -> None:
+        def update() -> None:
+            with self._database.write() as transaction:
+                holder = {} if duration_ms else {"holder": ""}
+                values = {"held_until_ms": wall_ms() + duration_ms, **holder}
+                transaction.execute(REQUESTS.update().where(self._is_held).values(values))
+
+        with suppress(Refused):  # The lease then expires, and `_require_held` stops this attempt.
+            await self._database.run(update)
+
+    async def _load(self, step: str) -> bytes | None:
+        def load() -> bytes | None:
+            is_step = STEPS.c.step == self._database.lookup("routes.step", step)
+            with self._database.read() as transaction:
+                row = rows.first(transaction, STEPS, STEPS.c.request == self._request, is_step)
+                return None if row is None else transaction.decrypt(row.value)
+
+        return await self._database.query(load)
+
+    async def _save(self, step: str, signed: bytes) -> None:
+        def save() -> None:
+            with self._database.write() as transaction:
+                self._require_held(transaction)
+                key = {"request": self._request, "step": self._database.lookup("routes.step", step)}
+                value = transaction.encrypt(None, signed)
+                transaction.upsert(STEPS, {**key, "value": value, "until_ms": self._until_ms})
+
+        await self._database.write_grouped(save)
+
+    def _finish(self, reply: Reply) -> None:
+        with self._database.write() as transaction:
+            is_kept = not self._require_held(transaction) and len(reply.body) <= RESPONSE_BYTES_MAX
+            response = transaction.pack(None, reply) if is_kept else None
+            values = {"seed": None, "response": response, "names_patients": bool(reply.patients)}
+            transaction.execute(REQUESTS.update().where(self._is_held).values(values))
+            transaction.execute(STEPS.delete().where(STEPS.c.request == self._request))
+            mention = {"request": self._request, "until_ms": self._until_ms}
+            patients = {self._database.patient_ref(one) for one in reply.patients if is_kept}
+            transaction.insert_new(MENTIONS, [{**mention, "patient": one} for one in patients])
+
+    def _require_held(self, transaction: DatabaseTransaction) -> bool:
+        """Check that no retry has taken over. Return whether an erasure has happened since this attempt began."""
+        if (row := rows.first(transaction, REQUESTS, self._is_held)) is None:
+            raise Refused("gateway.in_progress")
+        return bool(row.is_erased)
+
+
+class IdempotentRequests:
+    """The requests that had an idempotency key. The constructor and `sweep` block."""
+
+    def __init__(self, database: Database) -> None:
+        database.prepare(SCHEMA)
+        self._database = database
+
+    async def run(
+        self, key: bytes, fingerprint: bytes, handle: Callable[[Attempt], Awaitable[Reply]]
+    ) -> tuple[Reply, bool]:
+        """Return a request's response, and whether it is a replay. `key` must include the caller.
+
+        Raises:
+            Refused: `gateway.key_reused`, `gateway.in_progress`, `gateway.response_gone`, or as `handle`.
+        """
+        request = self._database.lookup("routes.request", key)
+        fingerprint = self._database.lookup("routes.fingerprint", fingerprint)
+        async for _ in _WAITING.schedule():
+            found = await self._database.run(self._begin, request, fingerprint)
+            if isinstance(found, Reply):
+                return found, True
+            if found is not None:
+                async with _leased(found):
+                    reply = await handle(found)
+                    if reply.status < 500:
+                        await found.finish(reply)
+                return reply, False
+        raise Refused("gateway.in_progress")
+
+    def sweep(self) -> None:
+        """Delete the expired keys."""
+        for table in (REQUESTS, STEPS, MENTIONS):
+            rows.delete_expired(self._database, table, wall_ms())
+
+    def _begin(self, request: bytes, fingerprint: bytes) -> Reply | _StoredAttempt | None:
+        """Return the stored response, or take the lease. Return None if another attempt has the lease."""
+        with self._database.write() as transaction:
+            now_ms, holder = wall_ms(), new_holder()
+            row = rows.first(transaction, REQUESTS, REQUESTS.c.id == request, REQUESTS.c.until_ms > now_ms)
+            if row is None:
+                seed, until_ms = secrets.token_bytes(SEED_BYTES), now_ms + KEPT_MS
+                for table in (STEPS, MENTIONS):
+                    transaction.execute(table.delete().where(table.c.request == request))
+            elif row.fingerprint != fingerprint:
+                raise Refused("gateway.key_reused")
+            elif row.seed is None:
+                if row.response is None:
+                    raise Refused("gateway.response_gone")
+                return transaction.unpack(row.response, Reply)
+            elif row.held_until_ms > now_ms:
+                return None
+            else:
+                seed, until_ms = transaction.decrypt(row.seed), row.until_ms
+            values = {
+                "id": request,
+                "fingerprint": fingerprint,
+                "holder": holder,
+                "held_until_ms": now_ms + LEASE_MS,
+                "seed": transaction.encrypt(None, seed),
+                "response": None,
+                "names_patients": False,
+                "is_erased": False,
+                "until_ms": until_ms,
+            }
+            transaction.upsert(REQUESTS, values)
+        return _StoredAttempt(self._database, request, holder, seed, until_ms)
+
+
+@asynccontextmanager
+async def _leased(attempt: _StoredAttempt) -> AsyncIterator[None]:
+    renewal = asyncio.create_task(attempt.keep_lease(), name="gateway.idempotency_lease")
+    try:
+        yield
+    finally:
+        renewal.cancel()
+        await asyncio.gather(renewal, return_exceptions=True)
+        if not attempt.is_finished:
+            await attempt.set_lease(0)

@@ -1,0 +1,109 @@
+"""Generate the OpenAPI description of the applications' routes. The CapabilityStatement lists the FHIR operations.
+
+Source: OpenAPI Specification 3.1.0.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+import consilium
+from consilium.appkit.routes import PUBLIC, Route, Routes, permissions_of
+from consilium.gateway.applications.context import APPS
+from consilium.gateway.applications.serving import KEY_CHARS_MAX, KEY_HEADER, is_write
+from consilium.gateway.smart.scopes import PERMISSION
+
+_SCHEMAS: Final = "#/components/schemas/"
+_KEY_PARAMETER: Final = {
+    "name": KEY_HEADER,
+    "in": "header",
+    "description": "A retry with the same key has no second effect, and receives the first response.",
+    "schema": {"type": "string", "minLength": 1, "maxLength": KEY_CHARS_MAX},
+}
+
+
+def describe(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
+    """Return the OpenAPI document. `origin` is the gateway's public URL without `/fhir`."""
+    paths: dict[str, dict[str, Any]] = {}
+    schemas: dict[str, Any] = {}
+    for application, declared in applications.items():
+        routes = [one for one in declared.routes if isinstance(one, Route)]
+        types = [kind for one in routes for kind in (one.body, one.query, one.returns)]
+        # Each application has its own namespace, because two of them may use the same name for a type.
+        found, components = msgspec.json.schema_components(
+            types, ref_template=f"{_SCHEMAS}{application}.{{name}}"
+        )
+        schemas |= {f"{application}.{name}": schema for name, schema in components.items()}
+        for index, route in enumerate(routes):
+            body, query, returns = found[3 * index : 3 * index + 3]
+            query = schemas[query["$ref"].removeprefix(_SCHEMAS)] if route.query else {}
+            operation = _operation(application, route, body, query, returns if route.returns else {})
+            paths.setdefault(f"{APPS}/{application}/{route.path}", {})[route.method.lower()] = operation
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "Consilium applications", "version": consilium.__version__},
+        "servers": [{"url": origin}],
+        "paths": paths,
+        "components": {"schemas": schemas, "securitySchemes": {"smart": _security(applications, origin)}},
+    }
+
+
+def _operation(
+    application: str, route: Route, body: dict[str, Any], query: dict[str, Any], returns: dict[str, Any]
+) -> dict[str, Any]:
+    parameters: list[dict[str, Any]] = [
+        {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
+        for name in re.findall(r"\{(\w+)\}", route.path)
+    ]
+    parameters += [
+        {"name": name, "in": "query", "required": name in query.get("required", ()), "schema": schema}
+        for name, schema in query.get("properties", {}).items()
+    ]
+    success: dict[str, Any] = {"description": "The request succeeded."}
+    if route.status != 204:
+        success["content"] = {route.produces: {"schema": returns} if returns else {}}
+    error: dict[str, Any] = {"description": "The request failed."}
+    if route.render_error is None:
+        error = {
+            "description": "An OperationOutcome describes the error.",
+            "content": {"application/fhir+json": {}},
+        }
+    scopes = [f"{PERMISSION}{application}.{name}" for name in permissions_of(route) if name != PUBLIC]
+    operation = {
+        "operationId": re.sub(
+            r"[^A-Za-z0-9]+", "_", f"{application} {route.method.lower()} {route.path}"
+        ).strip("_"),
+        "tags": [application],
+        "summary": route.summary,
+        "parameters": [*parameters, *([_KEY_PARAMETER] if is_write(route) else [])],
+        "responses": {str(route.status): success, "default": error},
+        "security": [{"smart": [scope]} for scope in scopes],
+    }
+    content: dict[str, Any] = {kind: {} for kind in route.accepts}
+    if route.body is not None:
+        content["application/json"] = {"schema": body}
+    if content:
+        limit = f"At most {route.bytes_max} bytes."
+        operation["requestBody"] = {"description": limit, "required": True, "content": content}
+    return operation
+
+
+def _security(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
+    scopes = {
+        f"{PERMISSION}{application}.{name}": description
+        for application, declared in applications.items()
+        for name, description in declared.permissions.items()
+    }
+    flow = {"tokenUrl": f"{origin}/smart/token", "scopes": scopes}
+    return {
+        "type": "oauth2",
+        "description": "A backend service authenticates with a signed JWT. A person also needs a staff role.",
+        "flows": {
+            "clientCredentials": flow,
+            "authorizationCode": {"authorizationUrl": f"{origin}/smart/authorize", **flow},
+        },
+    }

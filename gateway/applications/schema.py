@@ -1,0 +1,59 @@
+"""The tables behind the applications' routes: staff roles, and requests that had an idempotency key."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema("routes")
+ROLES: Final = SCHEMA.table(
+    "roles",
+    sa.Column("practitioner", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+REQUESTS: Final = SCHEMA.table(
+    "requests",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("fingerprint", sa.LargeBinary, nullable=False),
+    sa.Column("holder", sa.Text, nullable=False),
+    sa.Column("held_until_ms", sa.BigInteger, nullable=False),
+    sa.Column("seed", sa.LargeBinary),
+    sa.Column("response", sa.LargeBinary),
+    sa.Column("names_patients", sa.Boolean, nullable=False),
+    sa.Column("is_erased", sa.Boolean, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+"""A request is finished once its `seed` is null. `is_erased` means that its response must not be stored any more."""
+STEPS: Final = SCHEMA.table(
+    "steps",
+    sa.Column("request", sa.LargeBinary, primary_key=True),
+    sa.Column("step", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+"""The outbox: the signed ledger transactions of unfinished requests."""
+MENTIONS: Final = SCHEMA.table(
+    "mentions",
+    sa.Column("request", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    backed_up=False,
+)
+"""The patients whom each stored response names."""
+
+
+@SCHEMA.before_erasure
+def _delete_responses(transaction: DatabaseTransaction, patient: bytes) -> None:
+    """Delete every response that may be about the patient. The keys remain, so that a retry has no second effect."""
+    ref = transaction.database.patient_ref(patient)
+    naming = sa.select(MENTIONS.c.request).where(MENTIONS.c.patient == ref)
+    may_concern = sa.or_(~REQUESTS.c.names_patients, REQUESTS.c.id.in_(naming))
+    transaction.execute(
+        REQUESTS.update().where(~REQUESTS.c.is_erased, may_concern).values(response=None, is_erased=True)
+    )

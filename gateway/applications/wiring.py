@@ -1,0 +1,172 @@
+"""Mount the applications' routes in the gateway.
+
+GET /apps/permissions     the requester's roles and permissions
+GET /apps/openapi.json    the OpenAPI description of the routes that are not FHIR operations
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+import structlog
+from aiohttp import hdrs, web
+
+from consilium.appkit.routes import PUBLIC, FhirOperation, Job, Routes
+from consilium.client.certified_state import CertifiedState
+from consilium.contracts.network import rules
+from consilium.gateway.applications import access, openapi
+from consilium.gateway.applications.context import APPS, ApplicationContext, Services
+from consilium.gateway.applications.idempotency import IdempotentRequests
+from consilium.gateway.applications.roles import StaffRoles, declared_roles
+from consilium.gateway.applications.serving import RouteHandler, Shared
+from consilium.gateway.applications.settings import ApplicationSettings
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.rest.addresses import ID, ROOT, base_of
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.route_options import RouteOptions
+from consilium.gateway.rest.values import private_json_response
+from consilium.gateway.shared.upkeep import periodically
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
+
+EXPIRY_INTERVAL_S: Final = 30.0
+RULES_FRESH_S: Final = 2.0
+RULES_TIMEOUT_S: Final = 3.0
+TIMEOUT_MARGIN_S: Final = 5.0
+"""The server's own timeout is this much later than a route's, so that the route renders the error."""
+
+_log = structlog.get_logger("gateway")
+
+
+class ApplicationRoutes:
+    """The routes of all installed applications. The constructor blocks, and raises Refused `config.*`, `database.*`.
+
+    Attributes:
+        routes: Register them before the routes for any resource type.
+        options: What the middleware must know about each handler.
+        capabilities: Each application's FHIR operations.
+    """
+
+    def __init__(self, applications: Mapping[str, Routes], services: Services, tokens: TokenResolver) -> None:
+        self._applications = applications
+        self._session = services.session
+        self._running: frozenset[str] | None = None
+        self._checked_s = 0.0
+        self._shared = Shared(
+            services,
+            tokens,
+            StaffRoles(services.database),
+            ApplicationSettings(services.folder, applications),
+            IdempotentRequests(services.database),
+            self._require_running,
+            {name: {} for name in applications},
+        )
+        self.capabilities = {name: _capabilities(name, one) for name, one in applications.items()}
+        self.options: dict[object, RouteOptions] = {}
+        self.routes = [
+            web.get(f"{APPS}/permissions", self._permissions),
+            web.get(f"{APPS}/openapi.json", self._openapi),
+        ]
+        for name, declared in applications.items():
+            self._mount(name, declared)
+
+    async def running(self) -> frozenset[str]:
+        """Return the installed applications that the network runs, or the last known ones if the node is down."""
+        if self._running is None or monotonic_s() - self._checked_s > RULES_FRESH_S:
+            self._checked_s = monotonic_s()
+            try:
+                async with asyncio.timeout(RULES_TIMEOUT_S):
+                    at_ms = await self._session.tip_ms()
+                    found = await CertifiedState(self._session.rpc).judge(
+                        lambda state: rules.in_force(state, at_ms)
+                    )
+            except (Refused, TimeoutError):
+                return self._running or frozenset()
+            self._running = frozenset(one.name for one in found if one.name in self._applications)
+        return self._running
+
+    async def run_jobs(self, fhir_url: str) -> None:
+        """Run the applications' background jobs until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for name, declared in self._applications.items():
+                for job in declared.jobs:
+                    group.create_task(
+                        periodically(job.interval_s, partial(self._run_job, name, job, fhir_url))
+                    )
+            await periodically(EXPIRY_INTERVAL_S, self.sweep)
+
+    async def _run_job(self, application: str, job: Job, fhir_url: str) -> None:
+        shared = self._shared
+        if application not in await self.running():
+            return
+        settings = await asyncio.to_thread(shared.settings.of, application)
+        context = ApplicationContext(
+            shared.services, application, fhir_url, settings, shared.states[application]
+        )
+        try:
+            async with shared.services.database.exclusive(f"job-{application}-{job.name}", 0):
+                await job.run(context)
+        except Refused as refusal:
+            if refusal.code != "database.locked":  # Another gateway is running the job.
+                raise
+        except Exception:  # noqa: BLE001 - An application's bug must not stop the gateway.
+            _log.exception("gateway.job_failed", application=application, job=job.name)
+
+    async def sweep(self) -> None:
+        """Delete the expired idempotency keys."""
+        await self._shared.services.database.run(self._shared.requests.sweep)
+
+    async def _require_running(self) -> frozenset[str]:
+        running = await self.running()
+        if self._running is None:
+            raise Refused("gateway.unreachable", "the node has not said which applications the network runs")
+        return running
+
+    def _mount(self, application: str, declared: Routes) -> None:
+        for route in declared.routes:
+            handle = RouteHandler(self._shared, application, declared, route).handle
+            is_operation = isinstance(route, FhirOperation)
+            self.options[handle] = RouteOptions(
+                timeout_s=route.timeout_s + TIMEOUT_MARGIN_S,
+                allows_any_origin=route.permission == PUBLIC,
+                allows_patient_apps=is_operation and route.patient_tokens,
+            )
+            if isinstance(route, FhirOperation):
+                path = f"{ROOT}/{route.path.replace('{id}', ID)}"
+                methods = [hdrs.METH_POST, *([hdrs.METH_GET] if route.is_read else [])]
+            else:
+                path, methods = f"{APPS}/{application}/{route.path}", [route.method]
+            self.routes += [web.route(method, path, handle) for method in methods]
+
+    async def _permissions(self, request: web.Request) -> web.Response:
+        requester = await authenticate_request(request, self._shared.tokens)
+        roles = await self._shared.roles_of(requester)
+        running = {name: self._applications[name] for name in await self._require_running()}
+        permissions = [
+            f"{application}.{name}"
+            for application, declared in running.items()
+            for name in access.permissions(requester, roles, application, declared)
+        ]
+        known = declared_roles(running)
+        return private_json_response(
+            {"roles": [one for one in roles if one in known], "permissions": sorted(permissions)}
+        )
+
+    async def _openapi(self, request: web.Request) -> web.Response:
+        running = {name: self._applications[name] for name in sorted(await self._require_running())}
+        origin = base_of(request).removesuffix(ROOT)
+        return private_json_response(await asyncio.to_thread(openapi.describe, running, origin))
+
+
+def _capabilities(application: str, declared: Routes) -> DeclaredCapabilities:
+    operations: dict[str, dict[str, str]] = {}
+    for route in declared.routes:
+        if isinstance(route, FhirOperation):
+            target, _, name = route.path.rpartition("$")
+            kind = target.partition("/")[0]
+            default = f"urn:consilium:operation:{application}:{kind or 'system'}-{name}"
+            operations.setdefault(kind, {})[name] = route.definition or default
+    return DeclaredCapabilities(operations=operations)
