@@ -121,6 +121,9 @@ class DemoNetwork(Protocol):
     def staff(self, role: str) -> DemoStaff:
         """Return the person who has a role. The role `doctor` always exists."""
 
+    async def grant(self, role: str, *staff_roles: str) -> None:
+        """Give further staff roles to a role that the calling application does not declare, such as `doctor`."""
+
     async def add_patients(self, site: DemoSite, count: int) -> Sequence[DemoPatient]:
         """Enrol more patients with generated charts. Each takes about half a second."""
 

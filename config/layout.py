@@ -14,6 +14,8 @@ CARD_FILE: Final = "card.json"
 WALLET_FILE: Final = "institution.wallet"
 PASSPHRASE_FILE: Final = "passphrase"
 LOG_FILE: Final = "node.log"
+DEMO_NETWORK: Final = "consilium demo"
+"""The name in the genesis of the network that `consilium demo` creates. Only this network has one-click logins."""
 
 
 def node_config(folder: Path) -> Config:

@@ -16,4 +16,5 @@ APPLICATION = Application(
     converter="formats.converter",
     portal="portal",
     demo="demo",
+    demo_data="demo_data",
 )

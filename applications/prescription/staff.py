@@ -30,7 +30,10 @@ from consilium.applications.prescription.workflows.dispensing_point import (
 from consilium.ledger.api import Refused
 
 HELD_MAX: Final = 200
+PACKS_MAX: Final = 100
+PACK_CODE_CHARS_MAX: Final = 512
 
+PackCode = Annotated[str, msgspec.Meta(max_length=PACK_CODE_CHARS_MAX)]
 Code = Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
 
 
@@ -48,11 +51,15 @@ class On(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Filling(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to dispense. `amount` is in the prescription's unit, or empty for all that is available now."""
+    """A request to dispense. `amount` is in the prescription's unit, or empty for all that is available now.
+
+    `packs` are the codes of scanned packs, which are sold in the same transaction.
+    """
 
     slip: Code
     number: Annotated[int, msgspec.Meta(ge=0)]
     amount: Annotated[str, msgspec.Meta(max_length=60)] = ""
+    packs: Annotated[tuple[PackCode, ...], msgspec.Meta(max_length=PACKS_MAX)] = ()
 
 
 class Order(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -102,7 +109,13 @@ async def fill(desk: Desk, asked: Filling) -> Shown:
 
     async def give(found: SlipStatus, keep: Keep) -> SlipStatus:
         _require_newest(found, asked.number)
-        return await given.by(client.fill, here, found, keep)
+        if not asked.packs:
+            return await given.by(client.fill, here, found, keep)
+        if desk.database is None:
+            raise Refused(
+                "application.not_offered", "packs cannot be sold without the institution's database"
+            )
+        return await given.from_packs(here, desk.database, asked.packs, found, keep)
 
     await here.act(slip.code, give)
     with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that

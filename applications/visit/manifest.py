@@ -14,4 +14,5 @@ APPLICATION = Application(
     staff_actions="staff",
     portal="portal",
     demo="demo",
+    demo_data="demo_data",
 )

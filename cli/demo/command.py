@@ -64,7 +64,8 @@ def demo(
 ) -> None:
     """Run a demo with four hospitals and a fictional patient on this computer.
 
-    It takes a few seconds. The network keeps running until you use --stop.
+    It takes a few seconds, and ends with the address of a page on which you can log in as each profession. The
+    network keeps running until you use --stop.
     """
     whole = once or data is not None or patients is not None or as_json
     if stop and whole:

@@ -14,15 +14,18 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from consilium.config.layout import DEMO_NETWORK
 from consilium.ledger.errors import Refused
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import GENESIS_FILE, NodeFolder, cluster_genesis, open_cluster
 
-NETWORK: Final = "consilium demo"
+NETWORK: Final = DEMO_NETWORK
 FOLDER: Final = "consilium-demo"
 END_TIMEOUT_S: Final = 5.0
 ENDPOINT_PID_FILE: Final = "endpoint.pid"
 """The pid file of the FHIR gateway, in a node's folder."""
+ROLES_PID_FILE: Final = "roles.pid"
+"""The pid file of the process that serves the roles page, in the demo's folder."""
 
 
 def default_demo_folder() -> Path:
@@ -97,6 +100,10 @@ def remove_network(folder: Path) -> int:
             folder.rmdir()
             return 0
         raise Refused("demo.folder_taken", str(folder))
+    # This process starts gateways, so it must have ended before they are listed.
+    if (roles := processes.running(folder, ROLES_PID_FILE)) is not None:
+        roles.send(signal.SIGKILL)
+        roles.wait(END_TIMEOUT_S)
     nodes: list[NodeFolder] = open_cluster(folder)
     running = [mark for node in nodes if (mark := node.running()) is not None]
     beside = [mark for node in nodes if (mark := processes.running(node.path, ENDPOINT_PID_FILE)) is not None]

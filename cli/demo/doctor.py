@@ -7,13 +7,13 @@ today's list. Each doctor has a licence and a wallet file, so together they can 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from consilium.cli.demo import chart
 from consilium.cli.demo.demo_folder import ENDPOINT_PID_FILE
+from consilium.cli.demo.sidecar import Sidecar
 from consilium.client.operations.network import credentials
 from consilium.client.operations.records import records
 from consilium.client.session import Session
@@ -23,9 +23,9 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import read_ports
 from consilium.config.staff_names import note_login
 from consilium.contracts.people import identity
-from consilium.runtime.clock import stopwatch_s, wall_ms
+from consilium.runtime.clock import wall_ms
 from consilium.runtime.net.listener import LOOPBACK
-from consilium.runtime.net.ports import SHARES_RESERVED, is_free, reserve_port
+from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.cluster.processes import ProcessMark
@@ -38,11 +38,11 @@ TODAY: Final = "today"
 PROGRAM: Final = (*processes.CONSILIUM, "gateway", "start")
 LOG_FILE: Final = "endpoint.log"
 START_TIMEOUT_S: Final = 60.0
+GATEWAY_SETTINGS: Final = {"login.demo": "true", "gateway.recorder_process": "false"}
 
 
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
     """Enrol both doctors, have `issuer` license them, and put the patient on today's list."""
-    change_config(node.path / CONFIG_FILE, {"login.demo": "true"}, {})
     staff = {}
     for name, file in zip((NAME, COLLEAGUE), keys(node.path.parent), strict=True):
         doctor = Wallet.create(name, identity.PRACTITIONER)
@@ -83,18 +83,8 @@ def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) ->
     if endpoint(node.path) is not None:
         return True
     with reserve_port(LOOPBACK, node.config().gateway.port) as port:
-        change_config(node.path / CONFIG_FILE, {"gateway.port": str(port)}, {})
-        child = processes.start_node(
-            node.path, owned=False, program=PROGRAM, pid_file=ENDPOINT_PID_FILE, log_file=LOG_FILE
-        )
-        until_s = stopwatch_s() + START_TIMEOUT_S
-        # Without a reserved port, do not wait: probing the port could take it from the gateway.
-        while port and SHARES_RESERVED and is_free(LOOPBACK, port):
-            if not child.mark.alive or stopwatch_s() >= until_s:
-                return False
-            time.sleep(processes.POLL_S)
-            check()
-    return True
+        change_config(node.path / CONFIG_FILE, {**GATEWAY_SETTINGS, "gateway.port": str(port)}, {})
+        return Sidecar(PROGRAM, ENDPOINT_PID_FILE, LOG_FILE, START_TIMEOUT_S).start(node.path, port, check)
 
 
 def endpoint(node: Path) -> ProcessMark | None:

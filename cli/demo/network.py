@@ -28,6 +28,7 @@ from consilium.cli.demo.demo_folder import (
 )
 from consilium.cli.demo.interruption import Interruption
 from consilium.cli.demo.portal import portal_of
+from consilium.cli.demo.roles import launch
 from consilium.cli.demo.story import AWAY, HOSPITALS, WITNESS, Story, patient_of
 from consilium.cli.demo.tally import DemoFailed
 from consilium.client.operations.records.records import Payload
@@ -107,6 +108,7 @@ def _end(folder: Path, teller: Teller, patient: Wallet, interruption: Interrupti
     away = open_cluster(folder)[AWAY]
     # Wait before printing anything: Ctrl-C during the wait removes the network.
     can_log_in = is_built() and doctor.open_endpoint(away, interruption.check)
+    roles_page = launch.open_roles_page(folder, interruption.check) if is_built() else None
     teller.say("")
     teller.say("The four hospitals keep running.")
     if is_built():
@@ -138,6 +140,12 @@ def _end(folder: Path, teller: Teller, patient: Wallet, interruption: Interrupti
     teller.say("")
     teller.say(f"The network is stored in {shown(folder)}. To remove it:")
     teller.command(stopping(folder))
+    if roles_page is not None:
+        teller.say("")
+        teller.say("Try it in a browser as a patient, a doctor, a pharmacist or in any other role:")
+        teller.command(roles_page)
+    elif is_built():
+        teller.say(f"The page with the demo's roles did not start: see {typed(folder / launch.LOG_FILE)}.")
 
 
 def commands(folder: Path, patient: bytes) -> list[tuple[str, str]]:

@@ -114,7 +114,9 @@ async def open_smart_server(
                 staff=staff,
                 routes=[
                     *discovery.routes(server, declared or {}),
-                    *people.routes(server, logins, is_demo=settings.demo),
+                    *people.routes(
+                        server, logins, is_demo=settings.demo, network=institution.genesis.network
+                    ),
                     *tokens.routes(),
                     *apps.routes(),
                     *at_screens.routes(at_portal, screens),

@@ -87,9 +87,9 @@ class MountedChart(Visitor):
         return self.page.locator(f"[data-section='{name}']")
 
 
-def build_bundle(folder: Path) -> None:
-    """Write `mounted.js` and `style.css` into a folder."""
-    entry = Path(__file__).with_suffix(".ts")
+def build_bundle(folder: Path, script: str = "mounted.ts") -> None:
+    """Bundle a script of this folder, and write it as `mounted.js` with `style.css` into `folder`."""
+    entry = Path(__file__).with_name(script)
     command = [str(_portal.node()), "--input-type=module", "--eval", BUILD, str(entry), str(folder)]
     subprocess.run(command, cwd=_portal.WEB, check=True)
 

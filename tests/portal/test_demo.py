@@ -1,20 +1,40 @@
-"""Somebody types `consilium demo`, follows the address at its end, and sees who read."""
+"""A new user runs `consilium demo`, and follows the addresses that it prints."""
 
 from __future__ import annotations
 
+import asyncio
 import re
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
+import aiohttp
 import pytest
+from playwright.async_api import expect
 
+from consilium.appkit import DemoSite
+from consilium.cli.demo.demo_folder import ENDPOINT_PID_FILE, ROLES_PID_FILE
+from consilium.cli.demo.roles.page import login_link, serve_page
+from consilium.cli.demo.roles.state import DemoState, RoleState
+from consilium.client.wallet import Wallet
+from consilium.ledger.errors import Refused
+from consilium.testkit.cluster import processes
+from tests.portal.at_work import endpoint_with
+from tests.portal.demo import wait_for_login
 from tests.portal.visitor import Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 READ = "Riverside read 16 records for treatment."
+SEEDING_MS = 400_000
+FIRST_SCREENS = {
+    "patient": ".name-of",
+    "doctor": ".people li",
+    "pharmacist": ".rows li",
+}
+"""For each role, an element that its first screen has only if the sample data is there."""
 
 
 def consilium(*arguments: str) -> str:
@@ -22,19 +42,79 @@ def consilium(*arguments: str) -> str:
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
-@pytest.fixture
-def address(portal_is_built: None, tmp_path: Path) -> Iterator[str]:
-    """What the demonstration says at its end."""
-    folder = str(tmp_path / "demo")
-    try:
-        yield re.findall(r"http://localhost:\S+", consilium("demo", "--folder", folder))[0]
-    finally:
-        consilium("demo", "--stop", "--folder", folder)
+@pytest.fixture(scope="module")
+def folder(portal_is_built: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    path = tmp_path_factory.mktemp("home") / "demo"
+    yield path
+    consilium("demo", "--stop", "--folder", str(path))
 
 
-async def test_a_new_user_sees_who_read(visitor: Visitor, address: str) -> None:
+@pytest.fixture(scope="module")
+def addresses(folder: Path) -> list[str]:
+    """The addresses that the demo prints: first Ada's portal, and last the roles page."""
+    return re.findall(r"http://localhost:\S+", consilium("demo", "--folder", str(folder)))
+
+
+async def open_roles_page(visitor: Visitor, address: str) -> None:
+    """Open the roles page, and wait until all data has loaded."""
+    await visitor.page.goto(address)
+    await visitor.page.locator("[data-role]").first.wait_for()
+    await expect(visitor.page.get_by_role("progressbar")).to_have_count(0, timeout=SEEDING_MS)
+    assert await visitor.page.get_by_role("alert").all_inner_texts() == []
+
+
+async def log_in_as(visitor: Visitor, role: str, folder: Path) -> Visitor:
+    """Click a role's link, and return the tab that opens."""
+    async with visitor.page.context.expect_page() as opening:
+        await visitor.page.locator(f"[data-role='{role}']").get_by_role("link", name="Log in as").click()
+    tab = Visitor(await opening.value, folder)
+    tab.complaints = visitor.complaints
+    await wait_for_login(tab.page)
+    await tab.loaded()
+    return tab
+
+
+async def test_one_click_logs_in_as_every_role(
+    visitor: Visitor, addresses: list[str], tmp_path: Path
+) -> None:
+    await open_roles_page(visitor, addresses[-1])
+    await visitor.look("demo-roles")
+    offered = await visitor.page.locator("[data-role]").evaluate_all(
+        "(cards) => cards.map((one) => one.dataset.role)"
+    )
+    assert sorted(offered) == sorted(FIRST_SCREENS)
+    for role, content in FIRST_SCREENS.items():
+        person = await visitor.page.locator(f"[data-role='{role}'] a.button").inner_text()
+        tab = await log_in_as(visitor, role, tmp_path)
+        await expect(tab.page.locator(".who > span")).to_have_text(person.removeprefix("Log in as "))
+        await tab.page.locator(f"main {content}").first.wait_for()
+        assert await tab.page.locator(".refusal").all_inner_texts() == [], role
+        assert not re.search(r"\b[0-9a-f]{32}\b", await tab.page.locator("main").inner_text()), role
+        await tab.look(f"demo-{role}")
+        await tab.page.close()
+
+
+async def test_staff_without_a_licence_start_on_their_own_page(
+    visitor: Visitor, addresses: list[str], tmp_path: Path
+) -> None:
+    await open_roles_page(visitor, addresses[-1])
+    for role, first in (("pharmacist", "#/fill"), ("doctor", "#/patients")):
+        tab = await log_in_as(visitor, role, tmp_path)
+        await tab.page.get_by_role("link", name="Consilium").click()
+        await expect(tab.page.locator("#navigation [aria-current=page]")).to_have_attribute("href", first)
+        assert await tab.page.locator("#navigation a[href='#/hours']").count() == (role == "doctor")
+
+
+async def test_the_roles_page_rejects_other_host_names(addresses: list[str]) -> None:
+    async with aiohttp.ClientSession() as http:
+        for host, status in (("localhost", 200), ("demo.example", 403)):
+            async with http.get(f"{addresses[-1]}roles.json", headers={"Host": host}) as response:
+                assert response.status == status
+
+
+async def test_a_new_user_sees_who_read(visitor: Visitor, addresses: list[str]) -> None:
     page = visitor.page
-    await page.goto(address)
+    await page.goto(addresses[0])
     await page.get_by_text("Allergy to penicillin").first.wait_for()
     await page.get_by_role("link", name="Who saw them").click()
     await page.get_by_text(READ).wait_for()
@@ -64,3 +144,44 @@ async def test_a_new_user_sees_who_read(visitor: Visitor, address: str) -> None:
     await visitor.loaded()
     await page.get_by_role("button", name="Lock", exact=True).click()
     await page.get_by_role("button", name="Continue as Ada").wait_for()
+
+
+async def test_a_restarted_demo_offers_the_same_roles(
+    visitor: Visitor, addresses: list[str], folder: Path, tmp_path: Path
+) -> None:
+    await open_roles_page(visitor, addresses[-1])
+    servers = [(folder, ROLES_PID_FILE), (folder / f"node-{DemoSite.PHARMACY:d}", ENDPOINT_PID_FILE)]
+    for server in servers:
+        process = processes.running(*server)
+        assert process is not None
+        await asyncio.to_thread(process.end, 10)
+    assert addresses[-1] in await asyncio.to_thread(consilium, "demo", "--folder", str(folder))
+    await open_roles_page(visitor, addresses[-1])
+    tab = await log_in_as(visitor, "pharmacist", tmp_path)
+    await expect(tab.page.get_by_role("button", name="Atorvastatin 20 mg")).to_have_count(1)
+
+
+async def test_another_network_has_no_one_click_login(consilium_cluster: Any, visitor: Visitor) -> None:
+    cluster, page, clerk = consilium_cluster, visitor.page, Wallet.create("Pat Doe", "practitioner")
+    role = RoleState(
+        name="clerk", title={}, description={}, person=clerk.label, site=1, page="", root=clerk.root
+    )
+    async with endpoint_with(cluster, 1, clerk):
+        await visitor.go(cluster, 1)
+        portal = page.url
+        await page.goto("about:blank")
+        await page.goto(login_link(portal, role, {}))
+        await page.get_by_role("button", name="I work here").wait_for()
+        assert await page.evaluate("() => sessionStorage.length") == 0
+
+        # The gateway's passwordless login still asks who the user is, even if the request names them.
+        async with page.expect_request("**/smart/authorize?*") as authorize:
+            await page.get_by_role("button", name="I work here").click()
+        await page.get_by_label("Log in as").wait_for()
+        for address in (f"{page.url}&subject=Pat+Doe", f"{(await authorize.value).url}&login_hint=Pat+Doe"):
+            await page.goto(address)
+            assert await page.get_by_role("heading").inner_text() == "Who are you?"
+
+    with pytest.raises(Refused, match=r"demo\.folder_taken"):
+        async with serve_page(cluster.folder, DemoState()):
+            pass

@@ -29,6 +29,9 @@ const workers = [...own.map((file) => ({ in: join(here, file), out: file.slice(0
 async function served() {
   await build({ ...common, entryPoints: [{ in: "main.js", out: "main" }, { in: "style.css", out: "style" }, ...workers],
     splitting: true, outdir: made, chunkNames: "parts/[hash]" });
+  // The demo's page is bundled alone, so that it does not change how the portal's scripts are split.
+  await build({ ...common, entryPoints: [{ in: "demo/roles-page.ts", out: "demo" }], outdir: made });
+  await writeFile(join(made, "demo.html"), await readFile(join(here, "demo", "demo.html")));
   for (const name of ["icon.svg", "index.html"]) await writeFile(join(made, name), await readFile(join(here, name)));
   for (const file of await readdir(made, { recursive: true, withFileTypes: true })) {
     const path = join(file.parentPath, file.name);

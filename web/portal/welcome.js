@@ -2,11 +2,11 @@
 
 import { html, nothing } from "lit";
 import { Refused } from "../client/refused.js";
-import { loadSodium, sodium } from "../client/sodium.js";
 import { Wallet } from "../client/wallet.js";
 import { readGenesis } from "../receipt.js";
 import { toHex } from "../msgpack.js";
 import { uncommon } from "./common-passphrases.ts";
+import { followDemoLink, storedDemoLink } from "./demo/link.ts";
 import { Home, PASSPHRASE_CHARS_MIN, fromFile, wallets } from "./home.js";
 import "./oversight/ways-in.js";
 import { endpoint, goToLogin } from "./shift/login.js";
@@ -16,36 +16,10 @@ import { t } from "./parts/language.js";
 import { Part } from "./parts/part.js";
 import "./parts/refusal.js";
 
-const INVITATION = /^#([A-Za-z]{1,20})\.([\w-]{43})$/;
-const DEMO = "consilium demo";
-/** Where a tab keeps the demonstration's link: whoever locks the page or loads it anew comes back. */
-const KEPT = "consilium.demo";
-
 async function theNetwork(node = nodeAddress()) {
   const genesis = await genesisText(node);
   const { chainId, network } = await readGenesis(genesis);
   return { chainId: toHex(chainId), network, genesis };
-}
-
-function demoLink() {
-  try {
-    return sessionStorage.getItem(KEPT) ?? "";
-  } catch {
-    return ""; // a browser that keeps nothing
-  }
-}
-
-// `consilium demo` shows an address with the wallet of its invented patient. Other networks take no keys from links.
-async function invited(link = location.hash) {
-  const [, label, root] = INVITATION.exec(link) ?? [];
-  if (!root) return null;
-  if (link === location.hash) history.replaceState(null, "", "#/");
-  const network = await theNetwork();
-  if (network.network !== DEMO) return null;
-  sessionStorage.setItem(KEPT, link);
-  await loadSodium();
-  const bytes = sodium.from_base64(root, sodium.base64_variants.URLSAFE_NO_PADDING);
-  return Home.ofGuest(new Wallet({ label, role: "patient", root: toHex(bytes), compartments: [], speaks_for: null, blindings: [] }), network);
 }
 
 class Welcome extends Part {
@@ -54,9 +28,9 @@ class Welcome extends Part {
     busy: { state: true }, refusal: { state: true }, endpoint: { state: true },
   };
 
-  /** The name of the demonstration's patient, where this tab came by its link. */
+  /** The name of the fictional person whose demo link opened this tab. */
   get invented() {
-    return INVITATION.exec(demoLink())?.[1];
+    return storedDemoLink()?.name;
   }
 
   constructor() {
@@ -86,7 +60,7 @@ class Welcome extends Part {
 
   async #begin() {
     await this.#try(async () => {
-      const guest = await invited();
+      const guest = await followDemoLink(theNetwork, location.hash);
       if (guest) return this.#enter(guest);
       this.known = await wallets();
     });
@@ -94,6 +68,11 @@ class Welcome extends Part {
     this.chosen = this.known[0] ?? null;
     this.#to(this.known.length && !this.invented ? "unlock" : "choose");
     this.refusal = refusal;
+  }
+
+  async #continueDemo() {
+    const guest = await followDemoLink(theNetwork);
+    if (guest) await this.#enter(guest);
   }
 
   async #to(step) {
@@ -168,7 +147,7 @@ class Welcome extends Part {
       <h1 tabindex="-1">${t("welcome.title")}</h1>
       <p class="lead">${t("welcome.lead")}</p>
       <div class="choices">
-        ${this.invented ? html`<button class="choice first" @click=${() => this.#try(async () => this.#enter(await invited(demoLink())))}>
+        ${this.invented ? html`<button class="choice first" @click=${() => this.#try(() => this.#continueDemo())}>
           <b>${t("welcome.demo", { name: this.invented })}</b><span>${t("welcome.demo.what")}</span></button>` : nothing}
         <button class="choice ${this.invented ? "" : "first"}" @click=${() => this.#to("make")}><b>${t("welcome.new")}</b><span>${t("welcome.new.what")}</span></button>
         <button class="choice" @click=${() => this.#to("file")}><b>${t("welcome.file")}</b><span>${t("welcome.file.what")}</span></button>

@@ -7,6 +7,7 @@ import { Part } from "consilium-web/portal/parts/part.js";
 import "consilium-web/portal/parts/refusal.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
+import "./packs.ts";
 import { amount, dosageText } from "./words.js";
 
 class Filling extends Part {
@@ -70,13 +71,15 @@ class Filling extends Part {
 
   #giving(ready) {
     const { slip, number } = this.shown;
-    const give = (some) => this.#do("fill", { slip, number, amount: some }, (after) =>
+    const packs = () => /** @type {any} */ (this.querySelector("cs-pack-list")).codes;
+    const give = (some) => this.#do("fill", { slip, number, amount: some, packs: packs() }, (after) =>
       [t("fill.gave", { amount: this.#amount(some || ready) }), after.seen.state === "issued" ? t("fill.rest") : ""].join(" "));
     const typed = (event) => {
       event.preventDefault();
       return give(String(new FormData(event.target).get("amount")));
     };
-    return html`<div class="buttons"><button class="give" ?disabled=${this.isBusy} @click=${() => give("")}>${t("fill.all", { amount: this.#amount(ready) })}</button></div>
+    return html`<cs-pack-list .session=${this.session}></cs-pack-list>
+      <div class="buttons"><button class="give" ?disabled=${this.isBusy} @click=${() => give("")}>${t("fill.all", { amount: this.#amount(ready) })}</button></div>
       <details><summary>${t("fill.part")}</summary><form class="part" @submit=${typed}>
         <label>${t("fill.amount", { unit: this.#amount(0).replace(/^\S+\s*/, "") })}<input name="amount" type="number" min="0" max=${ready} step="any" required></label>
         <button class="second" ?disabled=${this.isBusy}>${t("fill.give")}</button></form></details>`;

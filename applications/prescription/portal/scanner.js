@@ -1,5 +1,7 @@
 // A scanner is a keyboard that types a whole slip at once and presses Enter, whatever has the focus.
 
+import { isPackCode } from "./packs.ts";
+
 /** Keys of one scan come closer together. */
 const PAUSE_MS = 250;
 const CODE_CHARS_MIN = 28;
@@ -19,6 +21,7 @@ export function scanned(read) {
     const text = typed;
     typed = "";
     if (text.length < CODE_CHARS_MIN) return;
+    if (isPackCode(text) && /** @type {Element} */ (event.target).closest("cs-pack-list")) return;
     event.preventDefault();
     event.stopPropagation();
     read(text);

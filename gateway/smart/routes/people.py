@@ -8,11 +8,12 @@ from __future__ import annotations
 import math
 import secrets
 from typing import Final
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
 from aiohttp import hdrs, web
 from authlib.oauth2 import OAuth2Error
 
+from consilium.config.layout import DEMO_NETWORK
 from consilium.gateway.rest.outcomes import RETRY_AFTER_S, is_outage, public_refusal
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart import demo, pages
@@ -29,9 +30,12 @@ LOGINS_PER_MINUTE_MAX: Final = 600
 COOKIE: Final = "consilium-login"
 
 
-def routes(server: Server, logins: Logins, *, is_demo: bool) -> list[web.RouteDef]:
-    """Return the login routes, including the passwordless login if `is_demo` is set."""
-    browsers = _Browsers(server, logins)
+def routes(server: Server, logins: Logins, *, is_demo: bool, network: str = "") -> list[web.RouteDef]:
+    """Return the login routes, including the passwordless login if `is_demo` is set.
+
+    On the demo `network` alone, that login skips its page if the request has a `login_hint`.
+    """
+    browsers = _Browsers(server, logins, follows_hints=is_demo and network == DEMO_NETWORK)
     found = [
         web.get("/smart/authorize", with_error_page(browsers.authorize)),
         web.post("/smart/authorize", with_error_page(browsers.authorize)),
@@ -45,7 +49,8 @@ def routes(server: Server, logins: Logins, *, is_demo: bool) -> list[web.RouteDe
 
 
 class _Browsers:
-    def __init__(self, server: Server, logins: Logins) -> None:
+    def __init__(self, server: Server, logins: Logins, *, follows_hints: bool) -> None:
+        self._follows_hints = follows_hints
         self._server = server
         self._logins = logins
         self._began = RateLimiter(LOGINS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
@@ -61,6 +66,10 @@ class _Browsers:
         data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)
         browser = browser_cookie(request) or secrets.token_urlsafe(BROWSER_BYTES)
         response = to_http_response(await self._logins.begin(data, browser))
+        location = response.headers.get(hdrs.LOCATION, "")
+        is_demo_page = location.startswith(f"{self._server.place.issuer}/{demo.PATH}?")
+        if self._follows_hints and is_demo_page and (hint := data.get("login_hint")):
+            response.headers[hdrs.LOCATION] = f"{location}&{urlencode({'subject': hint})}"
         response.set_cookie(
             COOKIE,
             browser,
@@ -96,6 +105,9 @@ class _Browsers:
 
     async def who_are_you(self, request: web.Request) -> web.Response:
         demo.require_loopback_request(request)
+        if self._follows_hints and "subject" in request.query:
+            choice = urlencode(parameters(request.query))
+            return web.Response(status=302, headers={hdrs.LOCATION: f"callback?{choice}"})
         people = await self._server.store.database.query(self._server.store.people)
         return pages.demo_login_page(
             request.query.get("state", ""), [(one.subject, one.name or one.subject) for one in people]

@@ -5,6 +5,7 @@
 
 import { html, nothing } from "lit";
 import { Refused } from "../../client/refused.js";
+import { demoWallet } from "../demo/link.ts";
 import { Home, fromFile, wallets } from "../home.js";
 import { t } from "./language.js";
 import { Part } from "./part.js";
@@ -13,7 +14,7 @@ import "./refusal.js";
 class OwnKey extends Part {
   static properties = {
     session: { attribute: false }, button: { attribute: false }, act: { attribute: false }, mayStay: { attribute: false },
-    known: { state: true }, chosen: { state: true }, busy: { state: true }, refusal: { state: true },
+    demo: { state: true }, known: { state: true }, chosen: { state: true }, busy: { state: true }, refusal: { state: true },
   };
 
   constructor() {
@@ -29,6 +30,8 @@ class OwnKey extends Part {
     this.known = null;
     /** @type {import("../home.js").Kept | null} */
     this.chosen = null;
+    /** The fictional staff member's key, if a demo link opened this tab. @type {import("../../client/wallet.js").Wallet | null} */
+    this.demo = null;
     this.busy = false;
     /** @type {any} */
     this.refusal = null;
@@ -37,6 +40,7 @@ class OwnKey extends Part {
   async connectedCallback() {
     super.connectedCallback();
     const here = await wallets().catch(() => []); // a private window keeps none
+    this.demo = await demoWallet(this.session);
     this.known = here.filter((one) => one.chainId === this.session.chainId);
     this.chosen = this.known[0] ?? null;
   }
@@ -72,7 +76,12 @@ class OwnKey extends Part {
 
   render() {
     if (!this.known) return nothing;
-    return html`${this.chosen ? this.#here(this.chosen) : this.#file()}<cs-refusal .error=${this.refusal}></cs-refusal>`;
+    return html`${this.demo ? this.#demoKey() : this.chosen ? this.#here(this.chosen) : this.#file()}<cs-refusal .error=${this.refusal}></cs-refusal>`;
+  }
+
+  #demoKey() {
+    return html`<form @submit=${(event) => this.#try(event, async () => this.demo)}>
+      <p class="soft">${t("key.demo", { name: this.demo.label })}</p>${this.#buttons()}</form>`;
   }
 
   /** @param {import("../home.js").Kept} kept */

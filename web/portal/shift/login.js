@@ -19,13 +19,13 @@ export async function endpoint() {
   }
 }
 
-/** To the institution's login, and back to where the page is. @param {string} fhir */
-export async function goToLogin(fhir) {
+/** To the institution's login, and back to where the page is. Only a demo network follows `hint`. @param {string} fhir @param {string} [hint] */
+export async function goToLogin(fhir, hint = "") {
   const { authorization_endpoint: address } = await configuration(fhir);
   const [state, verifier] = [word(), word()];
   const redirect = `${location.origin}/`;
   sessionStorage.setItem(KEPT, JSON.stringify({ fhir, state, verifier, redirect, hash: location.hash }));
-  const asked = { response_type: "code", client_id: CLIENT, redirect_uri: redirect, scope: SCOPE, state, aud: fhir,
+  const asked = { response_type: "code", client_id: CLIENT, redirect_uri: redirect, scope: SCOPE, state, aud: fhir, ...(hint && { login_hint: hint }),
     code_challenge: base64url(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier))), code_challenge_method: "S256" };
   location.assign(`${address}?${new URLSearchParams(asked)}`);
 }

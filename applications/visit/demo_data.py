@@ -1,0 +1,63 @@
+"""The visit application's data in `consilium demo`: the doctor offers video visits, and three patients have booked."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.client import Letter, ListedOffer
+from consilium.client import credentials, published_documents as documents
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
+
+ROLES: Final[tuple[DemoRole, ...]] = ()
+FORM: Final = b"I agree to be seen by video. If the connection fails, the clinic will call me."
+COUNTRIES: Final = ("US", "GB", "DE")
+SLOT_MINUTES: Final = 20
+SLOTS: Final = 12
+LEAD_MS: Final = 10 * contract.MINUTE_MS
+"""The first slot begins so soon that its waiting room is already open."""
+REASONS: Final = (
+    "Sore throat and fever for three days",
+    "Blood pressure review",
+    "Questions about my lab results",
+)
+
+
+async def seed(demo: DemoNetwork) -> None:
+    """Offer slots for today and tomorrow, and book today's first ones."""
+    clinic, board, doctor = (
+        demo.session(DemoSite.HOSPITAL),
+        demo.session(DemoSite.INSURER),
+        demo.staff("doctor"),
+    )
+    now_ms = await clinic.tip_ms()
+    form, _ = await documents.publish(clinic, FORM, "consent.to-video", 1, "text/plain")
+    await asyncio.gather(
+        client.form(clinic, form),
+        demo.grant("doctor", "visit.clinician"),
+        *(client.permit(board, doctor.wallet.identity, one, now_ms + 30 * DAY_MS) for one in COUNTRIES),
+    )
+    licence = await credentials.licence_of(clinic, doctor.wallet.identity)
+    begins_ms = (now_ms + LEAD_MS) // contract.MINUTE_MS * contract.MINUTE_MS
+    today, _ = await client.offer(
+        clinic, doctor.wallet, licence, begins_ms, minutes=SLOT_MINUTES, places=SLOTS
+    )
+    await client.offer(clinic, doctor.wallet, licence, begins_ms + DAY_MS, minutes=SLOT_MINUTES, places=SLOTS)
+    offer = await clinic.state(contract.OFFERS, today)
+    if offer is None:
+        raise Refused("demo.failed", "the offer was not found")
+    codes = [
+        await _book(patient, ListedOffer(today, offer), slot, reason)
+        for slot, (patient, reason) in enumerate(zip(demo.patients, REASONS, strict=False))
+    ]
+    demo.keep([{"code": codes[0], "clinic": clinic.identity.hex(), "fromMs": begins_ms, "letter": ""}])
+
+
+async def _book(patient: DemoPatient, offer: ListedOffer, slot: int, reason: str) -> str:
+    letter = Letter(
+        patient.name, patient.born.isoformat(), f"+1 217 555 01{slot:02}", reason, patient.account
+    )
+    return (await client.book(patient.session, offer, slot, letter, region="US-IL")).code

@@ -1,0 +1,179 @@
+"""The demo's hospitals while their data is seeded: their sessions, databases, gateways, staff and patients."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any, Final
+
+import aiohttp
+
+from consilium.appkit.demo_actors import acting_as
+from consilium.appkit.demo_network import DemoPatient, DemoSite, DemoStaff
+from consilium.cli.demo import doctor
+from consilium.cli.demo.roles import patients
+from consilium.cli.demo.roles.gateway_client import REQUEST_TIMEOUT, GatewayClient
+from consilium.client.events import wait_until_visible
+from consilium.client.operations.records import records
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.config.loader import toml_of
+from consilium.config.staff_names import note_login
+from consilium.contracts.people import identity
+from consilium.database import Database, open_database
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.applications.roles import StaffRoles
+from consilium.gateway.applications.settings import SETTINGS_FILE
+from consilium.gateway.smart.store import Person, Store
+from consilium.ledger.errors import Refused
+from consilium.runtime import files
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.net.listener import LOOPBACK
+from consilium.runtime.retry import Retry
+from consilium.testkit.cluster.folder import NodeFolder, cluster_genesis, open_cluster
+
+REGISTRAR: Final = "Registration desk"
+"""The staff member in whose name each hospital registers its patients."""
+ANCHOR_POLL: Final = Retry(first_s=0.2, max_s=1.0, within_s=180)
+
+
+class Institution:
+    """One hospital. Its gateway starts on first use."""
+
+    def __init__(
+        self, node: NodeFolder, session: Session, database: Database, http: aiohttp.ClientSession
+    ) -> None:
+        self.node, self.session, self.database = node, session, database
+        self.site = DemoSite(node.index)
+        self.gateway_url = ""
+        self._http = http
+        self._portal = ""
+        self._clients: dict[str, GatewayClient] = {}
+        self._settings: dict[str, Mapping[str, Any]] = {}
+        self._has_registrar = False
+        self._gateway_lock, self._setup_lock = asyncio.Lock(), asyncio.Lock()
+
+    async def start_gateway(self) -> None:
+        """Start the gateway unless it is running. Raises Refused `demo.failed`."""
+        async with self._gateway_lock:
+            if self.gateway_url:
+                return
+            if not await asyncio.to_thread(doctor.open_endpoint, self.node):
+                raise Refused(
+                    "demo.failed", f"a gateway did not start: see {self.node.path / doctor.LOG_FILE}"
+                )
+            config = await asyncio.to_thread(self.node.config)
+            self._portal = f"http://{LOOPBACK}:{config.rpc.port}/"
+            self.gateway_url = f"http://{LOOPBACK}:{config.gateway.port}"
+
+    async def employ(self, name: str, roles: Iterable[str] = ()) -> DemoStaff:
+        """Enrol a staff member, and let them log in under their name."""
+        wallet = Wallet.create(name, identity.PRACTITIONER)
+        await records.enrol(self.session, identity.PRACTITIONER, wallet)
+
+        def register() -> None:
+            Store(self.database, wall_ms).put_person(Person(name, wallet.identity, name))
+            StaffRoles(self.database).assign(wallet.identity, roles)
+            note_login(self.node.path, wallet.identity, name)
+
+        async with self._setup_lock:
+            await asyncio.to_thread(register)
+        return self.staff_member(name, wallet)
+
+    async def grant(self, practitioner: bytes, roles: Iterable[str]) -> None:
+        """Add to a staff member's roles."""
+
+        def add() -> None:
+            store = StaffRoles(self.database)
+            store.assign(practitioner, [*store.of(practitioner), *roles])
+
+        async with self._setup_lock:
+            await asyncio.to_thread(add)
+
+    def staff_member(self, name: str, wallet: Wallet) -> DemoStaff:
+        """Return an enrolled person with a session at this hospital's node."""
+        return DemoStaff(name, self.site, wallet, acting_as(self.session, wallet))
+
+    def client(self, name: str) -> GatewayClient:
+        """Return a staff member's client for the running gateway."""
+        if name not in self._clients:
+            self._clients[name] = GatewayClient(self._http, self.gateway_url, self._portal, name)
+        return self._clients[name]
+
+    async def configure(self, application: str, settings: Mapping[str, Any]) -> None:
+        """Replace an application's table in the gateway's settings."""
+        async with self._setup_lock:
+            self._settings[application] = settings
+            text = "".join(f"{name} = {_inline_toml(table)}\n" for name, table in self._settings.items())
+            await asyncio.to_thread(files.write_atomically, self.node.path / SETTINGS_FILE, text.encode())
+
+    async def admit(self, numbers: Iterable[int]) -> list[DemoPatient]:
+        """Register the patients with these numbers through the gateway, as the hospital's own system would."""
+        async with self._gateway_lock:
+            if not self._has_registrar:
+                await self.employ(REGISTRAR)
+                self._has_registrar = True
+        await self.start_gateway()
+        await wait_until_visible(self.session.rpc)
+        name = (await asyncio.to_thread(self.node.card)).name
+        return list(await asyncio.gather(*(self._admit(number, name) for number in numbers)))
+
+    async def _admit(self, number: int, institution: str) -> DemoPatient:
+        registrar = self.client(REGISTRAR)
+        chart, identifier = patients.chart_of(number, institution)
+        response = await registrar.request("POST", "/fhir", chart, "application/fhir+json")
+        account = response["entry"][0]["response"]["location"].partition("Patient/")[2].partition("/")[0]
+        anchor = await ANCHOR_POLL.poll(
+            lambda: registrar.request("GET", f"/fhir/Patient/{account}/$anchor"), _is_anchored
+        )
+        if not _is_anchored(anchor):
+            raise Refused("demo.failed", f"{institution} did not record a patient's chart in time")
+        wallet = await asyncio.to_thread(self._managed_wallet, bytes.fromhex(account))
+        return DemoPatient(
+            **patients.person_of(number)._asdict(),
+            identifier=identifier,
+            wallet=wallet,
+            session=acting_as(self.session, wallet),
+        )
+
+    def _managed_wallet(self, account: bytes) -> Wallet:
+        wallets = ManagedWallets(self.database)
+        stored = wallets.of_account(account)
+        if stored is None:
+            raise Refused("demo.failed", "a registered patient has no managed wallet")
+        return wallets.open(stored, lambda: "")
+
+
+async def open_institutions(folder: Path, stack: AsyncExitStack) -> list[Institution]:
+    """Connect to all hospitals, in the order of `DemoSite`. `stack` closes the connections."""
+    genesis = await asyncio.to_thread(cluster_genesis, folder)
+    http = await stack.enter_async_context(aiohttp.ClientSession(timeout=REQUEST_TIMEOUT))
+    institutions: list[Institution] = []
+    for node in await asyncio.to_thread(open_cluster, folder):
+        url, token, wallet, database = await asyncio.to_thread(_open_folder, node)
+        stack.enter_context(database)
+        rpc = await stack.enter_async_context(RpcClient(url, token))
+        if institutions:
+            rpc.share_writes(institutions[0].session.rpc)
+        institutions.append(Institution(node, Session(rpc, genesis, wallet), database, http))
+    return institutions
+
+
+def _open_folder(node: NodeFolder) -> tuple[str, str, Wallet, Database]:
+    wallet = node.institution()
+    return node.url(), node.token(), wallet, open_database(node.config(), wallet)
+
+
+def _is_anchored(parameters: Mapping[str, Any]) -> bool:
+    return any(one.get("valueCode") == "anchored" for one in parameters.get("parameter", ()))
+
+
+def _inline_toml(value: Any) -> str:
+    if isinstance(value, Mapping):
+        return "{" + ", ".join(f"{toml_of(key)} = {_inline_toml(one)}" for key, one in value.items()) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + ", ".join(map(_inline_toml, value)) + "]"
+    return repr(value) if isinstance(value, float) else toml_of(value)

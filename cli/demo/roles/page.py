@@ -1,0 +1,100 @@
+"""Serve the page that lists the demo's roles, and the links that log in as them.
+
+The links contain the fictional people's keys. The server therefore starts only for a demo network, listens only on
+loopback, and rejects other Host names, which prevents DNS rebinding. The portal and the gateway also check the
+network's name before they accept such a link.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote, urlsplit
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from consilium.cli.demo.demo_folder import is_demo
+from consilium.cli.demo.roles.state import PEOPLE, DemoState, RoleState
+from consilium.ledger.errors import Refused
+from consilium.node.portal.pages import BUILT, HEADERS, POLICY, TYPES
+from consilium.runtime.net.listener import LOOPBACK, is_loopback, listen
+from consilium.testkit.cluster.folder import open_cluster
+
+PATIENT_ROLE: Final = "patient"
+FILES: Final = {"/": "demo.html", "/demo.js": "demo.js", "/style.css": "style.css", "/icon.svg": "icon.svg"}
+
+
+def login_link(portal: str, role: RoleState, patient_data: dict[str, Any]) -> str:
+    """Return the link that `web/portal/demo/link.ts` reads. Its secrets are in the fragment, which is never sent."""
+    is_staff = role.name != PATIENT_ROLE
+    options = {"page": role.page, "isStaff": is_staff, "data": {} if is_staff else patient_data}
+    name = quote(role.person, safe="").replace(".", "%2E")
+    return f"{portal}#{name}.{_base64url(role.root)}.{_base64url(msgspec.json.encode(options))}"
+
+
+def _base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def describe(folder: Path, state: DemoState) -> dict[str, Any]:
+    """Return what the page shows. A role has a link once its data has finished loading. This call blocks."""
+    nodes = open_cluster(folder)
+    sites = [(node.card().name, f"http://{LOOPBACK}:{node.config().rpc.port}/") for node in nodes]
+    loading = {name for name, step in state.steps.items() if step.status == "loading"}
+    roles = []
+    for role in state.roles.values():
+        institution, portal = sites[role.site]
+        # Every application may add to the data of the patient and the doctor.
+        is_loading = bool(loading & {PEOPLE, role.application} if role.application else loading)
+        link = login_link(portal, role, state.patient_data) if role.root and not is_loading else ""
+        shown = {name: value for name, value in msgspec.to_builtins(role).items() if name != "root"}
+        roles.append(shown | {"institution": institution, "link": link})
+    return {"roles": roles, "steps": msgspec.to_builtins(state.steps)}
+
+
+@web.middleware
+async def _local_only(request: web.Request, handler: Handler) -> web.StreamResponse:
+    if not is_loopback(urlsplit(f"//{request.host}").hostname or ""):
+        raise web.HTTPForbidden(text="The demo is available only at localhost.\n")
+    response = await handler(request)
+    response.headers.update(
+        {**HEADERS, "Content-Security-Policy": "; ".join(POLICY), "Cache-Control": "no-store"}
+    )
+    return response
+
+
+@asynccontextmanager
+async def serve_page(folder: Path, state: DemoState) -> AsyncIterator[str]:
+    """Serve the page at `state.port`, or at a free port if that is 0, and yield its URL.
+
+    Raises:
+        Refused: `demo.folder_taken` if the folder is not a demo network.
+    """
+    if not await asyncio.to_thread(is_demo, folder):
+        raise Refused("demo.folder_taken", str(folder))
+
+    async def file(request: web.Request) -> web.StreamResponse:
+        path = BUILT / FILES[request.path]
+        return web.FileResponse(path, headers={"Content-Type": TYPES[path.suffix]})
+
+    async def roles(_request: web.Request) -> web.StreamResponse:
+        snapshot = msgspec.json.decode(msgspec.json.encode(state), type=DemoState)
+        return web.json_response(await asyncio.to_thread(describe, folder, snapshot))
+
+    application = web.Application(middlewares=[_local_only])
+    application.add_routes([web.get("/roles.json", roles), *(web.get(path, file) for path in FILES)])
+    runner = web.AppRunner(application, access_log=None)
+    await runner.setup()
+    try:
+        sockets = listen(LOOPBACK, state.port)
+        for socket in sockets:
+            await web.SockSite(runner, socket).start()
+        yield f"http://{LOOPBACK}:{sockets[0].getsockname()[1]}/"
+    finally:
+        await runner.cleanup()

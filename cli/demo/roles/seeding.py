@@ -1,0 +1,165 @@
+"""Create the demo's people, and run each application's `demo_data` module (`appkit.demo_network`)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Collection, Mapping
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+from types import ModuleType
+from typing import Final
+
+import structlog
+
+from consilium.appkit import plugins
+from consilium.appkit.demo_network import DemoRole, DemoSite
+from consilium.cli.demo import doctor
+from consilium.cli.demo.roles import patients
+from consilium.cli.demo.roles.application_view import ApplicationView
+from consilium.cli.demo.roles.institutions import open_institutions
+from consilium.cli.demo.roles.page import PATIENT_ROLE
+from consilium.cli.demo.roles.state import PEOPLE, DemoState, RoleState, Step
+from consilium.client import wallet as wallets
+from consilium.client.operations.network import credentials
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+
+STEP_TIMEOUT_S: Final = 600.0
+PATIENT_LIST: Final = "ward"
+
+PATIENT: Final = DemoRole(
+    name=PATIENT_ROLE,
+    title={"en": "Patient", "de": "Patientin"},
+    description={
+        "en": "Read your chart, prescriptions and bills, and decide who may see your records.",
+        "de": "Lesen Sie Ihre Akte, Rezepte und Rechnungen, und entscheiden Sie, wer Ihre Daten sehen darf.",
+    },
+    person=f"{patients.PEOPLE[0].given} {patients.PEOPLE[0].family}",
+    site=DemoSite.HOSPITAL,
+    page="",
+)
+DOCTOR: Final = DemoRole(
+    name="doctor",
+    title={"en": "Doctor", "de": "Ärztin"},
+    description={
+        "en": "Open a chart, hold a video visit, and sign a prescription.",
+        "de": "Öffnen Sie eine Akte, halten Sie eine Videosprechstunde und signieren Sie ein Rezept.",
+    },
+    person=doctor.NAME,
+    site=DemoSite.HOSPITAL,
+    page=f"patients/Group/{PATIENT_LIST}",
+    licensed=True,
+)
+
+_log = structlog.get_logger("demo")
+
+
+def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
+    """Import the `demo_data` modules of all applications, or of `only` some. This call blocks."""
+    return {
+        name: plugin.module(plugin.manifest.demo_data)
+        for name, plugin in plugins.installed().items()
+        if plugin.manifest.demo_data and (only is None or name in only)
+    }
+
+
+async def seed(
+    folder: Path, state: DemoState, modules: Mapping[str, ModuleType], stack: AsyncExitStack
+) -> ApplicationView:
+    """Seed a new demo network, and record the progress in `state`. One application's failure does not stop the others.
+
+    `stack` closes the connections of the returned view.
+    """
+    declared = [("", PATIENT), ("", DOCTOR)]
+    declared += [(name, role) for name, module in modules.items() for role in module.ROLES]
+    state.roles = {role.name: _role_state(application, role) for application, role in declared}
+    state.steps = {name: Step() for name in (PEOPLE, *modules)}
+    finished = {name: asyncio.Event() for name in state.steps}
+    demo = ApplicationView(state, await open_institutions(folder, stack), finished=finished)
+    await _run_step(demo, PEOPLE, _create_people(folder, demo, [role for _, role in declared]))
+    if state.steps[PEOPLE].status == "failed":
+        state.steps = {PEOPLE: state.steps[PEOPLE]}
+        return demo
+    await asyncio.gather(
+        *(
+            _run_step(demo, name, module.seed(replace(demo, application=name)))
+            for name, module in modules.items()
+        )
+    )
+    return demo
+
+
+async def keep_running(demo: ApplicationView, modules: Mapping[str, ModuleType]) -> None:
+    """Run the `run` functions of the seeded applications, such as one that simulates devices."""
+
+    async def run(name: str) -> None:
+        try:
+            await modules[name].run(replace(demo, application=name))
+        except Exception:  # noqa: BLE001 (the error is logged, and the other applications keep running)
+            _log.exception("demo.simulation_failed", application=name)
+
+    ready = [name for name, step in demo.state.steps.items() if step.status == "ready"]
+    await asyncio.gather(*(run(name) for name in ready if hasattr(modules.get(name), "run")))
+
+
+async def _run_step(demo: ApplicationView, name: str, work: Awaitable[None]) -> None:
+    try:
+        async with asyncio.timeout(STEP_TIMEOUT_S):
+            await work
+        demo.state.steps[name] = Step("ready")
+    except Exception as error:  # noqa: BLE001 (the roles page shows the error)
+        _log.exception("demo.seeding_failed", step=name)
+        cause = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
+        demo.state.steps[name] = Step("failed", str(cause) or type(cause).__name__)
+    demo.finished[name].set()
+
+
+def _role_state(application: str, role: DemoRole) -> RoleState:
+    return RoleState(
+        name=role.name,
+        title=dict(role.title),
+        description=dict(role.description),
+        person=role.person,
+        site=int(role.site),
+        page=role.page,
+        application=application,
+    )
+
+
+async def _create_people(folder: Path, demo: ApplicationView, roles: Collection[DemoRole]) -> None:
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(_create_patients(demo))
+        for site in {role.site for role in roles}:
+            tasks.create_task(demo.institutions[site].start_gateway())
+        for role in roles:
+            if role is not PATIENT:
+                tasks.create_task(_create_staff(folder, demo, role))
+    demo.state.roles[PATIENT_ROLE].root = demo.patients[0].wallet.root
+    for name, person in demo.staff_by_role.items():
+        demo.state.roles[name].root = person.wallet.root
+
+
+async def _create_staff(folder: Path, demo: ApplicationView, role: DemoRole) -> None:
+    institution, doctors_file = demo.institutions[role.site], doctor.keys(folder)[0]
+    if role is DOCTOR and await asyncio.to_thread(doctors_file.is_file):
+        # The demo's story has already enrolled and licensed this doctor.
+        wallet = await asyncio.to_thread(wallets.load, doctors_file, doctor.PASSPHRASE)
+        demo.staff_by_role[role.name] = institution.staff_member(role.person, wallet)
+        return
+    person = demo.staff_by_role[role.name] = await institution.employ(role.person, role.staff_roles)
+    if role.licensed:
+        issuer = demo.session(DemoSite.INSURER)
+        until_ms = await issuer.tip_ms() + doctor.LICENCE_MS
+        await credentials.issue(issuer, person.wallet.identity, "licence", until_ms, holder=person.wallet)
+
+
+async def _create_patients(demo: ApplicationView) -> None:
+    demo.patients.extend(await demo.add_patients(DemoSite.HOSPITAL, len(patients.PEOPLE)))
+    members = [
+        {"entity": {"reference": f"Patient/{one.account.hex()}", "display": one.name}}
+        for one in demo.patients
+    ]
+    group = {"resourceType": "Group", "id": PATIENT_LIST, "type": "person", "actual": True}
+    group |= {"name": "Outpatient clinic", "member": members}
+    database = demo.database(DemoSite.HOSPITAL)
+    await asyncio.to_thread(lambda: PatientListStore(database).write("Group", PATIENT_LIST, group))

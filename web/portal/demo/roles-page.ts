@@ -1,0 +1,101 @@
+// The page of `consilium demo` that lists its roles. The demo's own process serves it (cli/demo/roles/page.py).
+
+import { html, nothing, type TemplateResult } from "lit";
+import { addTexts, language, LANGUAGES, setLanguage, t } from "../parts/language.js";
+import { Part } from "../parts/part.js";
+import { visibleCode } from "../parts/scanner-keys.ts";
+import { tag } from "../parts/tag.ts";
+import texts from "./texts.ts";
+
+type ByLanguage = Record<string, string>;
+
+interface Role {
+  name: string;
+  title: ByLanguage;
+  description: ByLanguage;
+  person: string;
+  institution: string;
+  application: string;
+  /** The login link. It is empty while the role's data is loading. */
+  link: string;
+  codes: { label: ByLanguage; code: string }[];
+  missing_extra: string;
+}
+
+interface Demo {
+  roles: Role[];
+  steps: Record<string, { status: "loading" | "ready" | "failed"; error: string }>;
+}
+
+const POLL_INTERVAL_MS = 1000;
+
+addTexts(texts);
+const translated = (text: ByLanguage): string => text[language()] ?? text.en;
+
+class DemoRoles extends Part {
+  static override properties = { demo: { state: true }, isOffline: { state: true }, copied: { state: true } };
+  declare demo: Demo | undefined;
+  declare isOffline: boolean | undefined;
+  declare copied: string | undefined;
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    void this.#poll();
+  }
+
+  async #poll(): Promise<void> {
+    try {
+      this.demo = (await (await fetch("/roles.json")).json()) as Demo;
+      if (Object.values(this.demo.steps).some((step) => step.status === "loading")) setTimeout(() => this.#poll(), POLL_INTERVAL_MS);
+    } catch {
+      this.isOffline = true;
+    }
+  }
+
+  override render(): TemplateResult {
+    return html`<header class="top"><span class="mark"><img src="/icon.svg" alt="" width="28" height="28"> Consilium</span>${tag(t("demo.fictional"), "info")}</header>
+      <div class="frame wide"><main>
+        <header class="title"><h1>${t("demo.title")}</h1><p class="lead">${t("demo.lead")}</p></header>
+        ${this.isOffline ? html`<p class="refusal" role="alert">${t("demo.offline")}</p>` : this.#progress()}
+        ${this.demo?.roles.length ? html`<ul class="role-cards">${this.demo.roles.map((role) => this.#card(role))}</ul>` : nothing}
+        <p class="soft">${t("demo.network")}</p>
+      </main></div>
+      <footer class="end"><p>${t("demo.stop")} <code>consilium demo --stop</code></p>
+        <label>${t("shell.language")}<select @change=${(event: Event) => setLanguage((event.target as HTMLSelectElement).value)}>
+          ${Object.entries(LANGUAGES).map(([code, name]) => html`<option value=${code} lang=${code} ?selected=${code === language()}>${name}</option>`)}
+        </select></label></footer>`;
+  }
+
+  #progress(): TemplateResult {
+    const steps = Object.entries(this.demo?.steps ?? {});
+    const done = steps.filter(([, step]) => step.status !== "loading").length;
+    const failures = steps.filter(([, step]) => step.status === "failed");
+    return html`<div role="status">${steps.length && done === steps.length ? nothing : html`<div class="demo-progress">
+        <p class="busy" id="progress-text">${done ? t("demo.loading", { done, total: steps.length }) : t("demo.starting")}</p>
+        <progress aria-labelledby="progress-text" max=${steps.length || 1} value=${done || nothing}></progress></div>`}</div>
+      ${failures.map(([name, { error }]) => html`<div class="refusal" role="alert"><p>${t("demo.failed", { name })}</p><p class="code" lang="en">${error}</p></div>`)}`;
+  }
+
+  #card(role: Role): TemplateResult {
+    return html`<li data-role=${role.name}>
+      <h2>${translated(role.title)}</h2>
+      <p class="soft">${role.person}, ${role.institution}</p>
+      <p>${translated(role.description)}</p>
+      ${role.missing_extra ? html`<p class="told">${t("demo.extra")} <code>pip install 'consilium[${role.missing_extra}]'</code></p>` : nothing}
+      ${role.link && role.codes.length ? html`<details><summary>${t("demo.codes")}</summary>${role.codes.map(({ label, code }) => this.#code(translated(label), visibleCode(code)))}</details>` : nothing}
+      ${role.link ? html`<a class="button" href=${role.link} target="_blank" rel="noopener">${t("demo.login", { name: role.person })}</a>`
+        : html`<p class="role-waiting">${tag(t(this.#hasFailed ? "demo.unavailable" : "demo.waiting"))}</p>`}
+    </li>`;
+  }
+
+  get #hasFailed(): boolean {
+    return this.demo?.steps.people?.status === "failed";
+  }
+
+  #code(label: string, code: string): TemplateResult {
+    const copy = (): Promise<unknown> => navigator.clipboard.writeText(code).then(() => (this.copied = code), () => undefined);
+    return html`<div class="role-code"><p>${label}<code>${code}</code></p>
+      <button class="quiet" @click=${copy}>${t(this.copied === code ? "demo.copied" : "demo.copy")}<span class="hidden">: ${label}</span></button></div>`;
+  }
+}
+customElements.define("cs-demo-roles", DemoRoles);
