@@ -222,7 +222,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "published_documents": ("fetch", "fetch_adopted", "find", "publish", "withdraw"),
     "records": ("enrol",),
     "registry": ("CONTRACTS", "Registry", "operation"),
-    "research": ("RESEARCH", "exclusions", "kept_out", "record_use", "rules"),
+    "research": ("RESEARCH", "consenting_patients", "exclusions", "kept_out", "record_use", "rules"),
     "texts": ("LENGTHS", "OPEN_BYTES_MAX", "seal", "unseal"),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

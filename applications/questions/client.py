@@ -25,7 +25,7 @@ from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.matching import report_sensitive_terms, unknown_counts
 from consilium.applications.questions.model.rows import Row, columns
-from consilium.applications.questions.operations import engine, results
+from consilium.applications.questions.operations import charts, engine, results
 from consilium.applications.questions.operations.counting_process import Alike, Cell, Counted
 from consilium.applications.questions.operations.differencing import without_revealing_means
 from consilium.applications.questions.operations.queries import (
@@ -49,7 +49,7 @@ from consilium.client import (
     research,
 )
 from consilium.contracts.api import DAY_MS, MediaType, documents as published
-from consilium.formats import text_files
+from consilium.formats import terminology, text_files
 from consilium.ledger.api import codec
 
 DOCUMENT: Final = "questions.asked"
@@ -133,6 +133,26 @@ async def read_document(session: Session, document: bytes) -> Design:
     return design.read(content)
 
 
+async def read_charts(
+    session: Session, study: Design, terminology_tables: terminology.Tables | None = None
+) -> list[Row]:
+    """Build the rows of a study from the charts of all patients who consent to research by this institution.
+
+    The access log shows that all of them were read, and so reveals no cohort.
+
+    Args:
+        study: The columns, which a view or a `source` must fill.
+        terminology_tables: The institution's value sets and drug tables.
+
+    Returns:
+        One row for each patient.
+
+    Raises:
+        Refused: `questions.bad_questions` if a column cannot be read from charts.
+    """
+    return await charts.read(session, await research.consenting_patients(session), study, terminology_tables)
+
+
 async def check(
     session: Session,
     asked: Design,
@@ -202,6 +222,8 @@ async def open(
             "a table without a budget answers a list of questions, and this document has none"
         )
     patients = [one.patient for one in rows]
+    if way == EXACT:
+        design.require_exact_answers(has)
     earlier, told = await _before(session, shelf, body.table, way, document, has, patients)
     if way == EXACT and not leave_out:
         require_whole(await check(session, has, rows, told, earlier))
@@ -252,6 +274,7 @@ async def ask(
     *,
     commit_ms: int = COMMIT_MS,
     open_ms: int = OPEN_MS,
+    identifier: bytes | None = None,
 ) -> bytes:
     """Send an inquiry to tables.
 
@@ -262,6 +285,7 @@ async def ask(
         cost: The privacy budget that each noisy table spends, in micro-rho.
         commit_ms: How long institutions have to commit to their answers, in milliseconds.
         open_ms: How long they then have to reveal them, in milliseconds.
+        identifier: A random 16-byte id for the inquiry. A retry with the same id spends no more budget.
 
     Returns:
         The inquiry's 16-byte id.
@@ -269,6 +293,9 @@ async def ask(
     Raises:
         Refused: `questions.budget_spent` with the remaining budget, or other `questions.*` codes.
     """
+    earlier = await session.state(contract.INQUIRIES, identifier) if identifier else None
+    if identifier and earlier is not None and earlier.asker == session.identity:
+        return identifier
     known = [await table_of(session, one) for one in dict.fromkeys(asked)]
     document = known[0].about.document
     if known[0].about.way == EXACT and questions is not None:
@@ -277,7 +304,9 @@ async def ask(
         document = await _publish_for(session, known, questions, cost)
     now_ms = await session.tip_ms()
     commit_until_ms = now_ms + commit_ms
-    body = contract.Ask(new_id(), document, list(asked), cost, commit_until_ms, commit_until_ms + open_ms)
+    body = contract.Ask(
+        identifier or new_id(), document, list(asked), cost, commit_until_ms, commit_until_ms + open_ms
+    )
     await _submit(session, "questions.ask", body)
     return body.inquiry
 
@@ -338,13 +367,31 @@ async def commit(
         counting = Counting(
             asked, counted, len(used), len(rows) - len(within), len(within) - len(used), unknown
         )
-        content, salt = results.written(counting.counted), secrets.token_bytes(SALT_BYTES)
-        counts = [one.count for one in counting.counted.cells] if known.about.way == EXACT else []
-        kept = Answer(known.id.hex(), place.document.hex(), salt.hex(), content.decode(), counts)
-        await asyncio.to_thread(shelf.keep, inquiry, kept)
-    said = contract.commitment_of(inquiry, known.id, bytes.fromhex(kept.salt), kept.content.encode())
-    await _send_operation(session, "questions.commit", contract.Commit(inquiry, known.id, bytes(said)))
+        kept = await _save_answer(shelf, inquiry, place, known.id, counted)
+    await _commit_to(session, inquiry, kept)
     return counting
+
+
+async def refuse(session: Session, inquiry: bytes, shelf: AnswerStore, table: bytes | None = None) -> None:
+    """Commit to an answer that withholds every count. It uses no patient's data, and needs `reveal` like any other.
+
+    Unlike silence, a refusal does not delay the other institutions and is not recorded as a violation.
+
+    Args:
+        inquiry: The inquiry's id.
+        shelf: The institution's store of tables and answers.
+        table: The table's id, if the inquiry includes several of this institution's tables.
+
+    Raises:
+        Refused: as `commit`. The code is `questions.done_already` if the institution has already computed its answer.
+    """
+    place, known, asked = await _own(session, inquiry, table)
+    await _dry_run(session, "questions.commit", contract.Commit(inquiry, known.id, bytes(32)))
+    refusal = Counted([Cell(None, results.REFUSED) for _ in asked.cells], [None for _ in asked.questions])
+    kept = await _save_answer(shelf, inquiry, place, known.id, refusal)
+    if kept.content.encode() != results.written(refusal):
+        raise contract.DONE_ALREADY("the answer is already computed: commit to it")
+    await _commit_to(session, inquiry, kept)
 
 
 async def reveal(
@@ -443,6 +490,21 @@ async def _own(
     )
 
 
+async def _save_answer(
+    shelf: AnswerStore, inquiry: bytes, about: contract.Inquiry, table: bytes, counted: Counted
+) -> Answer:
+    content, salt = results.written(counted), secrets.token_bytes(SALT_BYTES)
+    counts = [one.count for one in counted.cells] if about.way == EXACT else []
+    answer = Answer(table.hex(), about.document.hex(), salt.hex(), content.decode(), counts)
+    return await asyncio.to_thread(shelf.keep_first, inquiry, answer)
+
+
+async def _commit_to(session: Session, inquiry: bytes, answer: Answer) -> None:
+    table = bytes.fromhex(answer.table)
+    commitment = contract.commitment_of(inquiry, table, bytes.fromhex(answer.salt), answer.content.encode())
+    await _send_operation(session, "questions.commit", contract.Commit(inquiry, table, bytes(commitment)))
+
+
 async def _before(
     session: Session,
     shelf: AnswerStore,
@@ -492,6 +554,7 @@ async def _exact(
     asked: Design, rows: Sequence[Row], told: Sequence[Sequence[int | None]], earlier: Sequence[Design]
 ) -> Counted:
     """Answer exactly. The audit counts the earlier questions again, so their terms must be matched too."""
+    design.require_exact_answers(asked)
     values = await asyncio.to_thread(columns, design.with_earlier_questions(asked, earlier), rows)
     return await engine.exact(asked, values, told, earlier)
 

@@ -17,6 +17,9 @@ APPLICATION = Application(
         ),
     ),
     privacy="privacy",
+    routes="routes.declaration",
+    portal="portal",
     demo="demo",
+    demo_data="demo_data",
     converter="formats.converter",
 )

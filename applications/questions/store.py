@@ -19,6 +19,7 @@ from consilium.client import private_folder
 
 if TYPE_CHECKING:
     from consilium.applications.questions.database.tables import AnswerTables
+    from consilium.database import Database
 
 SCHEMA_MODULE: Final = "consilium.applications.questions.database.schema"
 
@@ -31,15 +32,18 @@ class AnswerStore:
     Args:
         folder: `questions` in a node's folder selects the institution's database. Any other folder gets a separate
             database inside it. An earlier release's files in the folder are imported.
+        database: The institution's open database, which a gateway uses instead of opening one.
     """
 
-    def __init__(self, folder: Path | StoreLocation) -> None:
+    def __init__(self, folder: Path | StoreLocation, database: Database | None = None) -> None:
         location = StoreLocation(folder) if isinstance(folder, Path) else folder
         self.folder: Final = location.path
-        self._is_separate = not (location.is_in_node_folder and self.folder.name == FOLDER)
+        self._is_separate = database is None and not (
+            location.is_in_node_folder and self.folder.name == FOLDER
+        )
         if self._is_separate:
             location = replace(location, path=self.folder / FOLDER)
-        self._store = LazyStore(location, SCHEMA_MODULE, self.folder)
+        self._store = LazyStore(database or location, SCHEMA_MODULE, self.folder)
 
     def beside(self, table: bytes, way: Way, patients: Iterable[bytes]) -> list[bytes]:
         """Return the document digests of other exact tables that share patients with this one.
@@ -63,6 +67,10 @@ class AnswerStore:
     def keep(self, inquiry: bytes, answer: Answer) -> None:
         """Save an answer. Call this before sending its commitment."""
         self._transact(lambda tables: tables.keep(inquiry, answer), write=True)
+
+    def keep_first(self, inquiry: bytes, answer: Answer) -> Answer:
+        """Save an answer and return it. If a concurrent caller has saved one first, return that one instead."""
+        return self._transact(lambda tables: tables.keep_first(inquiry, answer), write=True)
 
     def answer(self, inquiry: bytes, table: bytes) -> Answer | None:
         """Return the saved answer for an inquiry and table, or None."""

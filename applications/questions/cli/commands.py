@@ -83,15 +83,20 @@ class _People:
 
     data: Path | None
     patients: Path | None
+    everyone: bool
 
     async def rows(self, session: Session, node: Node, has: Design) -> Sequence[Row]:
         """Load the rows. Raises `questions.bad_data`, or any error of `charts.read`."""
-        if (self.data is None) == (self.patients is None):
-            raise BAD_DATA("name either a table (--data) or patients, whose charts are read (--charts)")
+        if [self.data is not None, self.patients is not None, self.everyone].count(True) != 1:
+            raise BAD_DATA(
+                "name either a table (--data) or patients, whose charts are read (--charts or --all-charts)"
+            )
         loaded = await terminology_of(node, session)
         matching.report_gaps(has, loaded)
         if self.data is not None:
             return rows.read(read_given(self.data, rows.DATA_BYTES_MAX), has, identity_id, loaded)
+        if self.everyone:
+            return await client.read_charts(session, has, loaded)
         patients = patients_in(self.patients or Path())
         if not patients:
             raise BAD_DATA(f"{self.patients} contains no patient ids")
@@ -114,8 +119,11 @@ def _people(
             "import --patients`.",
         ),
     ] = None,
+    everyone: Annotated[
+        bool, option("--all-charts", "Read the charts of all patients who consent to research by you.")
+    ] = False,
 ) -> _People:
-    return _People(data, patients)
+    return _People(data, patients, everyone)
 
 
 People = Annotated[_People, Made(_people)]
@@ -187,7 +195,7 @@ async def cost(
 async def publish(
     session: Session,
     file: Annotated[
-        Path, argument("FILE", "A JSON file of columns and questions. The README has an example.")
+        Path, argument("FILE", "A ViewDefinition, or a JSON file of columns and questions. See the README.")
     ],
 ) -> Answer:
     """Publish a study's columns and questions so that institutions can open tables for it."""
@@ -347,6 +355,20 @@ async def commit(
         "unknown": list(found.unknown) if found else None,
     }
     return Answer(value, output.committed(found))
+
+
+@app.command("refuse", epilog=example("consilium questions refuse 5b0c… --node demo/node-0"))
+@signed(by=institution)
+async def refuse(
+    session: Session,
+    inquiry: InquiryArgument,
+    chosen: Node,
+    table: TableOption = None,
+    shelf: ShelfOption = None,
+) -> Answer:
+    """Commit to an answer that withholds every count. Reveal it like any other answer."""
+    await client.refuse(session, inquiry, _shelf(session, chosen, shelf), table)
+    return Answer({"inquiry": inquiry.hex()}, "the refusal is committed: publish it with `reveal`")
 
 
 @app.command("reveal", epilog=example("consilium questions reveal 5b0c… --node demo/node-0"))

@@ -49,6 +49,13 @@ class AnswerTables:
         row = {"table_id": bytes.fromhex(answer.table), "inquiry": inquiry}
         self._transaction.upsert(ANSWERS, {**row, "answer": self._transaction.pack(None, answer)})
 
+    def keep_first(self, inquiry: bytes, answer: Answer) -> Answer:
+        """Store an answer unless the table already has one for the inquiry, and return the stored one."""
+        table = bytes.fromhex(answer.table)
+        row = {"table_id": table, "inquiry": inquiry, "answer": self._transaction.pack(None, answer)}
+        self._transaction.insert_new(ANSWERS, [row])
+        return self.answers(table, inquiry)[0]
+
     def answers(self, table: bytes, inquiry: bytes | None = None) -> list[Answer]:
         """Return a table's answers to all inquiries, sorted by their ids, or its answer to one."""
         conditions = [] if inquiry is None else [ANSWERS.c.inquiry == inquiry]

@@ -13,7 +13,8 @@ from consilium.formats import text_files
 def convert(path: Path) -> dict[str, Any] | None:
     """Return a study's columns and questions, or None if the file is not a study."""
     keys = text_files.json_keys(path, design.FILE_BYTES_MAX)
-    if "columns" not in keys or keys.isdisjoint(("questions", "anonymous", "smallest", "title")):
+    is_study = not keys.isdisjoint(("questions", "anonymous", "smallest", "title", "view"))
+    if not ({"resource", "select"} <= keys or (is_study and not keys.isdisjoint(("columns", "view")))):
         return None
     study = design.read_file(path.read_bytes())
     return {

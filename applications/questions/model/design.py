@@ -20,6 +20,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 
 from consilium.applications.questions.errors import BAD_QUESTIONS, OTHER_LIST
+from consilium.applications.questions.model import view_columns
 from consilium.contracts.api import SMALLEST
 from consilium.formats import recognition, strict, terminology, text_files
 
@@ -47,7 +48,8 @@ VERBS: Final[tuple[Verb, ...]] = ("count", "histogram", "mean")
 class Column:
     """A table column holding a text value, a number or several text values.
 
-    `source` locates it in a chart, and `unit` is the UCUM unit to which a chart's numbers are converted.
+    `source` locates it in a chart, and `unit` is the UCUM unit to which a chart's numbers are converted. If a view
+    fills the column, `view` is its canonical JSON and `source` is the name of the view's column.
     """
 
     name: str
@@ -58,6 +60,7 @@ class Column:
     digits: int = 0
     source: str = ""
     unit: str = ""
+    view: str = ""
 
     def number(self, text: object) -> int:
         """Parse a decimal number into the column's scaled integer. Raises ValueError if it is invalid or ambiguous."""
@@ -159,13 +162,25 @@ def with_earlier_questions(design: Design, earlier: Sequence[Design]) -> Design:
     return replace(design, questions=(*questions, *design.questions))
 
 
+def require_exact_answers(design: Design) -> None:
+    """Raise `questions.bad_questions` if a question is too revealing to answer without noise.
+
+    A view can compute a number that is zero for all patients but one, and an exact mean would reveal that value.
+    """
+    for number, one in enumerate(design.questions, 1):
+        if one.verb == "mean" and one.column is not None and design.columns[one.column].view:
+            raise BAD_QUESTIONS(
+                f"question {number}: the mean of a view's column needs a table with a privacy budget"
+            )
+
+
 def _asked_columns(design: Design) -> set[int]:
     named = {one.column for question in design.questions for one in question.where}
     return named | {question.column for question in design.questions if question.column is not None}
 
 
 def _same(design: Design, column: Column) -> int:
-    """Return the index of the column with the same definition, ignoring its chart source."""
+    """Return the index of the column with the same definition, including its view but not its chart source."""
     for place, one in enumerate(design.columns):
         if replace(one, source="") == replace(column, source=""):
             return place
@@ -197,15 +212,19 @@ def _parsed(raw: bytes) -> Mapping[str, Any]:
         said = text_files.read_json(raw, "the file", Decimal)
     except (ValueError, ArithmeticError) as error:
         raise BAD_QUESTIONS(str(error)) from None
+    if view_columns.is_view(said):
+        return {"title": said.get("title", said.get("name", "")), "view": said}
     return _object({"questions": said} if isinstance(said, list) else said, "the file")
 
 
 def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
     """Build a design from parsed JSON, with the same checks as `read`."""
-    _only(said, ("title", "columns", "questions", "smallest", "anonymous"), "the file")
+    _only(said, ("title", "columns", "view", "questions", "smallest", "anonymous"), "the file")
     if about is None:
-        columns = _columns(said.get("columns"))
+        columns = _columns_with_views(said) if "view" in said else _columns(said.get("columns"))
         known = Design(_text(said.get("title", "")), columns)
+    elif "view" in said:
+        raise BAD_QUESTIONS("view: a table's columns are fixed. Publish the view as a new study")
     else:
         known = Design(
             _text(said.get("title", about.title)), about.columns, (), about.smallest, about.k, about.alike
@@ -239,6 +258,23 @@ def _columns(said: Any) -> tuple[Column, ...]:
             f"columns: each needs a unique name, and {PATIENT!r} is reserved and cannot be queried"
         )
     return columns
+
+
+def _columns_with_views(said: Mapping[str, Any]) -> tuple[Column, ...]:
+    """Return the views' columns, with the ranges and values that `columns` gives them, and then its other columns."""
+    declared = {word(name): one for name, one in _object(said.get("columns", {}), "columns").items()}
+    selected = {word(one.name): one for one in view_columns.columns_of(said["view"])}
+    for name in selected.keys() & declared.keys():
+        if not {"source", "unit"}.isdisjoint(_object(declared[name], f"column {name!r}")):
+            raise BAD_QUESTIONS(f"column {name!r}: the view fills it, so it has no `source` or `unit`")
+    defaults = {name: one.default_definition() for name, one in selected.items() if name not in declared}
+    columns = _columns({name: defaults.get(name) for name in selected} | declared)
+    return tuple(
+        replace(one, source=selected[one.name].name, view=selected[one.name].view)
+        if one.name in selected
+        else one
+        for one in columns
+    )
 
 
 def _column(name: str, said: Any) -> Column:

@@ -119,8 +119,10 @@ def atoms_of(
     """Return the occupied atoms, plus the possible empty ones if there are not too many.
 
     If one term may imply another, as J45.9 implies J45, the requester knows that some atoms are empty. All empty atoms
-    are then left out.
+    are then left out. The same holds for a view's columns, which their author can make depend on each other.
     """
+    if any(columns[one.column].view for cell in cells for one in cell):
+        return dict(occupied)
     if any(has_related_terms(column, terms_of(cells, place)) for place, column in enumerate(columns)):
         return dict(occupied)
     for together in range(TOGETHER_MAX, 0, -1):

@@ -61,6 +61,11 @@ def scales(design: Design, cost: int) -> list[NoiseScale]:
     return spreads
 
 
+def count_margin(cost: float) -> float:
+    """Return the 95% error bound of one count at a cost in micro-rho."""
+    return Z_95 * _scale(1, cost / MICRO)
+
+
 def sum_sensitivity(column: Column) -> int:
     """Return the sensitivity of a column's sum when values are centred on the middle of its range."""
     middle = (column.low + column.high) // 2

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from consilium.applications.questions.errors import BAD_QUESTIONS
+from consilium.applications.questions.model import view_columns
 from consilium.applications.questions.model.design import Column
 from consilium.formats import fhir_types, terminology
 
@@ -37,6 +38,8 @@ class Source(NamedTuple):
 
 def source_of(column: Column) -> Source:
     """Parse a column's source. Raises `questions.bad_questions` if it is missing or cannot fill the column."""
+    if column.view:
+        return Source((view_columns.parsed(column.view).resource,))
     text = column.source or (column.name if column.name in (SEX, AGE) else "")
     if not text:
         raise BAD_QUESTIONS(f"column {column.name} cannot be read from charts: give it a `source`")

@@ -2,7 +2,7 @@
 
 A column's `source` is `sex`, `age`, a FHIR resource type whose codes are collected (`Condition`, `Procedure`,
 `Medication`, …), or `Observation` and a code, for its latest value. Only records in the general category are read, so
-sensitive data is never counted, and a term that asks about it is unknown.
+sensitive data is never counted, and a term that asks about it is unknown. A view can fill columns too.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from consilium.applications.questions.model import matching, sources
 from consilium.applications.questions.model.design import NUMBER_MAX, Column, Design
 from consilium.applications.questions.model.rows import Row, row
 from consilium.applications.questions.model.sources import AGE, SEX
+from consilium.applications.questions.model.view_values import ViewValues
 from consilium.client import RESEARCH, Session, chart_for, in_parts
 from consilium.formats import Resource, age_in_years, codes_of, strict, terminology
 
@@ -55,8 +56,13 @@ class ChartReader:
         """Return a patient's row. A value that the chart does not determine is None."""
         values: dict[str, Any] = {}
         facts: dict[int, Sequence[terminology.Fact]] = {}
+        selected = ViewValues(chart, self._today.year)
         for place, (column, source) in enumerate(zip(self._design.columns, self._sources, strict=True)):
-            if source.kinds in ((SEX,), (AGE,)):
+            if column.view and column.kind == "words":
+                values[column.name], facts[place] = selected.terms(column)
+            elif column.view:
+                values[column.name] = selected.latest(column)
+            elif source.kinds in ((SEX,), (AGE,)):
                 values[column.name] = self._demographic(source.kinds[0], chart)
             elif not source.code:
                 day = self._today if source.is_current else None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Sequence
+from importlib.util import find_spec
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -24,6 +25,11 @@ MODULE: Final = "consilium.applications.questions.operations.counting_process"
 COUNT_S_MAX: Final = 120.0
 
 _T = TypeVar("_T", Alike, Counted)
+
+
+def is_installed() -> bool:
+    """Return whether the `questions` extra is installed."""
+    return all(find_spec(name) is not None for name in ("duckdb", "opendp"))
 
 
 async def exact(

@@ -32,6 +32,7 @@ class Site:
 
     table: Table
     standing: AnswerStatus
+    has_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,10 +47,15 @@ class InquiryReport:
 
 async def tables(session: Session, owner: bytes | None = None) -> list[Table]:
     """Return the open tables of one institution, or of all institutions."""
+    return await in_parts(await table_ids(session, owner), partial(table, session))
+
+
+async def table_ids(session: Session, owner: bytes | None = None) -> list[bytes]:
+    """Return the ids of the tables that `tables` returns."""
     state = CertifiedState(session.rpc)
     owners = [owner] if owner else await state.judge(contract.openers)
     listed = await in_parts(owners, partial(standing, session, contract.OWN, contract.TABLES))
-    return await in_parts([one.id for some in listed for one in some], partial(table, session))
+    return [one.id for some in listed for one in some]
 
 
 async def table(session: Session, identifier: bytes) -> Table:
@@ -82,9 +88,6 @@ async def inquiry(session: Session, identifier: bytes) -> InquiryReport:
         await asyncio.to_thread(matching.report_sensitive_terms, one)
     raw = await session.rpc.states([contract.SAID.key(identifier, one) for one in known.tables])
     said = [None if one is None else contract.SAID.decode(one) for one in raw]
-    sites = [
-        Site(one, contract.answer_status(known, its, time_ms)) for one, its in zip(asked, said, strict=True)
-    ]
     parts = [
         SiteAnswer(
             one.id,
@@ -93,6 +96,14 @@ async def inquiry(session: Session, identifier: bytes) -> InquiryReport:
             results.read(heard.content, its) if heard and heard.content else None,
         )
         for one, its, heard in zip(asked, questions, said, strict=True)
+    ]
+    sites = [
+        Site(
+            one,
+            contract.answer_status(known, its, time_ms),
+            part.content is not None and results.REFUSED in part.content.why,
+        )
+        for one, its, part in zip(asked, said, parts, strict=True)
     ]
     return InquiryReport(identifier, known, tuple(sites), tuple(results.combine_answers(parts, known.cost)))
 

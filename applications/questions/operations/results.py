@@ -20,6 +20,7 @@ from consilium.applications.questions.model.privacy_budget import Z_95, NoiseSca
 from consilium.applications.questions.operations.counting_process import Counted, middle
 
 OTHER_REASON: Final = "withheld"
+REFUSED: Final = "the institution refused to answer"
 
 
 class Content(msgspec.Struct, frozen=True):
@@ -150,7 +151,15 @@ def _mean(
 
 def groups(design: Design) -> list[set[str]]:
     """Return each cell's conditions in a form that does not depend on column order."""
-    return [{_condition(design, one) for one in cell} for cell in design.cells]
+    found = []
+    for question in design.questions:
+        for cell in question.cells:
+            # Columns of the same name mean different things if different views fill them.
+            used = [design.columns[one.column] for one in cell]
+            used += [] if question.column is None else [design.columns[question.column]]
+            views = {f"{one.name} {one.view}" for one in used if one.view}
+            found.append({_condition(design, one) for one in cell} | views)
+    return found
 
 
 def labels(design: Design) -> list[str]:

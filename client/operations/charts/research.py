@@ -88,6 +88,19 @@ async def exclusions(
     return {one: reason for one, reason in reasons.items() if reason is not None}
 
 
+async def consenting_patients(session: Session) -> list[bytes]:
+    """Return all patients who have granted the session's institution a consent that currently permits research.
+
+    Consents are public, so reading the charts of all these patients reveals no cohort.
+
+    Returns:
+        The patients' ids, sorted.
+    """
+    named = sorted({one.patient for one in await consents_of(session.rpc, session.identity)})
+    excluded = await exclusions(session, named)
+    return [one for one in named if one not in excluded]
+
+
 async def record_use(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> None:
     """Add a research use to the patients' accounting, before their data is used.
 

@@ -1,0 +1,183 @@
+"""The JSON bodies of the routes. Ids are hexadecimal, times are milliseconds since 1970, and budgets are micro-rho."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+
+from consilium.applications.questions import contract
+from consilium.applications.questions.model.design import Column, Design
+from consilium.applications.questions.operations import queries, results
+
+Id = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$", max_length=32)]
+Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
+Budget = Annotated[int, msgspec.Meta(ge=0, le=contract.BUDGET_MAX)]
+
+
+class NewTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A table to open for a study. With a `budget` of 0, it answers the study's own questions exactly."""
+
+    study: Digest
+    budget: Budget
+    days: Annotated[int, msgspec.Meta(ge=1, le=3_650)] = 365
+    askers: Annotated[list[Id], msgspec.Meta(max_length=contract.ASKERS_MAX)] = []
+    leave_out: bool = False
+
+
+class NewInquiry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An inquiry. Tables with a budget need `questions` and a `cost`, and exact tables take neither."""
+
+    tables: Annotated[list[Id], msgspec.Meta(min_length=1, max_length=contract.TABLES_MAX)]
+    questions: list[dict[str, Any]] | None = None
+    cost: Budget = 0
+
+
+class Decision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A data steward's decision for one of the institution's tables in an inquiry."""
+
+    table: Id
+    decision: Literal["approve", "refuse", "release"]
+
+
+class Engine(msgspec.Struct, frozen=True):
+    """Whether this gateway has the `questions` extra, without which it cannot count."""
+
+    is_installed: bool
+
+
+class StudyColumn(msgspec.Struct, frozen=True):
+    """A column. A number has a range, and a category may list its values."""
+
+    name: str
+    type: Literal["number", "category", "categories"]
+    values: list[str]
+    low: float | None
+    high: float | None
+
+
+class Study(msgspec.Struct, frozen=True):
+    """A published study. `views` holds the JSON of its ViewDefinitions."""
+
+    id: str
+    title: str
+    columns: list[StudyColumn]
+    questions: list[str]
+    smallest: int
+    views: list[str]
+
+
+class ListedStudy(msgspec.Struct, frozen=True):
+    """A study with its publisher."""
+
+    study: Study
+    publisher: str
+
+
+class PublishedStudy(msgspec.Struct, frozen=True):
+    """A newly published study. `notes` say what was assumed or has no effect."""
+
+    study: Study
+    notes: list[str]
+
+
+class Table(msgspec.Struct, frozen=True):
+    """An institution's table."""
+
+    id: str
+    owner: str
+    study: Study
+    mode: contract.Way
+    budget: int
+    budget_left: int
+    until_ms: int
+    is_own: bool
+    may_ask: bool
+
+
+class Site(msgspec.Struct, frozen=True):
+    """A table in an inquiry. `margin` is the 95% error bound of its counts. `refused` is a revealed refusal."""
+
+    table: Table
+    status: contract.AnswerStatus | Literal["refused"]
+    margin: float
+
+
+class Result(msgspec.Struct, frozen=True):
+    """One count, summed over `institutions`. It is null if none contributed. Only a mean has `mean`."""
+
+    question: str
+    group: str
+    count: int | None
+    margin: float
+    institutions: int
+    withheld: list[str]
+    mean: float | None
+    mean_margin: float
+
+
+class Inquiry(msgspec.Struct, frozen=True):
+    """An inquiry. If its questions cannot be read, `error` says why, and the lists are empty."""
+
+    id: str
+    asker: str
+    is_own: bool
+    cost: int
+    commit_until_ms: int
+    until_ms: int
+    may_release: bool
+    questions: list[str] = []
+    sites: list[Site] = []
+    results: list[Result] = []
+    error: str = ""
+
+
+def study_of(digest: bytes, design: Design) -> Study:
+    """Describe a study."""
+    questions = [results.describe(design, one) for one in design.questions]
+    views = list(dict.fromkeys(one.view for one in design.columns if one.view))
+    return Study(
+        digest.hex(), design.title, list(map(_column, design.columns)), questions, design.smallest, views
+    )
+
+
+def table_of(table: queries.Table, institution: bytes) -> Table:
+    """Describe a table as an institution sees it."""
+    about = table.about
+    return Table(
+        id=table.id.hex(),
+        owner=about.owner.hex(),
+        study=study_of(about.document, table.design),
+        mode=about.way,
+        budget=about.budget,
+        budget_left=about.left,
+        until_ms=about.until_ms,
+        is_own=about.owner == institution,
+        may_ask=not about.askers or institution in about.askers,
+    )
+
+
+def results_of(report: queries.InquiryReport) -> list[Result]:
+    """Flatten an inquiry's combined results."""
+    return [
+        Result(
+            question=question.label,
+            group=bar.label,
+            count=bar.count if bar.of else None,
+            margin=bar.margin,
+            institutions=bar.of,
+            withheld=sorted(set(bar.withheld)),
+            mean=question.mean,
+            mean_margin=question.mean_margin,
+        )
+        for question in report.told
+        for bar in question.bars
+    ]
+
+
+def _column(column: Column) -> StudyColumn:
+    if column.kind == "number":
+        low, high = (float(column.written(end)) for end in (column.low, column.high))
+        return StudyColumn(column.name, "number", [], low, high)
+    kind: Literal["category", "categories"] = "category" if column.kind == "word" else "categories"
+    return StudyColumn(column.name, kind, list(column.values), None, None)

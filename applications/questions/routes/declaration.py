@@ -1,0 +1,110 @@
+"""The routes, permissions and roles of federated queries, under `/apps/questions/`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.appkit import Role, Route, Routes
+from consilium.applications.questions.model.design import FILE_BYTES_MAX
+from consilium.applications.questions.routes import bodies, inquiries, tables
+
+CHARTS_TIMEOUT_S: Final = 600.0
+
+_EITHER: Final = ("ask", "answer")
+
+ROUTES: Final = Routes(
+    permissions={
+        "ask": "Publish studies, and query other institutions' tables.",
+        "answer": "Open tables of the institution's patients, and approve or refuse inquiries.",
+    },
+    roles={"researcher": Role("Researcher", ("ask",)), "data-steward": Role("Data steward", ("answer",))},
+    statuses={
+        "questions.unknown": 404,
+        "documents.unknown": 404,
+        "questions.not_yours": 403,
+        "questions.bad_questions": 422,
+        "questions.not_installed": 501,
+        **dict.fromkeys(("questions.done_already", "questions.not_now", "questions.both_ways"), 409),
+    },
+    routes=(
+        Route(
+            "GET",
+            "engine",
+            tables.engine_status,
+            _EITHER,
+            "Say whether this gateway can count.",
+            returns=bodies.Engine,
+        ),
+        Route(
+            "GET",
+            "studies",
+            tables.list_studies,
+            _EITHER,
+            "List the published studies.",
+            returns=list[bodies.ListedStudy],
+        ),
+        Route(
+            "POST",
+            "studies",
+            tables.publish_study,
+            _EITHER,
+            "Publish a SQL on FHIR ViewDefinition, or a study with views, columns and questions.",
+            accepts=("application/json", "application/fhir+json"),
+            returns=bodies.PublishedStudy,
+            status=201,
+            bytes_max=FILE_BYTES_MAX,
+        ),
+        Route(
+            "GET", "tables", tables.list_tables, _EITHER, "List the open tables.", returns=list[bodies.Table]
+        ),
+        Route(
+            "POST",
+            "tables",
+            tables.open_table,
+            "answer",
+            "Open a table of all patients who consent to research.",
+            body=bodies.NewTable,
+            returns=bodies.Table,
+            status=201,
+            timeout_s=CHARTS_TIMEOUT_S,
+        ),
+        Route("DELETE", "tables/{id}", tables.close_table, "answer", "Close a table for good.", status=204),
+        Route(
+            "GET",
+            "inquiries",
+            inquiries.list_inquiries,
+            _EITHER,
+            "List the current inquiries that this institution sent or received.",
+            returns=list[bodies.Inquiry],
+        ),
+        Route(
+            "POST",
+            "inquiries",
+            inquiries.ask,
+            "ask",
+            "Send an inquiry to one or more tables.",
+            body=bodies.NewInquiry,
+            returns=bodies.Inquiry,
+            status=201,
+            bytes_max=FILE_BYTES_MAX,
+        ),
+        Route(
+            "GET",
+            "inquiries/{id}",
+            inquiries.read_inquiry,
+            _EITHER,
+            "Read an inquiry and its results.",
+            returns=bodies.Inquiry,
+        ),
+        Route(
+            "POST",
+            "inquiries/{id}/decisions",
+            inquiries.decide,
+            "answer",
+            "Approve or refuse an inquiry, or release an answer that had to wait for other institutions.",
+            body=bodies.Decision,
+            returns=bodies.Inquiry,
+            timeout_s=CHARTS_TIMEOUT_S,
+        ),
+    ),
+)
