@@ -12,6 +12,7 @@ Every operation is dry-run before it is sent, because a rejected transaction sta
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -23,10 +24,11 @@ from consilium.appkit import Waits, plugins
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
 from consilium.applications.datasets.contract.duo import Asked, Condition, RequestDecision
-from consilium.applications.datasets.errors import BAD_OFFER, BAD_POOL, WITHDRAWN
+from consilium.applications.datasets.errors import BAD_DATA, BAD_OFFER, BAD_POOL, WITHDRAWN
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.datasets.operations import charts
 from consilium.applications.datasets.operations.queries import (
     ListedOffer,
     fetch_description,
@@ -58,7 +60,7 @@ from consilium.contracts.api import (
     pledge,
     programme_of,
 )
-from consilium.formats import money
+from consilium.formats import money, views
 from consilium.ledger.api import codec
 
 DOCUMENT: Final = "datasets.offer"
@@ -366,6 +368,31 @@ async def take_back(session: Session, identifier: bytes) -> int:
 # --- deliveries -------------------------------------------------------------------------------------------------------
 
 
+async def view_rows(session: Session, identifier: bytes) -> list[Row]:
+    """Run an order's ViewDefinition on the de-identified charts of all patients who consent to research.
+
+    Args:
+        identifier: The order's id.
+
+    Returns:
+        The rows for `deliver`.
+
+    Raises:
+        Refused: `datasets.bad_data` if the offer has no view, `datasets.too_few` if the view selects no row,
+            `views.*` if it fails on a chart, and as `deliver` if the order cannot be delivered now.
+    """
+    known = await look_order(session, identifier)
+    definition = (await fetch_description(session, known.offer)).view
+    if not definition:
+        raise BAD_DATA("the offer has no view, so its data must come from a CSV file")
+    trial = contract.Deliver(identifier, known.offer.people_min, delivery.content_of(new_id()))
+    await _dry_run(session, "datasets.deliver", trial)  # Read no chart for an order that cannot be delivered.
+    rows = await charts.read(session, views.read(definition.encode()))
+    if not rows:
+        raise contract.TOO_FEW("the view selects no rows from the charts of consenting patients")
+    return rows
+
+
 async def deliver(
     session: Session,
     identifier: bytes,
@@ -403,7 +430,8 @@ async def deliver(
         raise WITHDRAWN(", ".join(f"{one.hex()} ({basis})" for one, basis in out.items()))
     if len(out) == len(patients):
         raise contract.TOO_FEW("every patient was excluded")
-    table = delivery.build_table([row for row in rows if row.patient not in out], fields)
+    included = [row for row in rows if row.patient not in out]
+    table = await asyncio.to_thread(delivery.build_table, included, fields)
     sealed = delivery.encrypt_table(table, (await session.identity_of(known.buyer)).encryption_key)
     body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
     await _dry_run(session, "datasets.deliver", body)  # do not save a file that cannot be delivered

@@ -9,6 +9,9 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    routes="routes.declaration",
+    portal="portal",
     demo="demo",
+    demo_data="demo_data",
     converter="formats.converter",
 )

@@ -98,15 +98,23 @@ async def decide(
 @app.command(
     "deliver",
     epilog=example(
-        "consilium datasets deliver 9f3e… data.csv --leave-out --out delivery.sealed --node demo/node-0"
+        "consilium datasets deliver 9f3e… data.csv --leave-out --out delivery.sealed --node demo/node-0",
+        "consilium datasets deliver 9f3e… --out delivery.sealed --node demo/node-0",
     ),
 )
 @signed(by=institution)
 async def deliver(
     session: Session,
     order: OrderArgument,
-    data: Annotated[Path, argument("DATA", "A CSV file with the offered fields and a `patient` column.")],
     out: options.OutFile,
+    data: Annotated[
+        Path | None,
+        argument(
+            "DATA",
+            "A CSV file with the offered fields and a `patient` column.",
+            show_default="the rows that the offer's view selects from the charts",
+        ),
+    ] = None,
     leave_out: Annotated[
         bool, option("--leave-out", "Exclude patients who do not permit research use of their data.")
     ] = False,
@@ -120,7 +128,10 @@ async def deliver(
     The file is encrypted for the buyer and contains no patient ids. Every delivery uses new pseudonyms and a new
     row order.
     """
-    rows = delivery.read_table(read_given(data, delivery.DATA_BYTES_MAX), identity_id)
+    if data is None:
+        rows = await client.view_rows(session, order)
+    else:
+        rows = delivery.read_table(read_given(data, delivery.DATA_BYTES_MAX), identity_id)
     parcel = await client.deliver(
         session, order, rows, leave_out=leave_out, whole=sensitive, keep=partial(write_new, out)
     )

@@ -72,6 +72,7 @@ def offer(one: ListedOffer, price: str) -> Answer:
         ("data", one.leaflet.title),
         ("", one.leaflet.about),
         ("fields", ", ".join(one.leaflet.fields)),
+        ("view", one.leaflet.view),
         *(("terms" if not place else "", text) for place, text in enumerate(terms(said.terms))),
         ("visas", ", ".join(one.leaflet.visas)),
         ("price", price),

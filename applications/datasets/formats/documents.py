@@ -28,7 +28,7 @@ from consilium.applications.datasets.model.delivery import PATIENT, PERSON
 from consilium.applications.datasets.model.ontology import Ontology
 from consilium.applications.datasets.model.visa_requirements import VisaRequirement, demand
 from consilium.contracts.api import Refusal
-from consilium.formats import recognition, strict, text_files
+from consilium.formats import recognition, strict, text_files, views
 from consilium.ledger.api import Refused, codec
 
 FILE_BYTES_MAX: Final = 1024 * 1024
@@ -58,7 +58,7 @@ NOTES: Final = ("id", "label", "note")
 LABELS: Final = (*NOTES, "title", "about")
 VISA_MEMBERS: Final = ("type", "value", "source", "by", "seconds")
 OFFER_MEMBERS: Final = (
-    *("codes", "DS", "GS", "countries", "RS", "TS", *NAMED, "fields", "price", "currency"),
+    *("codes", "DS", "GS", "countries", "RS", "TS", *NAMED, "fields", "view", "price", "currency"),
     *("patients_share_percent", "smallest", "patients", "deliver_within_days", "visas", *LABELS),
 )
 REQUEST_MEMBERS: Final = (
@@ -86,7 +86,7 @@ class OfferDescription:
     """An offer as read from a file, before it is submitted to the ledger.
 
     `named` lists the approved users, institutions and projects by code. `share` is the patients' percentage of the
-    price, and `demands` are the required visas.
+    price, and `demands` are the required visas. `view` is the JSON of the table's ViewDefinition, if any.
     """
 
     terms: Terms
@@ -100,13 +100,15 @@ class OfferDescription:
     by_objection: bool = False
     days: int = DAYS_USUAL
     demands: tuple[VisaRequirement, ...] = ()
+    view: str = ""
 
     @property
     def document(self) -> bytes:
         """The public description of the offer, which omits the names of approved parties."""
         said = {"title": self.title, "about": self.about, "fields": self.fields}
         visas = {"visas": sorted({one.type for one in self.demands})} if self.demands else {}
-        return json.dumps({**said, **visas}, ensure_ascii=False).encode()
+        view = {"view": json.loads(self.view)} if self.view else {}
+        return json.dumps({**said, **visas, **view}, ensure_ascii=False).encode()
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,11 +180,12 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Offer
         )
     if not (days := part.number("deliver_within_days", DAYS_USUAL, 366)):
         strict.note("deliver_within_days is 0, and was read as 1.")
+    view, fields = _table(said.get("view"), part.texts("fields"))
     return OfferDescription(
         terms=terms,
         title=part.text("title"),
         about=part.text("about"),
-        fields=_fields(part.texts("fields")),
+        fields=fields,
         named=named,
         price=" ".join(filter(None, (str(said.get("price", "0")), part.text("currency")))),
         share=part.number("patients_share_percent", 0, 100),
@@ -190,6 +193,7 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Offer
         by_objection=part.choice("patients", {"consent": False, "objection": True}, default=False),
         days=days or 1,
         demands=tuple(demand(one) for one in part.objects("visas")),
+        view=view,
     )
 
 
@@ -332,6 +336,24 @@ def _wire(kind: type[_W], fits: Mapping[str, Any], refusal: Refusal) -> _W:
         except msgspec.ValidationError as error:
             raise refusal(f"{EXPECTED.get(one.name, error)}, not {str(fits[one.name])[:100]}") from None
     return kind(**fits)
+
+
+def _table(definition: Any, listed: Sequence[str]) -> tuple[str, tuple[str, ...]]:
+    """Return the JSON of an offer's view, which is empty if it has none, and the offer's fields."""
+    if definition is None:
+        return "", _fields(listed)
+    text = json.dumps(strict.use(definition), default=float)
+    try:
+        view = views.read(text.encode())
+        views.require_deidentified(view)
+    except Refused as refusal:
+        raise BAD_OFFER(f"view, {refusal.detail}") from None
+    fields = _fields(view.names)
+    if len(fields) < len(view.names):
+        raise BAD_OFFER("view: two columns differ only in the case of their names")
+    if listed and tuple(listed) != fields:
+        raise BAD_OFFER("fields: omit them, because the view's columns are the fields")
+    return text, fields
 
 
 def _fields(listed: Sequence[str]) -> tuple[str, ...]:

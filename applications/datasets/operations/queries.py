@@ -23,6 +23,8 @@ class PublicDescription:
     fields: tuple[str, ...] = ()
     visas: tuple[str, ...] = ()
     """The visa types that a researcher needs."""
+    view: str = ""
+    """The JSON of the ViewDefinition that defines the table, if any. It has not been validated."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,8 +96,9 @@ def parse_description(content: bytes) -> PublicDescription:
         found = None
     said = found if isinstance(found, dict) else {}
     fields, visas = (said.get(name) for name in ("fields", "visas"))
+    view = json.dumps(said["view"]) if isinstance(said.get("view"), dict) else ""
     return PublicDescription(
-        str(said.get("title", "")), str(said.get("about", "")), _texts(fields), _texts(visas)
+        str(said.get("title", "")), str(said.get("about", "")), _texts(fields), _texts(visas), view
     )
 
 

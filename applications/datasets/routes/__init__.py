@@ -1,0 +1,1 @@
+"""The HTTP routes of research datasets, for researchers and data stewards."""

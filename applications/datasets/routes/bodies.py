@@ -1,0 +1,148 @@
+"""The JSON bodies and the settings of the routes. Ids are hexadecimal, and times are milliseconds since 1970."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import msgspec
+
+from consilium.applications.datasets import contract
+from consilium.applications.datasets.contract.duo import CONDITIONS, Asked, Condition, Terms
+from consilium.applications.datasets.operations import queries
+from consilium.client import Session
+from consilium.contracts.api import DAY_MS
+
+Id = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$", max_length=32)]
+
+
+class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The table `[datasets]` of `applications.toml`.
+
+    With `vouch_for_researchers`, the institution attests its own researchers without a visa. This applies only to
+    offers that name it as a checker and require no visa, and it attests no approval of any kind.
+    """
+
+    vouch_for_researchers: bool = False
+
+
+class NewOffer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An offer to publish. `offer` has the format of an offer file, and `checkers` defaults to this institution."""
+
+    offer: dict[str, Any]
+    days: Annotated[int, msgspec.Meta(ge=1, le=3_650)] = 365
+    checkers: Annotated[list[Id], msgspec.Meta(max_length=contract.CHECKERS_MAX)] = []
+
+
+class Attestation(msgspec.Struct, frozen=True):
+    """The signed part of the file that `consilium datasets check` writes."""
+
+    order: Id
+    checker: Id
+    key: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
+    met: Annotated[list[Condition], msgspec.Meta(max_length=len(CONDITIONS))]
+    until_ms: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+    signature: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{128}$", max_length=128)]
+
+    def ledger_form(self) -> contract.Word:
+        """Return the attestation as an order carries it."""
+        order, checker, key, signature = map(
+            bytes.fromhex, (self.order, self.checker, self.key, self.signature)
+        )
+        return contract.Word(order, checker, key, self.met, self.until_ms, signature)
+
+
+class NewOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A licence request. `request` has the format of a request file, and `attestation` is a checker's file.
+
+    `price_units` is the price that the buyer saw. If the offer's price has changed, the order is rejected.
+    """
+
+    offer: Id
+    request: dict[str, Any]
+    price_units: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+    attestation: Attestation | None = None
+
+
+class Decision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The provider's decision on an order that needs manual review."""
+
+    approve: bool
+
+
+class Offer(msgspec.Struct, frozen=True):
+    """An offer. `view` is the JSON of its ViewDefinition, or empty."""
+
+    id: str
+    owner: str
+    is_own: bool
+    title: str
+    about: str
+    fields: list[str]
+    view: str
+    terms: Terms
+    visas: list[str]
+    price: str
+    price_units: int
+    patients_min: int
+    delivery_days: int
+    until_ms: int
+    needs_attestation: bool
+
+
+class Order(msgspec.Struct, frozen=True):
+    """An order, with the offer as it was at that time. `patients` counts those in the latest delivery."""
+
+    id: str
+    offer: Offer
+    buyer: str
+    is_own: bool
+    state: contract.State
+    use: Asked
+    patients: int
+    deliveries_left: int
+    until_ms: int
+
+
+class Dataset(msgspec.Struct, frozen=True):
+    """A delivered table."""
+
+    columns: list[str]
+    rows: list[list[str]]
+
+
+async def offer_of(session: Session, settings: Settings, owner: bytes, offer: contract.Offer) -> Offer:
+    """Describe an offer as the session's institution sees it."""
+    described = await queries.fetch_description(session, offer)
+    may_vouch = settings.vouch_for_researchers and session.identity in offer.checkers and not described.visas
+    return Offer(
+        id=offer.offer.hex(),
+        owner=owner.hex(),
+        is_own=owner == session.identity,
+        title=described.title,
+        about=described.about,
+        fields=list(described.fields),
+        view=described.view,
+        terms=offer.terms,
+        visas=list(described.visas),
+        price=await queries.written(session, offer.currency, offer.price),
+        price_units=offer.price,
+        patients_min=offer.people_min,
+        delivery_days=offer.deliver_ms // DAY_MS,
+        until_ms=offer.until_ms,
+        needs_attestation=not may_vouch,
+    )
+
+
+async def order_of(session: Session, settings: Settings, identifier: bytes, order: contract.Ordered) -> Order:
+    """Describe an order as the session's institution sees it."""
+    return Order(
+        id=identifier.hex(),
+        offer=await offer_of(session, settings, order.owner, order.offer),
+        buyer=order.buyer.hex(),
+        is_own=order.buyer == session.identity,
+        state=order.state,
+        use=order.asked,
+        patients=order.people,
+        deliveries_left=order.left,
+        until_ms=order.until_ms,
+    )
