@@ -1,0 +1,3 @@
+// The portal's areas for claims (web/portal/areas.js).
+
+export default { patient: () => import("./patient.ts") };

@@ -1,0 +1,12 @@
+// The patient's pages: bills and insurance cards.
+
+import type { Listed } from "consilium-web/portal/areas.js";
+import de from "./texts/patient-de.ts";
+import en from "./texts/patient-en.ts";
+
+export const texts = { en, de };
+
+export const pages: Listed[] = [
+  { name: "bills", group: "insurance", element: "cs-bills", load: () => import("./patient/bills-page.ts"), isOwn: true },
+  { name: "insurance", group: "insurance", element: "cs-insurance", load: () => import("./patient/cards-page.ts"), isOwn: true },
+];

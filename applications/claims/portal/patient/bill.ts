@@ -1,0 +1,46 @@
+// Interprets a claim for its patient: its status, and who pays what. An amount that the insurer did not state stays null.
+
+import type { Claim, LineDecision } from "./documents.ts";
+import type { PatientClaim } from "./lookup.ts";
+
+export type BillStatus = "waiting" | "appealed" | "approved" | "paid" | "denied" | "failed" | "cancelled" | "replaced" | "authorised";
+
+/** Amounts are in minor units. */
+export interface Bill extends PatientClaim {
+  status: BillStatus;
+  isAuthorisation: boolean;
+  isDecided: boolean;
+  /** Whether the provider has billed the remainder to another of the patient's insurers. */
+  isPassedOn: boolean;
+  insurerPays: number | null;
+  patientShare: number | null;
+}
+
+const STATUSES = { open: "waiting", pended: "waiting", granted: "approved", paid: "paid", denied: "denied", failed: "failed",
+  voided: "cancelled", replaced: "replaced", resent: "replaced" } as const;
+
+/** Returns the patient's share of a line: as stated, or else allowed minus paid. It agrees with `patient_pays` in model/adjudication.py. */
+export function lineShare(claim: Claim, line: LineDecision): number | null {
+  if (line.patientShare !== null) return line.patientShare;
+  if (line.isDenied || line.allowed === null || line.paid === null || claim.payerCount > 1) return null;
+  return Math.max(line.allowed - line.paid, 0);
+}
+
+function totalShare({ claim, decision }: PatientClaim): number | null {
+  const shares = claim && decision ? decision.lines.map((line) => lineShare(claim, line)) : [];
+  return shares.length && !shares.includes(null) ? shares.reduce<number>((sum, share) => sum + (share ?? 0), 0) : null;
+}
+
+export function toBills(claims: PatientClaim[]): Bill[] {
+  const active = claims.filter(({ state }) => !["voided", "replaced", "resent", "failed"].includes(state.state));
+  const passedOn = new Set(active.flatMap(({ claim }) => claim?.earlierClaims ?? []));
+  return claims.map((found) => {
+    const { state, use, appealed } = found.state;
+    const isAuthorisation = use !== "claim";
+    const status = appealed !== null ? "appealed" : isAuthorisation && state === "granted" ? "authorised" : STATUSES[state];
+    const isDecided = !isAuthorisation && ["granted", "paid", "denied"].includes(state) && appealed === null;
+    const isPassedOn = passedOn.has(found.id);
+    const insurerPays = isDecided ? found.decision?.paid ?? null : null;
+    return { ...found, status, isAuthorisation, isDecided, isPassedOn, insurerPays, patientShare: isDecided && !isPassedOn ? totalShare(found) : null };
+  });
+}
