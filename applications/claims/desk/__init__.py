@@ -1,0 +1,1 @@
+"""The server side of the work pages of the billing clerk and the payer's reviewer."""
