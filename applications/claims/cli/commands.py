@@ -9,6 +9,7 @@ from consilium.appkit import lazy_group
 MODULES: Final = {
     "provider": ("card", "eligible", "submit", "confirm", "void", "appeal"),
     "payer": ("plan", "cover", "answer", "pay"),
+    "cards": ("replace-card",),
     "queries": ("list", "show", "remittance", "clear"),
     "patient": ("mine", "slip"),
     "payer_transfer": ("ask-move", "hand-over", "take-over", "authorised", "keep", "check-copy"),

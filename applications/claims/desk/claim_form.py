@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 import re
+from codecs import BOM_UTF8
+from contextlib import suppress
 from datetime import date
 from decimal import Decimal
 from typing import Annotated, Final, NamedTuple
@@ -102,7 +104,7 @@ def bill_of(
 
 def is_correctable(bill: Bill) -> bool:
     """Return whether the form can edit a claim's document, which must be FHIR JSON without nested details."""
-    return bill.document.lstrip().startswith(b"{") and not any(line.details for line in bill.lines)
+    return bill.document.removeprefix(BOM_UTF8).lstrip().startswith(b"{") and not any(line.details for line in bill.lines)
 
 
 def diagnoses_of(bill: Bill) -> list[str]:
@@ -128,7 +130,9 @@ def _new_claim(header: Header, known: KnownCover) -> tuple[Json, Json]:
 
 def _correction(before: Bill) -> tuple[Json, Json]:
     """Return a copy of a claim's document, and the Claim within it, which now refers to the claim that it corrects."""
-    document: Json = json.loads(before.document, parse_float=Decimal) if is_correctable(before) else {}
+    document: Json = {}
+    with suppress(ValueError):  # A file with one resource on each line is not one JSON value.
+        document = json.loads(before.document, parse_float=Decimal) if is_correctable(before) else {}
     entries = [{"resource": document}, *parts(document.get("entry"))]
     found = [one for one in entries if one.get("resource", {}).get("resourceType") == "Claim"]
     if len(found) != 1:

@@ -24,7 +24,7 @@ from consilium.applications.claims.model.documents import is_replaced
 from consilium.applications.claims.service import service_of
 from consilium.applications.claims.store import KnownCover, Side
 from consilium.applications.claims.workflows.billing import used_on
-from consilium.applications.claims.workflows.card_replacement import replace_card
+from consilium.applications.claims.workflows.card_replacement import cards_numbered, replace_card
 
 MEMBERS_MAX: Final = 2_000
 """The length of the list of coverages. A search by member number finds the others."""
@@ -50,7 +50,7 @@ async def list_members(context: Context, request: Request) -> Response:
     """List the coverages whose cards a provider has registered, or that a payer has issued."""
     presenter, query = await Presenter.of(context), request.parameters
     book = presenter.office.book
-    found = await (book.members(query.number) if query.number else book.all_covers(MEMBERS_MAX + 1))
+    found = await (cards_numbered(book, query.number) if query.number else book.all_covers(MEMBERS_MAX + 1))
     current = [
         one
         for one in found[:MEMBERS_MAX]

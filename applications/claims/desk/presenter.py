@@ -13,6 +13,7 @@ from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.desk.claim_form import is_correctable
 from consilium.applications.claims.desk.views import DeskClaim, DeskLine, DeskMember, Status
+from consilium.applications.claims.formats.fhir_coverages import written_member_ids
 from consilium.applications.claims.formats.fhir_details import details_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
@@ -71,7 +72,7 @@ class Presenter:
         return DeskMember(
             id=known.view.reference.hex(),
             name=patient_of(cover),
-            number=value_of(cover.names[-1]) if cover.names else "",
+            number=next(iter(written_member_ids(cover) or map(value_of, cover.names)), ""),
             payer=self.name(known.view.payer),
             first_day=cover.first_day,
             last_day=cover.last_day,

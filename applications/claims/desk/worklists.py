@@ -29,7 +29,7 @@ from consilium.applications.claims.model.reasons import Reason
 from consilium.applications.claims.store import KnownClaim, Side
 from consilium.applications.claims.workflows import duplicates
 from consilium.client import in_parts
-from consilium.ledger.api import Refused
+from consilium.ledger.api import Refused, refused_by_others
 
 ROWS_MAX: Final = 500
 """The length of a worklist."""
@@ -68,7 +68,7 @@ async def _provider_list(presenter: Presenter, view: str) -> DeskWorklist:
         is_truncated=len(chosen) > ROWS_MAX or len(ids) > len(states),
         counts=dict(Counter(status_of(one) for one in states.values() if one and one.use == "claim")),
         failures=await _rejected(presenter),
-        queued=counts[0],
+        queued=counts.waiting,
     )
 
 
@@ -80,11 +80,11 @@ async def _partly_denied(office: ClaimsContext, ids: Sequence[bytes]) -> list[by
 async def _rejected(presenter: Presenter) -> list[DeskFailure]:
     """Return the claims that were accepted in a file, but that the ledger then rejected."""
     book = presenter.office.book
-    rejected = (await book.queued(rejected=True))[:ROWS_MAX]
+    rejected = await book.queued(rejected=True, limit=ROWS_MAX)
     covers = await book.query(lambda tables: [tables.cover(look) for look in {one.look for one in rejected}])
     members = await presenter.members([one for one in covers if one is not None])
     return [
-        DeskFailure(one.control, one.number, one.patient, one.error) for one in rejected if one.look in members
+        DeskFailure(one.control, one.number, one.patient, _explained(refused_by_others(*one.error))) for one in rejected if one.error and one.look in members
     ]
 
 
@@ -107,9 +107,13 @@ async def _payer_list(presenter: Presenter, view: str) -> DeskWorklist:
     return DeskWorklist(
         rows=rows,
         is_truncated=len(chosen) > ROWS_MAX or len(ids) > len(states),
-        counts={"claims": len(claims), "authorisations": len(waiting) - len(claims)},
-        failures=[DeskFailure(one.hex(), one.hex(), "", error.code) for one, error in unread],
+        counts={"claims": len(claims) - len(held), "duplicates": len(held), "authorisations": len(waiting) - len(claims)},
+        failures=[DeskFailure(one.hex(), one.hex(), "", _explained(error)) for one, error in unread],
     )
+
+
+def _explained(error: Refused) -> str:
+    return f"{error.entry.cause} ({error.detail})" if error.detail else error.entry.cause
 
 
 async def _states(office: ClaimsContext, ids: Sequence[bytes]) -> dict[bytes, Claim | None]:

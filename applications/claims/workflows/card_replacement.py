@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import PLACE_TAKEN
 from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
+from consilium.applications.claims.formats.fhir_coverages import plain_member_id
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import is_replaced, marked_replaced, unmarked
@@ -61,6 +62,13 @@ async def replace_card(session: Session, book: ClaimsDatabase, lost: KnownCover)
     if successor.version < 0:
         await _publish(session, book, card, successor)
     return card
+
+
+async def cards_numbered(book: ClaimsDatabase, number: str) -> list[KnownCover]:
+    """Return the coverages with this member number or identifier, including those whose card was replaced."""
+    return await book.query(
+        lambda tables: tables.covers([plain_member_id(number)], "member") or tables.covers([number], "coverage")
+    )
 
 
 async def _refreshed(session: Session, book: ClaimsDatabase, known: KnownCover) -> KnownCover:

@@ -113,13 +113,14 @@ interface Resource {
   resourceType?: string;
   id?: string;
   entry?: { fullUrl?: string; resource?: Resource }[];
+  subscriberId?: string;
   contained?: Resource[];
   beneficiary?: { display?: string; reference?: string };
   name?: { text?: string; given?: string[]; family?: string }[];
 }
 
-/** Returns the covered person's name from the payer's FHIR document, or "" if the document is XML or has no name. */
-function memberName(document: Uint8Array): string {
+/** Reads the member's name and number from the payer's FHIR document. They are empty if it is XML or omits them. */
+function memberOf(document: Uint8Array): { name: string; number: string } {
   try {
     const root: Resource = JSON.parse(new TextDecoder().decode(document));
     const entries = root.entry ?? [{ resource: root }];
@@ -128,9 +129,10 @@ function memberName(document: Uint8Array): string {
     const patient = [...entries, ...(coverage?.contained ?? []).map((resource) => ({ fullUrl: `#${resource.id}`, resource }))]
       .find(({ fullUrl, resource }) => fullUrl === reference || reference.endsWith(`Patient/${resource?.id}`))?.resource;
     const name = patient?.name?.[0];
-    return String(display || name?.text || [...(name?.given ?? []), name?.family ?? ""].join(" ").trim());
+    const fullName = display || name?.text || [...(name?.given ?? []), name?.family ?? ""].join(" ").trim();
+    return { name: String(fullName), number: String(coverage?.subscriberId ?? "") };
   } catch {
-    return "";
+    return { name: "", number: "" };
   }
 }
 
@@ -138,9 +140,10 @@ export const openCoverage = (key: Uint8Array, sealed: Uint8Array): Promise<Cover
   open(key, sealed, "cover", ([, cover]) => {
     const [document, names, , , firstDay, lastDay, , cancelled, plan] = list(cover);
     const isReplaced = cancelled === true && texts(plan)[0] === CARD_REPLACED;
+    const member = memberOf(bytes(document));
     return {
-      memberName: memberName(bytes(document)),
-      memberNumber: valueOf(texts(names).at(-1)),
+      memberName: member.name,
+      memberNumber: member.number || valueOf(texts(names).at(-1)),
       planName: valueOf(texts(plan).slice(Number(isReplaced)).at(-1)),
       firstDay: optional(firstDay, text),
       lastDay: optional(lastDay, text),
