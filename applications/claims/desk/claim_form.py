@@ -104,7 +104,9 @@ def bill_of(
 
 def is_correctable(bill: Bill) -> bool:
     """Return whether the form can edit a claim's document, which must be FHIR JSON without nested details."""
-    return bill.document.removeprefix(BOM_UTF8).lstrip().startswith(b"{") and not any(line.details for line in bill.lines)
+    return bill.document.removeprefix(BOM_UTF8).lstrip().startswith(b"{") and not any(
+        line.details for line in bill.lines
+    )
 
 
 def diagnoses_of(bill: Bill) -> list[str]:
@@ -176,13 +178,21 @@ def _items(form: ClaimForm, plan: Plan | None, before: Bill | None, items: list[
     return built
 
 
-def _set_service(item: Json, line: FormLine, was: Line | None, plan: Plan | None, field: str) -> tuple[str, ...]:
+def _set_service(
+    item: Json, line: FormLine, was: Line | None, plan: Plan | None, field: str
+) -> tuple[str, ...]:
     """Set an item's code, description and modifiers, and return its codes."""
     is_same = was is not None and [line.code] == [one.rpartition("|")[2] for one in was.service[:1]]
-    service = was.service if was is not None and is_same else (_service(line.code.strip(), plan, f"{field}.code"),)
+    service = (
+        was.service if was is not None and is_same else (_service(line.code.strip(), plan, f"{field}.code"),)
+    )
     if was is None or not is_same or line.description != was.called:
         entry = None if plan is None else plan.entry_for(service)
-        title = "" if plan is None or entry is None or not plan.services[entry].codes else plan.services[entry].title
+        title = (
+            ""
+            if plan is None or entry is None or not plan.services[entry].codes
+            else plan.services[entry].title
+        )
         item["productOrService"] = write.service(service, line.description or title)
     if was is None or list(line.modifiers) != [one.rpartition("|")[2] for one in was.modifiers]:
         if not all(_MODIFIER.fullmatch(one.upper()) for one in line.modifiers):

@@ -95,7 +95,10 @@ _CASES: Final = (
 async def seed(demo: DemoNetwork) -> None:
     """Cover the patients, and bring their claims to their stages through the ordinary workflows."""
     hospital, insurer = DemoSite.HOSPITAL, DemoSite.INSURER
-    async with ClaimsDatabase(demo.database(hospital)) as own, ClaimsDatabase(demo.database(insurer)) as theirs:
+    async with (
+        ClaimsDatabase(demo.database(hospital)) as own,
+        ClaimsDatabase(demo.database(insurer)) as theirs,
+    ):
         provider = await opened_with(demo.session(hospital), own)
         payer = await opened_with(demo.session(insurer), theirs)
         raw = files(__package__).joinpath("demo_plan.json").read_bytes()
@@ -131,13 +134,17 @@ def _coverage(payer: bytes, patient: DemoPatient, index: int, today: date) -> Co
         "beneficiary": {"identifier": person, "display": patient.name},
         "payor": [institution_reference(payer)],
         "period": {"start": f"{today.year - 1}-01-01", "end": f"{today.year + 1}-12-31"},
-        "class": [{"type": coded(f"{HL7}coverage-class", "plan"), "value": "SILVER", "name": "Oak Hill Silver"}],
+        "class": [
+            {"type": coded(f"{HL7}coverage-class", "plan"), "value": "SILVER", "name": "Oak Hill Silver"}
+        ],
     }
     (cover,) = read_covers(encoded(coverage))
     return cover
 
 
-async def _advance(provider: ClaimsContext, payer: ClaimsContext, known: KnownCover, case: _Case, number: str) -> bytes:
+async def _advance(
+    provider: ClaimsContext, payer: ClaimsContext, known: KnownCover, case: _Case, number: str
+) -> bytes:
     """Submit a case's claim, decide and appeal it as far as its stage says, and return its id."""
     day = provider.today - timedelta(days=case.days_ago)
     lines = tuple(FormLine(day=day, **one._asdict()) for one in case.services)

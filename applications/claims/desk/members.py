@@ -70,7 +70,10 @@ async def eligibility(context: Context, request: Request) -> Response:
     plan = await office.billing.plans.on(known.text.plan, day)
     deductible = out_of_pocket = None
     if plan is not None:
-        used, year = PlanAccumulators(plan, await used_on(office.session, office.book, look)), plan.year_of(day)
+        used, year = (
+            PlanAccumulators(plan, await used_on(office.session, office.book, look)),
+            plan.year_of(day),
+        )
         deductible = _limit(plan.deductible or None, used.deductible[year])
         out_of_pocket = _limit(plan.patient_pays_at_most, used.paid[year])
     claims = [one.id for one in await office.book.on_cover(look) if own == getattr(one, side)]
@@ -96,7 +99,9 @@ async def submit_claim(context: Context, request: Request) -> Response:
     if form.corrects:
         corrected = await office.claim(form.corrects)
         if corrected.id not in {one.id for one in await office.book.on_cover(known.view.look)}:
-            raise RouteError(UNKNOWN_CLAIM("the claim to correct is for another coverage"), 422, field="corrects")
+            raise RouteError(
+                UNKNOWN_CLAIM("the claim to correct is for another coverage"), 422, field="corrects"
+            )
     plan = await office.billing.plans.on(known.text.plan, min(line.day for line in form.lines))
     number = form.number.strip() or context.idempotency_key[:NUMBER_CHARS].upper()
     header = claim_form.Header(office.session.identity, number, office.today)

@@ -84,7 +84,9 @@ async def _rejected(presenter: Presenter) -> list[DeskFailure]:
     covers = await book.query(lambda tables: [tables.cover(look) for look in {one.look for one in rejected}])
     members = await presenter.members([one for one in covers if one is not None])
     return [
-        DeskFailure(one.control, one.number, one.patient, _explained(refused_by_others(*one.error))) for one in rejected if one.error and one.look in members
+        DeskFailure(one.control, one.number, one.patient, _explained(refused_by_others(*one.error)))
+        for one in rejected
+        if one.error and one.look in members
     ]
 
 
@@ -101,13 +103,20 @@ async def _payer_list(presenter: Presenter, view: str) -> DeskWorklist:
     suspicions = await in_parts(found, lambda one: _suspicion(office, one))
     held = {one.claim.id.hex(): reason.name for one, reason in zip(found, suspicions, strict=True) if reason}
     found = [one for one in found if (one.claim.id.hex() in held) == (view == "duplicates")]
-    rows = [replace(one, reasons=[held[one.id]]) if one.id in held else one for one in await presenter.claims(found)]
+    rows = [
+        replace(one, reasons=[held[one.id]]) if one.id in held else one
+        for one in await presenter.claims(found)
+    ]
     unread = list((await office.book.unread()).items())[:ROWS_MAX]
     claims = [one for one in waiting.values() if one.use == "claim"]
     return DeskWorklist(
         rows=rows,
         is_truncated=len(chosen) > ROWS_MAX or len(ids) > len(states),
-        counts={"claims": len(claims) - len(held), "duplicates": len(held), "authorisations": len(waiting) - len(claims)},
+        counts={
+            "claims": len(claims) - len(held),
+            "duplicates": len(held),
+            "authorisations": len(waiting) - len(claims),
+        },
         failures=[DeskFailure(one.hex(), one.hex(), "", _explained(error)) for one, error in unread],
     )
 
@@ -157,7 +166,9 @@ async def claim_detail(context: Context, request: Request) -> Response:
         lines=await asyncio.to_thread(lines_of, claim),
         diagnoses=await asyncio.to_thread(diagnoses_of, bill),
         notes=[] if reply is None else list(reply.reasons),
-        authorisation=reply.number if reply is not None and reply.outcome == "granted" and reply.number else ", ".join(cited),
+        authorisation=reply.number
+        if reply is not None and reply.outcome == "granted" and reply.number
+        else ", ".join(cited),
         appeal=await office.appeal(seen) or "",
         is_suspected_duplicate=is_deciding and await _suspicion(office, seen) is not None,
         proposal=await _proposal(office, claim) if is_deciding else None,

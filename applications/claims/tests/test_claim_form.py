@@ -24,7 +24,17 @@ from consilium.applications.claims.formats.fhir_explanation import original
 from consilium.applications.claims.model.documents import Bill
 from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.resources import coded
-from consilium.applications.claims.tests.town import CLINIC, PLAN, TODAY, Town, billed, day, insured, town, visit
+from consilium.applications.claims.tests.town import (
+    CLINIC,
+    PLAN,
+    TODAY,
+    Town,
+    billed,
+    day,
+    insured,
+    town,
+    visit,
+)
 from consilium.testkit.memory.network import network
 
 VISIT = FormLine(code="visit", day=date.fromisoformat(day()))

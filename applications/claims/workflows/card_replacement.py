@@ -67,7 +67,9 @@ async def replace_card(session: Session, book: ClaimsDatabase, lost: KnownCover)
 async def cards_numbered(book: ClaimsDatabase, number: str) -> list[KnownCover]:
     """Return the coverages with this member number or identifier, including those whose card was replaced."""
     return await book.query(
-        lambda tables: tables.covers([plain_member_id(number)], "member") or tables.covers([number], "coverage")
+        lambda tables: (
+            tables.covers([plain_member_id(number)], "member") or tables.covers([number], "coverage")
+        )
     )
 
 
