@@ -1,4 +1,4 @@
-"""The clerk, the reviewer and a patient use their pages on the demo's data. Each test changes other patients' claims."""
+"""The clerk, the reviewer and a patient use their pages on the demo's data. The tests change different claims."""
 
 from __future__ import annotations
 
