@@ -18,4 +18,6 @@ APPLICATION = Application(
     unlinked="The nodes' copies of claims and remittances from before protocol version 5, which the payer's wallet "
     "opens until they expire, and separate databases that `--book` selects.",
     demo="demo",
+    demo_data="desk.demo_data",
+    portal="portal",
 )

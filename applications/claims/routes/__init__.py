@@ -6,6 +6,7 @@ from typing import Final
 
 from consilium.appkit import Routes
 from consilium.applications.claims.access import PERMISSIONS, ROLES
+from consilium.applications.claims.desk import routes as desk
 from consilium.applications.claims.routes import fhir, payer, provider
 
 ROUTES: Final = Routes(
@@ -27,5 +28,6 @@ ROUTES: Final = Routes(
         *fhir.ROUTES,
         *provider.ROUTES,
         *payer.ROUTES,
+        *desk.ROUTES,
     ),
 )

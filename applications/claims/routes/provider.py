@@ -41,6 +41,7 @@ class CardRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class RegisteredCard(msgspec.Struct, frozen=True):
     """A registered card. `patient` and `coverage` are the FHIR references to use in a Claim."""
 
+    id: str
     name: str
     payer: str
     payer_name: str
@@ -85,6 +86,7 @@ async def register_card(context: Context, request: Request) -> Response:
     known = await office.billing.take(shown, called)
     cover = known.text.cover
     card = RegisteredCard(
+        id=known.view.reference.hex(),
         name=patient_of(cover),
         payer=known.view.payer.hex(),
         payer_name=(await institution_names(office.session)).get(known.view.payer, ""),
