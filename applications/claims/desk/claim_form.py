@@ -34,6 +34,7 @@ ICD_10_CM: Final = "http://hl7.org/fhir/sid/icd-10-cm"
 MODIFIERS_MAX: Final = 4
 DIAGNOSES_MAX: Final = 25
 
+_X12_SOURCE: Final = b"urn:consilium:x12:source"
 _CODE_SYSTEMS: Final = (
     (re.compile(r"[0-9]{4}[0-9FTU]"), CPT),
     (re.compile(r"D[0-9]{4}"), "http://www.ada.org/cdt"),
@@ -103,10 +104,12 @@ def bill_of(
 
 
 def is_correctable(bill: Bill) -> bool:
-    """Return whether the form can edit a claim's document, which must be FHIR JSON without nested details."""
-    return bill.document.removeprefix(BOM_UTF8).lstrip().startswith(b"{") and not any(
-        line.details for line in bill.lines
-    )
+    """Return whether the form can edit a claim's document, which must be FHIR JSON without nested details.
+
+    A claim that came as X12 has its source attached, and an edit would contradict that.
+    """
+    is_json = bill.document.removeprefix(BOM_UTF8).lstrip().startswith(b"{")
+    return is_json and _X12_SOURCE not in bill.document and not any(line.details for line in bill.lines)
 
 
 def diagnoses_of(bill: Bill) -> list[str]:

@@ -117,10 +117,35 @@ async def seed(demo: DemoNetwork) -> None:
 
         first, *_ = await asyncio.gather(*(bill_patient(*pair) for pair in enumerate(demo.patients)))
         await payer.paying.pay_due([one for one in await payer.paying.due() if one.claim.id in paid])
+    parties = {
+        provider.session.identity.hex(): {
+            "npi": "1234567893",
+            "tax_id": "311234567",
+            **_address("12 Mill Road"),
+        },
+        payer.session.identity.hex(): {
+            "payer_id": "77001",
+            "tax_id": "319876543",
+            **_address("1 Oak Hill Drive"),
+        },
+    }
+    for site in (hospital, insurer):
+        await demo.configure(site, {"parties": parties})
     demo.keep([{"code": first.code, "payer": first.payer.hex()}])
     name = demo.patients[0].name
     label = {"en": f"Insurance card of {name}", "de": f"Versichertenkarte von {name}"}
     demo.show_code("billing-clerk", label, first.shown.code)
+
+
+def _address(street: str) -> dict[str, str]:
+    """Return the contact details that an 835 needs."""
+    return {
+        "street": street,
+        "city": "Dayton",
+        "state": "OH",
+        "postal_code": "454021234",
+        "phone": "9375550100",
+    }
 
 
 def _coverage(payer: bytes, patient: DemoPatient, index: int, today: date) -> Cover:

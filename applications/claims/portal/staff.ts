@@ -18,6 +18,7 @@ export const pages: Listed[] = [
   clerk("new-claim", () => import("./staff/claim-form-page.ts")),
   clerk("eligibility", () => import("./staff/members-page.ts")),
   clerk("remittances", () => import("./staff/payments-page.ts")),
+  clerk("upload", () => import("./staff/upload-page.ts")),
   reviewer("adjudication", () => import("./staff/review-page.ts")),
   reviewer("authorisations", () => import("./staff/review-page.ts")),
   reviewer("duplicates", () => import("./staff/review-page.ts")),

@@ -12,6 +12,8 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Locator, Page, expect
 
+from consilium.applications.claims.tests import x12_messages as messages
+from consilium.applications.claims.tests.x12_messages import Billed, Person
 from consilium.ledger.errors import Refused
 from tests.portal.conftest import (
     browser_program as browser_program,
@@ -236,3 +238,24 @@ async def test_each_role_is_limited_to_its_own_work(demo: Demo) -> None:
     ):
         with pytest.raises(Refused, match=rf"\b{status}\b"):
             await request(role, method, f"/apps/claims/desk/{path}", body)
+
+
+async def test_the_clerk_uploads_an_837(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
+    page, patient, file = visitor.page, demo.network.patients[1], tmp_path / "claims.837"
+    member = Person(patient.family.upper(), patient.given.upper(), "OH730115573", patient.born)
+    raw = messages.claims(Billed("UP1", member), Billed("UP2", member._replace(member="UNKNOWN")))
+    await demo.log_in(visitor, CLERK, "upload")
+    for content, result in (
+        (raw.replace(b"CLM*UP1*", b"CLM**"), "CLM01 in segment"),
+        (raw, "accepted: 1 of 2"),
+    ):
+        await asyncio.to_thread(file.write_bytes, content)
+        await page.get_by_label("X12 837 file").set_input_files(file)
+        await press(page, "Upload file")
+        await expect(page.get_by_text(result)).to_be_visible()
+    await expect(row(page, "UP2")).to_contain_text(re.compile("Rejected.*NM109", re.S))
+    await visitor.look("upload")
+    assert "ST*999*" in await downloaded(page, "Download the acknowledgments")
+    await visitor.turn_to("claims/UP1")
+    await expect(page.get_by_role("link", name=patient.name)).to_be_visible()
+    await expect(page.get_by_text("send a replacement from the system")).to_be_visible()
