@@ -272,7 +272,8 @@ async def names(
     by_code = product_names.from_table(dscsa.read_table(file))
     async with opened(session, chosen, book) as inventory_database:
         await inventory_database.set_names(by_code)
-    return Answer({"names": len(by_code)}, f"{plural(len(by_code), 'name')} stored")
+    count = len({code.lstrip("0") for code in by_code})
+    return Answer({"names": count}, f"{plural(count, 'name')} stored")
 
 
 @app.command(

@@ -245,3 +245,19 @@ def test_a_maker_says_that_packs_are_scanned_at_the_sale() -> None:
 
 async def scanned_late(there: Trade) -> None:
     await there.maker.record(Commissioning, code(3001), code(3002), lot="NEW", by_count=True)
+
+
+def test_events_are_exported_and_names_are_stored() -> None:
+    there = Institution(1, sold)
+    assert there.run(app, "export", "--out", "all.jsonld", *LINDEN) == {
+        "file": "all.jsonld",
+        "events": 2,
+        "omitted": 0,
+    }
+    events = json.loads(Path("all.jsonld").read_bytes())["epcisBody"]["eventList"]
+    assert [one["bizStep"] for one in events] == ["receiving", "dispensing"]
+    assert there.run(app, "export", "--before", "2020-01-01", "--out", "none.jsonld", *LINDEN)["events"] == 0
+    write(
+        "names.csv", f"code,name,strength\n{GTIN.lstrip('0')},Amoxicillin,500 mg\n5b0c,Northwind Medicines,\n"
+    )
+    assert there.run(app, "names", "names.csv", *LINDEN)["names"] == 1

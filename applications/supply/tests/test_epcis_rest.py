@@ -15,7 +15,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from tests.cluster.application_gateway import gateway_of
 from tests.conftest import test_data as test_data
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
 
 EPCIS = "/apps/supply/epcis"
 MAKER, PRODUCT, ISSUER = "9521048", "9521048.012345", 3
