@@ -215,7 +215,7 @@ async def test_bad_requests_get_problem_documents(gateway, system):
     assert await query(system, EQ_eventID=good["eventID"]) == []
     assert problem(await system.post(url, b"{"))[:2] == (400, "ValidationException")
     assert problem(await system.post(url, b"a,b", content_type="text/csv"))[0] == 415
-    assert problem(await system.post(url, papers.document(*[good] * 5_001)))[:2] == (
+    assert problem(await system.post(url, papers.document(*[papers.event(epcList=[])] * 5_001)))[:2] == (
         413,
         "CaptureLimitExceededException",
     )
