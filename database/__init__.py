@@ -10,6 +10,7 @@ from consilium.database import errors  # noqa: F401 (declares the package's erro
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
+    from consilium.database import filings
     from consilium.database.connection import Database
     from consilium.database.errors import TRANSIENT
     from consilium.database.keys import PatientRef
@@ -24,12 +25,15 @@ __all__: Final = [
     "DatabaseTransaction",
     "PatientRef",
     "StoreSchema",
+    "filings",
     "open_at",
     "open_database",
     "patient_column",
     "read_sqlite",
 ]
 
-MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {}
+MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
+    "filings": ("SCHEMA", "ChangedChart", "changed", "clear"),
+}
 
 __getattr__ = lazy_exports(__name__)

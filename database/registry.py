@@ -40,6 +40,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.node.membership.keys.renewal_store",
     # Applications
     "consilium.database.terminology",
+    "consilium.database.filings",
     # Backups
     "consilium.database.journal",
     "consilium.node.backup.owners",

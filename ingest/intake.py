@@ -30,6 +30,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
 from consilium.contracts.people.representation import ACCOUNTS
+from consilium.database.filings import FOLLOWED_TYPES
 from consilium.database.journal import wait_until_shipped
 from consilium.database.managed_wallets import CLAIMED
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
@@ -460,6 +461,7 @@ class Intake:
         result = partial(FileImportResult, file.path, known=found.known, same=found.same)
         if not found.payloads:
             await asyncio.to_thread(self._writer.observe, patient, found)
+            await self._note_filed(patient, file, run)
             return result(
                 await recording.empty_import(self._session, patient),
                 0,
@@ -474,6 +476,7 @@ class Intake:
         imported, linked = await self._writer.anchor(
             patient, file.sha256, found, class_map, progress, run.resumed if run else None
         )
+        await self._note_filed(patient, file, run)
         accounts = self._accounts
         return result(
             imported=imported,
@@ -487,6 +490,15 @@ class Intake:
             if isinstance(accounts, FolderAccounts | ManagedAccounts)
             else None,
         )
+
+    async def _note_filed(self, patient: bytes, file: ValidatedFile, run: QueuedRun | None) -> None:
+        types = {one.resource_type for one in file.bundle.entries}
+        types.update(one.kind for one in (run.deletions if run else ()))
+        if followed := types & FOLLOWED_TYPES:
+            journal = self._journal
+            await journal.database.write_grouped(
+                journal.note_filed, patient, followed, self._session.clock_ms
+            )
 
     async def _in_thread(self, run: QueuedRun | None, work: Callable[[], _T]) -> _T:
         if run is not None and run.is_small:

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
 
-from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.database import Database, DatabaseTransaction, PatientRef, filings
 from consilium.database.managed_wallets import Fence
 from consilium.database.suspensions import is_suspended
 from consilium.ingest.matching.fingerprints import RecordFingerprint as RecordFingerprint
@@ -120,6 +120,7 @@ class IntakeJournal:
     def __init__(self, database: Database, fence: Fence | None = None, *, is_prepared: bool = False) -> None:
         if not is_prepared:
             database.prepare(SCHEMA)
+            database.prepare(filings.SCHEMA)
         self.database = database
         self._fence: Fence = fence or (lambda transaction, patient: None)
 
@@ -227,6 +228,12 @@ class IntakeJournal:
             with self.database.write() as transaction:
                 self._fence(transaction, patient)
                 transaction.insert_new(CATEGORIES, rows)
+
+    def note_filed(self, identity: bytes, types: Iterable[str], now_ms: int) -> None:
+        """Tell the applications' worklists that resources of these types have changed in a chart."""
+        with self.database.write() as transaction:
+            self._fence(transaction, self.database.patient_ref(identity))
+            filings.note(transaction, identity, types, now_ms)
 
     def recorded(self, identity: bytes) -> list[RecordFingerprint]:
         """Return the fingerprints of an account's records from finished imports, oldest first."""
