@@ -1,16 +1,24 @@
 """The manifest of the vaccination application."""
 
-from consilium.appkit import Application
+from consilium.appkit import Application, Store
 
 APPLICATION = Application(
     name="vaccination",
-    summary="Vaccination certificates that verify offline and disclose only chosen fields.",
+    summary="Vaccination certificates and SMART Health Cards that verify offline.",
     contracts=("contract",),
     client="client",
     commands="cli.commands",
     errors="errors",
+    stores=(
+        Store("vaccination", "Doses, health cards and the keys that sign them.", schema="database.schema"),
+    ),
+    privacy="privacy",
+    unlinked="The revocation ids of health cards, with the keys of their certificates. They name nobody, and they "
+    "remain so that a card can still be revoked.",
+    routes="routes",
     hooks="hooks",
     portal="portal",
     demo="demo",
+    demo_data="demo_data",
     converter="formats.readers",
 )

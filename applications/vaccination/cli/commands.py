@@ -32,7 +32,7 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.vaccination import client
-from consilium.applications.vaccination.cli import handout, output, parsers
+from consilium.applications.vaccination.cli import cards, handout, issuer, output, parsers
 from consilium.applications.vaccination.cli.handout import WrittenCertificate
 from consilium.applications.vaccination.formats import fhir, qr_codes
 from consilium.applications.vaccination.formats.tables import ParsedEntry
@@ -292,3 +292,7 @@ def export(shown: CertificateArgument, out: options.OutFile) -> Answer:
     """Export a certificate as a FHIR R4 Immunization."""
     write_new(out, fhir.write(certificate.vaccination_of(parsers.scanned(shown))), SECRET_MODE)
     return Answer({"file": str(out)}, f"written: {out}")
+
+
+cards.register(app)
+issuer.register(app)

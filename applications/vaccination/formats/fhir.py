@@ -14,7 +14,7 @@ from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells, products, validity
 from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.applications.vaccination.model.entry import PersonName, Vaccination
 from consilium.applications.vaccination.model.vaccines import SYSTEMS, Code
 from consilium.formats import (
     Document,
@@ -55,6 +55,23 @@ def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntr
     return [
         _read(document, one, drugs, is_retracted=one.id in retracted and not one.container) for one in found
     ]
+
+
+def read_dose(
+    immunization: dict[str, Any], patient: dict[str, Any], drugs: terminology.Tables | None
+) -> tuple[Vaccination, PersonName]:
+    """Read an Immunization whose Patient the caller has already found. Raises `vaccination.bad_entry`."""
+    linked = {**immunization, "patient": {"reference": "urn:patient"}}
+    entries = [{"resource": linked}, {"fullUrl": "urn:patient", "resource": patient}]
+    document = Document(
+        encoded({"resourceType": "Bundle", "type": "collection", "entry": entries}), BAD_ENTRY
+    )
+    parsed = _read(document, document.require("Immunization")[0], drugs, is_retracted=False)
+    if parsed.found is None:
+        raise parsed.refusal or BAD_ENTRY()
+    name = _chosen_name(Member(patient, "Patient", BAD_ENTRY)["name"])
+    given = tuple(filter(None, (one.text() for one in name["given"])))
+    return parsed.found, PersonName(name["family"].text(), given)
 
 
 def write(one: Vaccination) -> bytes:
@@ -125,6 +142,8 @@ def _require_given(said: Member) -> None:
     ):
         if said[name].truth():
             raise said[name].refuse(f"it is true: {reason}")
+    if said["statusReason"].value:
+        raise said["statusReason"].refuse(f"only a dose that was not done has one: {validity.NOT_GIVEN}")
     if said["subpotentReason"].value and said["isSubpotent"].truth() is None:
         raise said["subpotentReason"].refuse(validity.NOT_VALID)
     if said["primarySource"].truth() is False:
@@ -160,7 +179,7 @@ def _vaccination(
     if born is None:
         raise patient["birthDate"].refuse("missing")
     return Vaccination(
-        name=_name(patient["name"]),
+        name=_written(_chosen_name(patient["name"])),
         born=born,
         born_precision=cells.span_of(patient["birthDate"].text()[:DAY_CHARS]).precision,
         day=_day(said["occurrenceDateTime"]),
@@ -204,17 +223,20 @@ def _called(concept: Member) -> str:
     return concept["text"].text() or next(filter(None, displays), "")
 
 
-def _name(names: Member) -> str:
+def _chosen_name(names: Member) -> Member:
     """Return the patient's name, preferring the official one, and then a current one."""
     several = list(names)
     official = [one for one in several if one["use"].text() == "official"]
     current = [one for one in several if one["use"].text() not in ("old", "maiden", "nickname")]
     for one in official or current or several:
-        parts = [*(given.text() for given in one["given"]), one["family"].text()]
-        written = " ".join(filter(None, parts)) or one["text"].text()
-        if written:
-            return written
+        if _written(one):
+            return one
     raise names.refuse("the patient has no name")
+
+
+def _written(name: Member) -> str:
+    parts = [*(given.text() for given in name["given"]), name["family"].text()]
+    return " ".join(filter(None, parts)) or name["text"].text()
 
 
 def _day(said: Member) -> date:

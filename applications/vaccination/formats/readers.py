@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import re
 from datetime import date
 from pathlib import Path
 from typing import Any, Final
 
 from consilium.appkit import wall_ms
-from consilium.applications.vaccination.errors import BAD_FILE
+from consilium.applications.vaccination.errors import BAD_CARD, BAD_FILE
 from consilium.applications.vaccination.formats import fhir, tables, vxu
 from consilium.applications.vaccination.formats.tables import FILE_BYTES_MAX, ParsedEntry
+from consilium.applications.vaccination.health_cards.detection import is_health_card
 from consilium.applications.vaccination.model import entry, fields
-from consilium.formats import as_utf8, dates, recognition, terminology
+from consilium.formats import as_utf8, dates, recognition, strict, terminology
 from consilium.ledger.api import Refused
 
 EXPECTED: Final = "FHIR R4 Immunization resources, HL7 v2 VXU messages and CSV"
@@ -24,6 +26,8 @@ _IMMUNIZATION: Final = re.compile(rb'(?:"resourceType"\s*:\s*"|<(?:[\w.-]+:)?)Im
 
 def read(raw: bytes, today: date, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
     """Read the vaccinations in a file. `drugs` maps product codes. Raises `vaccination.bad_file` or `bundle.*`."""
+    if is_health_card(raw):
+        raise BAD_FILE("it is a health card, which `consilium vaccination verify` reads")
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     recognition.refuse_other_formats(raw, ("hl7v2",), EXPECTED)
@@ -33,9 +37,11 @@ def read(raw: bytes, today: date, drugs: terminology.Tables | None = None) -> li
 
 
 def convert(path: Path) -> dict[str, Any] | None:
-    """Return what `certify` would certify and refuse, or None if the file has no vaccinations."""
+    """Return a file's health cards, or what `certify` would certify and refuse, or None if it has neither."""
     with path.open("rb") as file:
         raw = file.read(FILE_BYTES_MAX + 1)
+    if is_health_card(raw):
+        return _health_cards(raw)
     if len(raw) > FILE_BYTES_MAX or not _has_vaccinations(raw):
         return None
     today = dates.day_of(wall_ms() + LATEST_ZONE_MS)
@@ -50,6 +56,24 @@ def convert(path: Path) -> dict[str, Any] | None:
         except Refused as refusal:
             refused.append({"where": one.where, "code": refusal.code, "detail": refusal.detail})
     return {"vaccinations": found, "refused": refused}
+
+
+def _health_cards(raw: bytes) -> dict[str, Any]:
+    """Describe health cards, and verify them if the environment names a trust list."""
+    from consilium.applications.vaccination.health_cards import inputs, trust, verification
+
+    configured = os.environ.get(trust.PATH_VARIABLE)
+    issuers = trust.load(Path(configured)) if configured else None
+    described = verification.describe(inputs.read(raw), issuers, wall_ms() / 1000)
+    cards = described.get("cards", ())
+    if cards and all(one["status"] == "malformed" for one in cards):
+        raise BAD_CARD(cards[0]["reason"])
+    if cards and issuers is None:
+        strict.note(
+            "The signature was NOT verified, so the card may be forged. Run `consilium vaccination verify`, "
+            f"or set {trust.PATH_VARIABLE} to a trust list."
+        )
+    return described
 
 
 def _has_vaccinations(raw: bytes) -> bool:

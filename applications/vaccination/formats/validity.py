@@ -57,6 +57,11 @@ _BEGINS_WITH_REFUSAL: Final = re.compile(
 _ZERO: Final = re.compile(r"0*[.,]?0+ *[^\W\d]*")
 
 
+def is_exclusion(reason: str) -> bool:
+    """Return whether an error's reason is a valid report of a dose that does not count, and not a faulty record."""
+    return reason.endswith((NOT_GIVEN, NOT_VALID, RETRACTED, OTHER_PROVIDER))
+
+
 def truth(text: str) -> bool | None:
     """Parse yes or no. Return None for any other text."""
     word = csv_reader.column_key(text)

@@ -19,11 +19,13 @@ from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells, products, validity
 from consilium.applications.vaccination.formats.tables import ROWS_MAX, ParsedEntry
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import Vaccination, identity_digest
+from consilium.applications.vaccination.model.entry import PersonName, Vaccination, identity_digest
 from consilium.formats import strict, terminology, text_files
 
 MESSAGE_CHARS_MAX: Final = 64 * 1024
 """The parser builds an object for each delimiter, so this limit bounds its memory."""
+DOSES_PER_MESSAGE_MAX: Final = 100
+IDENTIFIERS_MAX: Final = 10
 DOSE_NUMBER: Final = "30973-2"
 SERIES_DOSES: Final = "59782-3"
 DOSE_VALIDITY: Final = "59781-5"
@@ -45,6 +47,9 @@ CHECKS: Final = (
 
 _RESULT_STATUSES: Final = ("", "F", "C")
 _NOT_PRODUCTION: Final = ("T", "D")
+_NO_ORDER: Final = "9999"
+_RECORD_NUMBERS: Final = ("", "MR", "MRN", "PI", "PT")
+_URI_PREFIXES: Final = {"ISO": "urn:oid:", "UUID": "urn:uuid:"}
 _BATCH_SEGMENTS: Final = ("FHS", "BHS", "BTS", "FTS")
 _DATE: Final = re.compile(
     r"([0-9]{4})(?:([0-9]{2})(?:([0-9]{2})(?:[0-9]{2}){0,3}(?:\.[0-9]+)?)?)?(?:[+-][0-9]{4})?"
@@ -65,6 +70,14 @@ class _Segment:
         _, _, repetition, component, subcomponent = self._message.separators
         return [
             [self._text(part.partition(subcomponent)[0]) for part in one.split(component)]
+            for one in self.fields.get(f"{self.name}-{number}", "").split(repetition)
+        ]
+
+    def subcomponents(self, number: int, position: int) -> list[list[str]]:
+        """Return the subcomponents of one component in each repetition of a field."""
+        _, _, repetition, component, subcomponent = self._message.separators
+        return [
+            [self._text(part) for part in _at(one.split(component), position).split(subcomponent)]
             for one in self.fields.get(f"{self.name}-{number}", "").split(repetition)
         ]
 
@@ -94,14 +107,73 @@ class _Dose:
     patient: _Segment | None
     rxa: _Segment
     drugs: terminology.Tables | None
+    order: _Segment | None = None
     observations: list[_Segment] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class ReportedDose:
+    """An RXA segment. `vaccination` is None if it cannot be read, and `problem` says why it cannot be certified."""
+
+    vaccination: Vaccination | None
+    problem: str
+    action: str
+    order: str
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """One patient's VXU message. Each of the `identifiers` of PID-3 is `SYSTEM|VALUE` or a bare record number."""
+
+    identifiers: list[str]
+    name: PersonName
+    doses: list[ReportedDose]
+
+
+def read_message(text: str, drugs: terminology.Tables | None = None) -> Message:
+    """Read one result of `messages`. Raises `vaccination.bad_file`, which names the segment or field."""
+    segments = _segments(text, "the message")
+    if segments[0].text(11) in _NOT_PRODUCTION:
+        raise BAD_FILE("MSH-11: the message is for training or debugging, not production")
+    if not segments[0].text(10):
+        raise BAD_FILE("MSH-10: missing")
+    patients = [one for one in segments if one.name == "PID"]
+    doses = _doses(segments, "the message", drugs)
+    if len(patients) != 1 or (doses and doses[0].patient is None):
+        raise BAD_FILE("PID: the message needs exactly one PID segment, before its doses")
+    if not 0 < len(doses) <= DOSES_PER_MESSAGE_MAX:
+        raise BAD_FILE(f"RXA: the message needs from 1 to {DOSES_PER_MESSAGE_MAX} RXA segments")
+    return Message(_identifiers(patients[0]), _name(patients[0]), [_reported(one) for one in doses])
+
+
+def _reported(dose: _Dose) -> ReportedDose:
+    refusal, found = _entry(dose).refusal, None
+    with suppress(ValueError):
+        found = _vaccination(dose)
+    number = "" if dose.order is None else dose.order.text(3)
+    order = "" if dose.order is None or number in ("", _NO_ORDER) else f"{dose.order.text(3, 2)}|{number}"
+    return ReportedDose(
+        found, "" if refusal is None else refusal.detail, dose.rxa.text(21).upper()[:1], order
+    )
+
+
+def _identifiers(patient: _Segment) -> list[str]:
+    """Return the patient's identifiers. Only a record number can stand without a universal assigning authority."""
+    found = []
+    for components, authority in zip(patient.repetitions(3), patient.subcomponents(3, 4), strict=True):
+        value, universal = components[0], _at(authority, 2)
+        if value and universal:
+            found.append(f"{_URI_PREFIXES.get(_at(authority, 3).upper(), '')}{universal}|{value}")
+        elif value and "|" not in value and _at(components, 5).upper() in _RECORD_NUMBERS:
+            found.append(value)
+    return found[:IDENTIFIERS_MAX]
 
 
 def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
     """Read all doses in a file of one or more messages. Raises `vaccination.bad_file`."""
     entries: list[ParsedEntry] = []
     positions: dict[bytes, list[int]] = {}
-    for number, text in enumerate(_messages(raw), start=1):
+    for number, text in enumerate(messages(raw), start=1):
         segments, start = _segments(text, f"message {number}"), len(entries)
         for dose in _doses(segments, f"message {number}", drugs):
             if len(entries) >= ROWS_MAX:
@@ -123,21 +195,21 @@ def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntr
     return entries
 
 
-def _messages(raw: bytes) -> list[str]:
+def messages(raw: bytes) -> list[str]:
     """Split a file into messages, without MLLP framing and batch segments."""
     try:
         lines = re.split(r"[\n\x0b\x1c\ufeff]", text_files.decode_lines(raw))
     except ValueError as error:
         raise BAD_FILE(str(error)) from None
-    messages: list[list[str]] = []
+    found: list[list[str]] = []
     for line in filter(None, map(str.strip, lines)):
         if line.startswith("MSH"):
-            messages.append([line])
-        elif messages and not line.startswith(_BATCH_SEGMENTS):
-            messages[-1].append(line)
-        if len(messages) > ROWS_MAX:
+            found.append([line])
+        elif found and not line.startswith(_BATCH_SEGMENTS):
+            found[-1].append(line)
+        if len(found) > ROWS_MAX:
             raise BAD_FILE(f"it has more than {ROWS_MAX} messages: split the file")
-    return ["\r".join(one) for one in messages]
+    return ["\r".join(one) for one in found]
 
 
 def _segments(text: str, where: str) -> list[_Segment]:
@@ -163,15 +235,15 @@ def _segments(text: str, where: str) -> list[_Segment]:
 
 
 def _doses(segments: list[_Segment], where: str, drugs: terminology.Tables | None) -> list[_Dose]:
-    patient = current = None
+    patient = current = order = None
     doses: list[_Dose] = []
     for segment in segments:
         if segment.name == "PID":
-            patient, current = segment, None
+            patient, current, order = segment, None, None
         elif segment.name == "ORC":
-            current = None
+            current, order = None, segment
         elif segment.name == "RXA":
-            current = _Dose(f"{where}, RXA {len(doses) + 1}", segments[0], patient, segment, drugs)
+            current = _Dose(f"{where}, RXA {len(doses) + 1}", segments[0], patient, segment, drugs, order)
             doses.append(current)
         elif segment.name == "OBX" and current is not None:
             current.observations.append(segment)
@@ -211,8 +283,9 @@ def _vaccination(dose: _Dose) -> Vaccination:
     born = patient.parse(7, _timestamp)
     codes = rxa.parse(5, lambda _: _codes(dose))
     number, total = _series(dose.observations)
+    name = _name(patient)
     return Vaccination(
-        name=_name(patient),
+        name=" ".join(filter(None, (*name.given, name.family))),
         born=born.first,
         born_precision=born.precision,
         day=rxa.parse(3, _full_day),
@@ -268,11 +341,11 @@ def _series(observations: list[_Segment]) -> tuple[int | None, int | None]:
     return cells.least_complete(series)
 
 
-def _name(patient: _Segment) -> str:
+def _name(patient: _Segment) -> PersonName:
     """Return the legal name, or else the first one."""
     names = patient.repetitions(5)
     name = next((one for one in names if _at(one, 7) == "L"), names[0])
-    return " ".join(filter(None, (_at(name, 2), _at(name, 3), _at(name, 1))))
+    return PersonName(_at(name, 1), tuple(filter(None, (_at(name, 2), _at(name, 3)))))
 
 
 def _at(components: list[str], number: int) -> str:

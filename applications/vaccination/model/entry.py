@@ -41,6 +41,14 @@ _TITLES: Final = frozenset(("dr", "frau", "herr", "miss", "mr", "mrs", "ms", "pr
 
 
 @dataclass(frozen=True, slots=True)
+class PersonName:
+    """The parts of a name, which a health card states separately. Both are empty if the source has only a text."""
+
+    family: str = ""
+    given: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Vaccination:
     """A patient's vaccination. `against` lists any stated target diseases, and `dose` is its number out of `doses`.
 

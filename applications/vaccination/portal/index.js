@@ -1,3 +1,8 @@
-// What the portal shows of vaccinations (web/portal/areas.js).
+// The application's pages, by audience (web/portal/areas.js).
 
-export default { patient: () => import("./patient.js"), everybody: () => import("./everybody.js"), earning: () => import("./earning.js") };
+export default {
+  patient: () => import("./patient.js"),
+  staff: () => import("./work/staff.ts"),
+  everybody: () => import("./everybody.js"),
+  earning: () => import("./earning.js"),
+};

@@ -8,4 +8,5 @@ export const texts = { en, de };
 /** @type {import("consilium-web/portal/areas.js").Listed[]} */
 export const pages = [
   { name: "vaccinations", element: "cs-vaccinations", load: () => import("./vaccinations.js"), isOwn: true },
+  { name: "healthcards", element: "cs-health-cards", load: () => import("./health-cards.ts") },
 ];

@@ -43,6 +43,15 @@ export default {
   "vaccinations.field.lot": "Charge",
   "vaccinations.field.place": "Ort",
 
+  "healthcards.nav": "Impfnachweise",
+  "healthcards.title": "SMART Health Cards",
+  "healthcards.lead": "Zeigen Sie einen QR-Code als Impfnachweis vor, oder speichern Sie die Datei für eine Wallet-App.",
+  "healthcards.none": "Sie haben noch keinen Nachweis. Bitten Sie Ihre Impfstelle, Ihre Impfungen zu bescheinigen.",
+  "healthcards.qr": "QR-Code für {title}",
+  "healthcards.save": "Datei für eine Wallet-App speichern",
+  "healthcards.print": "Drucken",
+  "healthcards.private": "Wer einen Code scannt, sieht Ihren Namen, Ihr Geburtsdatum und die Impfungen auf diesem Nachweis.",
+
   "vaccinated.nav": "Impfung",
   "vaccinated.title": "Einen Impfnachweis prüfen",
   "vaccinated.lead": "Jemand zeigt Ihnen einen Nachweis: Erfahren Sie, was er beweist. Das Netzwerk wird gefragt, ob er noch gilt, und erfährt nichts über die Person.",

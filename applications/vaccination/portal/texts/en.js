@@ -43,6 +43,15 @@ export default {
   "vaccinations.field.lot": "Lot",
   "vaccinations.field.place": "Place",
 
+  "healthcards.nav": "Health cards",
+  "healthcards.title": "SMART Health Cards",
+  "healthcards.lead": "Show a QR code to prove a vaccination, or save the file and open it in a wallet app.",
+  "healthcards.none": "You have no health card yet. Ask the place that vaccinated you to certify your doses.",
+  "healthcards.qr": "QR code for {title}",
+  "healthcards.save": "Save the file for a wallet app",
+  "healthcards.print": "Print",
+  "healthcards.private": "Anyone who scans a code sees your name, your date of birth and the doses on that card.",
+
   "vaccinated.nav": "Vaccination",
   "vaccinated.title": "Check a vaccination certificate",
   "vaccinated.lead": "Check what a certificate proves. The page asks the network whether it is still valid, without revealing the person.",

@@ -1,0 +1,1 @@
+"""The institution's doses, signing keys and issued health cards."""

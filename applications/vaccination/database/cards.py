@@ -1,0 +1,97 @@
+"""Sign, store and revoke health cards. Each function runs inside the caller's transaction."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Collection, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+import sqlalchemy as sa
+from joserfc.jwk import ECKey
+
+from consilium.applications.vaccination.database import doses, keys
+from consilium.applications.vaccination.database.schema import ATTESTED, CARDS, KEYS, RIDS
+from consilium.applications.vaccination.health_cards import claims, jws, qr_codes
+from consilium.applications.vaccination.model.dose import CertificateReference, Dose
+from consilium.contracts.api import about_key
+from consilium.database import DatabaseTransaction
+
+RID_BYTES: Final = 9
+
+
+class IssuedCard(NamedTuple):
+    """A signed card and its doses, in the order of its bundle."""
+
+    jws: str
+    doses: Sequence[Dose]
+
+
+def issue(
+    transaction: DatabaseTransaction,
+    iss: str,
+    certified: Sequence[Dose],
+    identity: Collection[str],
+    now_ms: int,
+) -> list[IssuedCard]:
+    """Return a card for each series of one patient's certified doses. A long series is divided to fit QR codes."""
+    key = keys.signing_key(transaction, now_ms)
+    issued, waiting = [], claims.series_of(certified)
+    while waiting:
+        series = waiting.pop(0)
+        content = claims.content(series, identity)
+        references = msgspec.msgpack.encode([one.certificate for one in series])
+        mark = transaction.database.lookup(
+            "vaccination.card",
+            series[0].account,
+            iss,
+            key.thumbprint(),
+            references,
+            msgspec.json.encode(content),
+        )
+        stored = transaction.execute(sa.select(CARDS.c.jws).where(CARDS.c.content == mark)).scalar()
+        if stored is not None:
+            issued.append(IssuedCard(transaction.unpack(stored, str), series))
+            continue
+        rid = secrets.token_urlsafe(RID_BYTES)
+        card = IssuedCard(
+            jws.sign({"iss": iss, "nbf": now_ms // 1000, "vc": {**content, "rid": rid}}, key), series
+        )
+        if len(card.jws) > qr_codes.SINGLE_CHARS_MAX and len(series) > 1:
+            waiting[:0] = series[: len(series) // 2], series[len(series) // 2 :]
+        else:
+            _insert(transaction, card, mark, rid, key)
+            issued.append(card)
+    return issued
+
+
+def attested(transaction: DatabaseTransaction, mark: bytes) -> list[tuple[str, CertificateReference]]:
+    """Return the `rid` of each card that attests the certificate with this keyed hash, and the attested version."""
+    rows = transaction.execute(ATTESTED.select().where(ATTESTED.c.certificate == mark)).all()
+    return [(row.rid, transaction.unpack(row.reference, CertificateReference)) for row in rows]
+
+
+def revoke(transaction: DatabaseTransaction, mark: bytes, rid: str) -> None:
+    """Put a card on its key's revocation list, because of the certificate with this keyed hash. It is idempotent."""
+    transaction.execute(ATTESTED.delete().where(ATTESTED.c.certificate == mark, ATTESTED.c.rid == rid))
+    kid = transaction.execute(sa.select(RIDS.c.kid).where(RIDS.c.rid == rid, ~RIDS.c.is_revoked)).scalar()
+    if kid is not None:
+        transaction.execute(RIDS.update().where(RIDS.c.rid == rid).values(is_revoked=True))
+        transaction.execute(KEYS.update().where(KEYS.c.kid == kid).values(crl_version=KEYS.c.crl_version + 1))
+    transaction.execute(CARDS.delete().where(CARDS.c.rid == rid))
+
+
+def _insert(transaction: DatabaseTransaction, card: IssuedCard, mark: bytes, rid: str, key: ECKey) -> None:
+    database = transaction.database
+    transaction.insert(RIDS, {"rid": rid, "kid": key.thumbprint(), "is_revoked": False})
+    for reference in filter(None, (one.certificate for one in card.doses)):
+        certificate = doses.certificate_mark(database, about_key(reference.key))
+        row = {"certificate": certificate, "rid": rid, "reference": transaction.pack(None, reference)}
+        transaction.insert_new(ATTESTED, row)
+    # Without an account, no erasure could find the card, so it is not stored.
+    if account := card.doses[0].account:
+        patient = database.patient_ref(account)
+        transaction.insert(
+            CARDS,
+            {"content": mark, "patient": patient, "rid": rid, "jws": transaction.pack(patient, card.jws)},
+        )

@@ -1,0 +1,73 @@
+"""The institution's ES256 keys for health cards. One key signs, and retired keys remain for verification."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import sqlalchemy as sa
+from joserfc.jwk import ECKey
+
+from consilium.applications.vaccination.database.schema import KEYS, RIDS
+from consilium.applications.vaccination.errors import UNKNOWN_KEY
+from consilium.applications.vaccination.health_cards.trust import PublicKey, RevocationList
+from consilium.database import DatabaseTransaction
+
+
+class PublishedKey(NamedTuple):
+    """A key of the institution's key set."""
+
+    public: PublicKey
+    created_ms: int
+    is_current: bool
+
+
+def published(transaction: DatabaseTransaction) -> list[PublishedKey]:
+    """Return the key set, the newest key first."""
+    rows = transaction.execute(KEYS.select().order_by(KEYS.c.number.desc())).all()
+    return [
+        PublishedKey(
+            PublicKey(row.kid, row.x, row.y, row.crl_version), row.created_ms, row.private is not None
+        )
+        for row in rows
+    ]
+
+
+def signing_key(transaction: DatabaseTransaction, now_ms: int) -> ECKey:
+    """Return the private key, and create it on first use. It needs a write transaction."""
+    stored = transaction.execute(sa.select(KEYS.c.private).where(KEYS.c.private.is_not(None))).scalar()
+    if stored is None:
+        return rotate(transaction, now_ms)
+    return ECKey.import_key(transaction.unpack(stored, dict[str, Any]))
+
+
+def rotate(transaction: DatabaseTransaction, now_ms: int) -> ECKey:
+    """Create a signing key, and delete the private part of the previous one."""
+    key = ECKey.generate_key("P-256")
+    members = key.as_dict(private=True)
+    transaction.execute(KEYS.update().where(KEYS.c.private.is_not(None)).values(private=None))
+    row = {
+        "kid": key.thumbprint(),
+        "number": transaction.next_number("vaccination.keys"),
+        "created_ms": now_ms,
+        "x": members["x"],
+        "y": members["y"],
+        "private": transaction.pack(None, members),
+        "crl_version": 1,
+    }
+    transaction.insert(KEYS, row)
+    return key
+
+
+def remove(transaction: DatabaseTransaction, kid: str) -> None:
+    """Remove a key from the key set, which invalidates all of its cards. Raises `vaccination.unknown_key`."""
+    if not transaction.execute(KEYS.delete().where(KEYS.c.kid == kid)).rowcount:
+        raise UNKNOWN_KEY(kid[:60])
+
+
+def revocation_list(transaction: DatabaseTransaction, kid: str) -> RevocationList:
+    """Return a key's revocation list. Raises `vaccination.unknown_key`."""
+    version = next((one.public.crl_version for one in published(transaction) if one.public.kid == kid), None)
+    if version is None:
+        raise UNKNOWN_KEY(kid[:60])
+    revoked = sa.select(RIDS.c.rid).where(RIDS.c.kid == kid, RIDS.c.is_revoked)
+    return RevocationList(kid, "rid", version, sorted(transaction.execute(revoked).scalars()))

@@ -1,0 +1,220 @@
+"""The routes that issue and verify SMART Health Cards, and that publish the issuer's keys and revocation lists."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from consilium.appkit import PUBLIC, Context, FhirOperation, Request, Response, Route
+from consilium.applications.vaccination.database import keys
+from consilium.applications.vaccination.database.cards import IssuedCard
+from consilium.applications.vaccination.errors import BAD_TRUST_LIST
+from consilium.applications.vaccination.health_cards import inputs, qr_codes, trust, verification
+from consilium.applications.vaccination.model.dose import Dose
+from consilium.applications.vaccination.routes import issue_parameters
+from consilium.applications.vaccination.routes.paths import patient_in_path
+from consilium.applications.vaccination.routes.settings import Settings
+from consilium.applications.vaccination.workflows.registry import DoseRegistry
+from consilium.database import DatabaseTransaction
+from consilium.ledger.api import Refused
+
+DEFINITION: Final = (
+    "http://hl7.org/fhir/uv/smart-health-cards-and-links/OperationDefinition/patient-i-health-cards-issue"
+)
+CATCH_UP_TIMEOUT_S: Final = 5.0
+PRESENTED_BYTES_MAX: Final = 1024 * 1024
+NO_CACHE: Final = {"Cache-Control": "no-cache"}
+
+
+class QrCode(msgspec.Struct, frozen=True):
+    """The `shc:/` text of a QR code, and its image."""
+
+    text: str
+    png: bytes
+
+
+class PrintableCard(msgspec.Struct, frozen=True):
+    """A card with what a printout needs. `doses` are the ids of its doses."""
+
+    jws: str
+    against: str
+    performer: str
+    doses: list[str]
+    qr_codes: list[QrCode]
+
+
+async def issue(context: Context, request: Request) -> Response:
+    """Answer `$health-cards-issue`."""
+    selection, account = issue_parameters.read(request), await patient_in_path(context, request)
+    registry = DoseRegistry(context)
+    async with registry.locked(account):
+        chosen = [one for one in await _attestable(registry, account) if selection.includes(one.vaccination)]
+        issued = await registry.cards(chosen, selection.identity)
+    parameters = [{"name": "verifiableCredential", "valueString": one.jws} for one in issued]
+    answer = {"parameter": [*parameters, *_resource_links(context, issued)]} if issued else {}
+    return Response({"resourceType": "Parameters", **answer}, patients=[account])
+
+
+async def printable(context: Context, request: Request) -> Response:
+    """Return a patient's cards with their QR codes."""
+    account, issued = await _all_cards(context, request)
+    registry = DoseRegistry(context)
+
+    def draw(card: IssuedCard) -> PrintableCard:
+        codes = [QrCode(text, qr_codes.image(text, "png")) for text in qr_codes.write(card.jws)]
+        last, ids = card.doses[-1], [registry.id_of(one).hex() for one in card.doses]
+        return PrintableCard(card.jws, last.vaccination.about, last.performer, ids, codes)
+
+    return Response(await asyncio.to_thread(lambda: [draw(one) for one in issued]), patients=[account])
+
+
+async def download(context: Context, request: Request) -> Response:
+    """Return a patient's cards as a file for a wallet."""
+    account, issued = await _all_cards(context, request)
+    headers = {"Content-Disposition": f'attachment; filename="vaccinations{inputs.FILE_SUFFIX}"'}
+    return Response(inputs.write_file([one.jws for one in issued]), headers=headers, patients=[account])
+
+
+async def verify(context: Context, request: Request) -> dict[str, Any]:
+    """Verify presented cards against the operator's trust list and this institution's own keys. Nothing is stored."""
+    registry, now_s = DoseRegistry(context), context.session.clock_ms / 1000
+    await registry.catch_up()
+    own = await registry.store.run(lambda transaction: _own_issuer(transaction, registry.iss))
+
+    def work() -> dict[str, Any]:
+        presented = inputs.read(request.body)
+        return verification.describe(presented, _trusted(context) | {own.iss: own}, now_s)
+
+    return await asyncio.to_thread(work)
+
+
+async def key_set(context: Context, request: Request) -> Response:
+    """Return the public keys. The first request creates the signing key, so that verifiers can enrol it early."""
+    registry = await _caught_up(context)
+    if not (published := await registry.store.run(keys.published)):
+        await registry.store.run(
+            lambda opened: keys.signing_key(opened, context.session.clock_ms), write=True
+        )
+        published = await registry.store.run(keys.published)
+    return Response({"keys": [one.public.jwk() for one in published]}, headers=NO_CACHE)
+
+
+async def revocation_list(context: Context, request: Request) -> Response:
+    """Return the revoked cards of one key."""
+    registry = await _caught_up(context)
+    found = await registry.store.run(lambda opened: keys.revocation_list(opened, request.path["kid"]))
+    return Response(found, headers=NO_CACHE)
+
+
+async def _caught_up(context: Context) -> DoseRegistry:
+    """Apply the ledger's withdrawals. If the node is down, verifiers still get the keys and the last known lists."""
+    registry = DoseRegistry(context)
+    with suppress(Refused, TimeoutError):
+        async with asyncio.timeout(CATCH_UP_TIMEOUT_S):
+            await registry.catch_up()
+    return registry
+
+
+async def _all_cards(context: Context, request: Request) -> tuple[bytes, list[IssuedCard]]:
+    registry, account = DoseRegistry(context), await patient_in_path(context, request)
+    async with registry.locked(account):
+        return account, await registry.cards(await _attestable(registry, account))
+
+
+async def _attestable(registry: DoseRegistry, account: bytes) -> list[Dose]:
+    """Return a patient's doses, except those whose Immunization has since been withdrawn from the chart."""
+    stored = await registry.of_patient(account)
+    try:
+        chart = await registry.context.chart(account, "Immunization")
+    except Refused as error:
+        # The permission is enough for a service. A token for one patient has none, and needs the SMART scope.
+        if error.code != "gateway.out_of_scope" or registry.context.caller.patient is not None:
+            raise
+        return stored
+    current = {f"Immunization/{one['id']}" for one in chart if one.get("status") == "completed"}
+    return [one for one in stored if not one.source or one.source in current]
+
+
+def _resource_links(context: Context, issued: Sequence[IssuedCard]) -> list[dict[str, Any]]:
+    return [
+        {
+            "name": "resourceLink",
+            "part": [
+                {"name": "vcIndex", "valueInteger": index},
+                {"name": "bundledResource", "valueUri": f"resource:{position}"},
+                {"name": "hostedResource", "valueUri": f"{context.fhir_url}/{dose.source}"},
+            ],
+        }
+        for index, card in enumerate(issued)
+        for position, dose in enumerate(card.doses, start=1)
+        if dose.source
+    ]
+
+
+def _own_issuer(transaction: DatabaseTransaction, iss: str) -> trust.Issuer:
+    public = [one.public for one in keys.published(transaction)]
+    return trust.Issuer(iss, "", public, [keys.revocation_list(transaction, one.kid) for one in public])
+
+
+def _trusted(context: Context) -> trust.TrustList:
+    settings: Settings = context.settings
+    issuers = trust.load(context.folder / settings.trust_list) if settings.trust_list else {}
+    if trust.ANY_ISSUER in issuers:
+        raise BAD_TRUST_LIST("trust_list must be a directory snapshot; list a key set under `trusted`")
+    for one in settings.trusted:
+        issuers |= trust.load(context.folder / one.keys, one.iss, one.name)
+    return issuers
+
+
+ROUTES: Final = (
+    FhirOperation(
+        "Patient/{id}/$health-cards-issue",
+        issue,
+        "issue",
+        "Issue SMART Health Cards for a patient's certified doses.",
+        definition=DEFINITION,
+        is_read=True,
+        patient_tokens=True,
+    ),
+    Route(
+        "GET",
+        "patients/{id}/cards",
+        printable,
+        "issue",
+        "Get a patient's cards with their QR codes.",
+        returns=list[PrintableCard],
+    ),
+    Route(
+        "GET",
+        "patients/{id}/cards/file",
+        download,
+        "issue",
+        "Get a patient's cards as a file.",
+        produces=inputs.MEDIA_TYPE,
+    ),
+    Route(
+        "POST",
+        "verifications",
+        verify,
+        "verify",
+        "Verify a JWS, a card file or the text of QR codes.",
+        accepts=("*/*",),
+        is_read=True,
+        bytes_max=PRESENTED_BYTES_MAX,
+    ),
+    Route(
+        "GET", ".well-known/jwks.json", key_set, PUBLIC, "Get the keys that verify this institution's cards."
+    ),
+    Route(
+        "GET",
+        ".well-known/crl/{kid}.json",
+        revocation_list,
+        PUBLIC,
+        "Get a key's revocation list.",
+        returns=trust.RevocationList,
+    ),
+)

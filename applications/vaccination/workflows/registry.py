@@ -1,0 +1,223 @@
+"""Certify and revoke a patient's doses during a request to the gateway.
+
+A dose is stored before its transaction is sent. A certificate's key derives from the dose, so a retry after a crash
+finds the first attempt's certificate instead of creating another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64encode
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, Final, Literal
+
+from msgspec.structs import replace
+
+from consilium.appkit import Context, LazyStore
+from consilium.applications.vaccination import client, contract
+from consilium.applications.vaccination.database import doses
+from consilium.applications.vaccination.database.cards import IssuedCard
+from consilium.applications.vaccination.errors import UNKNOWN_DOSE
+from consilium.applications.vaccination.health_cards import claims, inputs, qr_codes, trust
+from consilium.applications.vaccination.model import certificate, entry, fields
+from consilium.applications.vaccination.model.dose import CertificateReference, Dose, has_same_facts
+from consilium.applications.vaccination.workflows import issuing, revocation
+from consilium.client import require_not_erased
+from consilium.ledger.api import Refused
+
+LOCK_TIMEOUT_S: Final = 30.0
+CLEARED: Final = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}
+"""The label that files a document as a general record, as its vaccinations are."""
+
+Action = Literal["add", "correct", "reinstate"]
+"""`correct` may replace a certificate that has other details, and `reinstate` may also undo a revocation."""
+
+
+class DoseRegistry:
+    """The institution's doses, as one request sees them."""
+
+    def __init__(self, context: Context) -> None:
+        self.context = context
+        self.session = context.session
+        self.store = LazyStore(context.database, revocation.SCHEMA_MODULE)
+
+    @property
+    def iss(self) -> str:
+        """The address under which the institution publishes its keys."""
+        return self.context.settings.issuer or self.context.base_url
+
+    def id_of(self, dose: Dose) -> bytes:
+        """Return a dose's id."""
+        return doses.id_of(self.context.database, dose.account, dose.vaccination)
+
+    async def catch_up(self) -> None:
+        """Apply the ledger's withdrawals and corrections."""
+        await revocation.catch_up(self.session, self.store)
+
+    @asynccontextmanager
+    async def locked(self, account: bytes) -> AsyncIterator[None]:
+        """Exclude other requests and gateways from a patient's doses. Raises `erasure.erased`."""
+        database = self.context.database
+        async with database.exclusive(f"vaccination-{database.patient_ref(account).hex()}", LOCK_TIMEOUT_S):
+            await require_not_erased(self.session, account)
+            await self.catch_up()
+            yield
+
+    async def get(self, dose_id: bytes) -> Dose | None:
+        """Return a dose, or None."""
+        return await self.store.run(lambda transaction: doses.get(transaction, dose_id))
+
+    async def put(self, dose: Dose) -> Dose:
+        """Store a dose with the current time."""
+        dose = replace(dose, changed_ms=self.session.clock_ms)
+        await self.store.run(lambda transaction: doses.put(transaction, dose), write=True)
+        return dose
+
+    async def discard(self, dose: Dose) -> None:
+        """Delete a dose that has no certificate."""
+        await self.store.run(lambda transaction: doses.delete(transaction, dose), write=True)
+
+    async def flag(self, dose: Dose) -> None:
+        """Ask the vaccinator to revoke a certified dose. No new card attests it."""
+        await self.put(replace(dose, is_outdated=True, source=""))
+
+    async def of_patient(self, account: bytes) -> list[Dose]:
+        """Return a patient's doses by date."""
+        return await self.store.run(lambda transaction: doses.of_patient(transaction, account))
+
+    async def find(self, dose: Dose, *, by_order: bool) -> Dose | None:
+        """Return the stored version of a dose.
+
+        `by_order` also finds a certified dose with the sender's number whose date or vaccine is different.
+        """
+        stored = await self.get(self.id_of(dose))
+        if not by_order or not dose.order or (stored is not None and stored.state == "certified"):
+            return stored
+        new = dose.vaccination
+        earlier = [
+            one
+            for one in await self.of_patient(dose.account)
+            if (one.order, one.state) == (dose.order, "certified")
+            and (one.vaccination.day == new.day or one.vaccination.about == new.about)
+        ]
+        return earlier[0] if len(earlier) == 1 else stored
+
+    async def require_permit(self) -> str:
+        """Return the institution's name in its permit. Raises `vaccination.not_permitted`."""
+        permit = await self.session.state(contract.PERMITS, self.session.identity)
+        if permit is None or permit.not_after <= await self.session.tip_ms():
+            raise contract.NOT_PERMITTED(self.session.identity.hex())
+        return permit.called
+
+    async def check(self, dose: Dose, action: Action) -> Dose | None:
+        """Raise the error with which `certify` would reject a dose, and otherwise return its stored version."""
+        entry.require_plausible(dose.vaccination, await client.last_day(self.session))
+        stored = await self.find(dose, by_order=action != "add")
+        if stored is None:
+            return None
+        is_same = has_same_facts(stored.vaccination, dose.vaccination)
+        if stored.state == "certified" and not is_same and action == "add":
+            raise contract.CERTIFIED_ALREADY("the certificate has other details, so send a correction")
+        if stored.state == "revoked" and is_same and action != "reinstate":
+            raise contract.WITHDRAWN("this dose was revoked, and only a vaccinator can reinstate it")
+        return stored
+
+    async def certify(self, dose: Dose, action: Action = "add") -> tuple[Dose, bool]:
+        """Certify a dose under the patient's lock. Return it, and whether this call changed anything."""
+        stored = await self.check(dose, action)
+        is_certified = stored is not None and stored.state == "certified"
+        if stored is not None and is_certified:
+            adds_facts = action != "add" and _facts(stored) != _facts(dose)
+            if has_same_facts(stored.vaccination, dose.vaccination) and not adds_facts:
+                return stored, False
+        performer = await self.require_permit()
+        if stored is not None and stored.certificate is not None and is_certified:
+            issued = await client.correct(self.session, stored.certificate.key, dose.vaccination)
+        else:
+            if stored is None:
+                await self.put(dose)
+            issued = await client.certify(self.session, dose.vaccination)
+        reference = reference_of(issued.certificate)
+        await self.catch_up()
+        earlier = stored or dose
+        dose = replace(dose, source=dose.source or earlier.source, order=dose.order or earlier.order)
+        dose = replace(dose, state="certified", certificate=reference, performer=performer)
+        dose = await self.put(replace(dose, is_outdated=False, changed_by=self.context.caller.name))
+        await revocation.recheck(self.session, self.store, [reference])
+        return dose, True
+
+    async def revoke(self, dose: Dose) -> Dose:
+        """Withdraw a dose's certificate under the patient's lock, and revoke its cards. It is idempotent."""
+        if dose.certificate is None:
+            raise UNKNOWN_DOSE("the dose has no certificate")
+        if dose.state != "certified":
+            return dose
+        try:
+            await client.withdraw(self.session, dose.certificate.key, dose.certificate.root)
+        except Refused as error:
+            if error.code != contract.WITHDRAWN.code:
+                raise
+        await revocation.recheck(self.session, self.store, [dose.certificate])
+        return await self.put(replace(dose, state="revoked", changed_by=self.context.caller.name))
+
+    async def cards(
+        self, chosen: Sequence[Dose], identity: Collection[str] = claims.IDENTITY_CLAIMS
+    ) -> list[IssuedCard]:
+        """Return cards for the certified ones among a patient's doses."""
+        return await issuing.issue(self.session, self.store, self.iss, chosen, identity)
+
+    async def file_cards(self, account: bytes) -> None:
+        """Keep the patient's current cards in one document of their chart, from which their portal shows them."""
+        if not self.context.settings.file_cards or not trust.ISSUER.fullmatch(self.iss):
+            return
+        stored = await self.of_patient(account)
+        if not any(one.certificate for one in stored):
+            return
+        issued = await self.cards(stored)
+        await self.context.file(
+            {
+                "resourceType": "DocumentReference",
+                "id": f"cards-{self.context.database.lookup('vaccination.document', account).hex()}",
+                "meta": {"security": [CLEARED]},
+                "status": "current" if issued else "superseded",
+                "type": {
+                    "coding": [{"system": "http://loinc.org", "code": "11369-6"}],
+                    "text": "Vaccination cards",
+                },
+                "subject": {"reference": f"Patient/{account.hex()}"},
+                "content": await asyncio.to_thread(_attachments, issued),
+            }
+        )
+
+
+def reference_of(issued: certificate.Certificate) -> CertificateReference:
+    """Return the key and root of a complete certificate."""
+    return CertificateReference(
+        certificate.signing_key(issued).public, bytes(fields.root_of(issued.shown) or b"")
+    )
+
+
+def _attachments(issued: Sequence[IssuedCard]) -> list[dict[str, Any]]:
+    """Return the image of each QR code, titled with its disease and dates, and then the file for a wallet."""
+    files = []
+    for card in issued:
+        days = ", ".join(one.vaccination.day.isoformat() for one in card.doses)
+        title = f"{card.doses[0].vaccination.about} ({days})"
+        files += [("image/png", title, qr_codes.image(text, "png")) for text in qr_codes.write(card.jws)]
+    files.append(
+        (
+            inputs.MEDIA_TYPE,
+            f"vaccinations{inputs.FILE_SUFFIX}",
+            inputs.write_file([one.jws for one in issued]),
+        )
+    )
+    return [
+        {"attachment": {"contentType": kind, "title": title, "data": b64encode(content).decode()}}
+        for kind, title, content in files
+    ]
+
+
+def _facts(dose: Dose) -> tuple[object, ...]:
+    one = dose.vaccination
+    return one.name, one.codes, one.lot, one.dose, one.doses
