@@ -18,6 +18,7 @@ sys.path.insert(0, str(ROOT))
 from scripts.benchmark import (  # noqa: E402
     access,
     bulk,
+    claims,
     cometbft,
     delays,
     devices,
@@ -43,6 +44,7 @@ COUNTED = (
     "times",
     "nodes",
     "rounds",
+    "claims",
     "clients",
     "batch",
     "operations",
@@ -68,7 +70,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|patients|state",
+        metavar="cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|claims|patients|state",
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -87,6 +89,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     _sync(commands.add_parser("sync", help="catching up: by blocks, and by a snapshot of the state"))
     _observers(commands.add_parser("observers", help="what observers cost the validators that they follow"))
     devices.options(commands.add_parser("devices", help="many home devices, with realistic faults"))
+    claims.options(commands.add_parser("claims", help="one large X12 file of claims, sent over HTTP"))
     patients.options(commands.add_parser("patients", help="a million patients, compared with a thousand"))
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
@@ -304,6 +307,8 @@ def main() -> int:
         found = asyncio.run(bulk.run(options, progress))
     elif options.command == "devices":
         found = asyncio.run(devices.run(options, progress))
+    elif options.command == "claims":
+        found = asyncio.run(claims.run(options, progress))
     elif options.command == "patients":
         found = asyncio.run(patients.run(options, progress))
     elif options.command == "steps":

@@ -81,6 +81,11 @@ FORGED_MARK: Final = Refusal(
     "ledger.",
     "The payer should mark the claim as failed, and the provider should resubmit it with its own wallet.",
 )
+MISSING_DETAILS: Final = Refusal(
+    "claims.missing_details",
+    "X12 requires an identifier, an address or a code that neither the claim nor the settings give.",
+    "Add what the message names to `applications.toml` in the node's folder, or use the FHIR document instead.",
+)
 MORE_THAN_ALLOWED: Final = Refusal(
     "claims.more_than_allowed",
     "The payments would exceed the amount that the first payer allowed.",
@@ -127,6 +132,11 @@ NOTHING_ASKED: Final = Refusal(
     "claims.nothing_asked",
     "The claim has no service lines, or it requests payment without an amount.",
     "Export the claim with its services and the charge for each: `Claim.item` and `net`.",
+)
+NOT_BILLABLE: Final = Refusal(
+    "claims.not_billable",
+    "The X12 transaction is valid, but it is test data or asks for something that the application does not support.",
+    "Correct the element that the message names, or handle this transaction outside the network.",
 )
 NOT_COVERED: Final = Refusal(
     "claims.not_covered",
@@ -238,6 +248,7 @@ REFUSALS: Final = declared(
     CARD_REPLACED,
     FORGED_MARK,
     FOR_THE_FUTURE,
+    MISSING_DETAILS,
     MORE_THAN_ALLOWED,
     MORE_THAN_BILLED,
     MOVE_ELSEWHERE,
@@ -245,8 +256,10 @@ REFUSALS: Final = declared(
     MOVE_NOT_SIGNED,
     MOVE_OF_ANOTHER,
     NOTHING_ASKED,
+    NOT_BILLABLE,
     NOT_COVERED,
     NOT_SIGNED,
+    NO_ANSWER,
     NO_REASON,
     NO_PLAN,
     NO_SERVICE_DATE,

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
 
 from consilium.applications.claims.cli.context import ClaimsContext, batching
 from consilium.applications.claims.store import ClaimsDatabase, KnownClaim
-from consilium.applications.claims.workflows import billing
+from consilium.applications.claims.workflows import billing, intake
 from consilium.applications.claims.workflows.sync import SyncResult, catch_up
 from consilium.client import Session
+from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
     from consilium.database import Database
@@ -36,6 +38,7 @@ class ClaimsService:
         self.session = session
         self.office = ClaimsContext(batching(session), ClaimsDatabase(database), SyncResult())
         self._is_open = False
+        self._submissions: set[asyncio.Task[None]] = set()
         self._sync_lock = asyncio.Lock()
         self._syncs_started = 0
         self._last_sync = 0
@@ -56,6 +59,24 @@ class ClaimsService:
             await billing.finish(session, book)
             await catch_up(session, book)
             self._last_sync = self._syncs_started
+
+    async def submit_queued(self, looks: Sequence[bytes] | None = None) -> int:
+        """Submit one batch of queued claims, as `intake.submit_batch` does. Batches take turns in order."""
+        async with self.lock("queue"):
+            return await intake.submit_batch(self.office.billing, looks)
+
+    async def submit_queued_within(self, looks: Sequence[bytes], timeout_s: float) -> None:
+        """Submit the queued claims on some cards, and return after `timeout_s` even if that has not finished."""
+
+        async def submit() -> None:
+            with suppress(Refused):  # The claims stay in the queue, and the background job reports the error.
+                await self.submit_queued(looks)
+
+        task = asyncio.create_task(submit())
+        self._submissions.add(task)
+        task.add_done_callback(self._submissions.discard)
+        if (await asyncio.wait([task], timeout=timeout_s))[0]:
+            task.result()
 
     def lock(self, subject: object) -> asyncio.Lock:
         """Return the lock with which this process's requests about one subject take turns."""

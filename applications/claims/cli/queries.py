@@ -143,14 +143,14 @@ async def remittance(
     async with opened(session, chosen, book) as office:
         if payment is None:
             return tables.payments(await office.book.payments())
-        known = await _payment(office, payment)
+        known = await payment_named(office, payment)
         claims = {one.claim.id: one.claim for one in await office.seen(known.claims)}
     if fhir is not None:
         write_new(fhir, write_remittance(known.text.remittance), SECRET_MODE)
     return tables.payment(known, claims)
 
 
-async def _payment(office: ClaimsContext, typed: str) -> KnownPayment:
+async def payment_named(office: ClaimsContext, typed: str) -> KnownPayment:
     """Look up a payment by number or id prefix. Raises Refused `claims.unknown_payment`."""
     digits = typed.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
     found = [

@@ -19,6 +19,7 @@ _DELETE: Final = QUEUE.delete().where(QUEUE.c.key == sa.bindparam("wanted"))
 _ON_COVER: Final = (
     sa.select(QUEUE.c.entry).where(QUEUE.c.coverage == sa.bindparam("wanted")).order_by(QUEUE.c.sequence)
 )
+_REJECTED_ON_COVER: Final = _ON_COVER.where(QUEUE.c.is_rejected)
 
 
 class QueueTables:
@@ -74,6 +75,13 @@ class QueueTables:
             entry = self._transaction.pack(self._patient_of(claim.look), claim._replace(error=(code, detail)))
             named = QUEUE.update().where(QUEUE.c.key == self._key(claim.control.encode()))
             self._transaction.execute(named.values(is_rejected=True, entry=entry))
+
+    def complete(self, claim: QueuedClaim) -> None:
+        """Delete a submitted claim, and the rejected attempts with the same card and number."""
+        self.remove(claim.control)
+        for one in self._claims(_REJECTED_ON_COVER, claim.look):
+            if one.number == claim.number:
+                self.remove(one.control)
 
     def remove(self, control: str) -> None:
         """Delete a claim from the queue."""

@@ -7,11 +7,14 @@ from typing import Final
 from consilium.appkit import Routes
 from consilium.applications.claims.access import PERMISSIONS, ROLES
 from consilium.applications.claims.desk import routes as desk
-from consilium.applications.claims.routes import fhir, payer, provider
+from consilium.applications.claims.edi.parties import Settings
+from consilium.applications.claims.routes import fhir, payer, provider, x12_routes
 
 ROUTES: Final = Routes(
     permissions=PERMISSIONS,
     roles=ROLES,
+    settings=Settings,
+    jobs=x12_routes.JOBS,
     statuses={
         "claims.no_answer": 404,
         "claims.unknown_claim": 404,
@@ -29,5 +32,6 @@ ROUTES: Final = Routes(
         *provider.ROUTES,
         *payer.ROUTES,
         *desk.ROUTES,
+        *x12_routes.ROUTES,
     ),
 )

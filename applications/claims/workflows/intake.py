@@ -75,6 +75,7 @@ async def submit_batch(billing: Billing, looks: Sequence[bytes] | None = None) -
         with strict.collect():  # The documents are ours, and their unread parts travel with them.
             runs = [_submit_in_order(billing, some, outcomes) for some in by_card.values()]
             failures = await asyncio.gather(*runs, return_exceptions=True)
+        outcomes.sort(key=lambda one: one[1] is not None)  # A success must not delete a new rejection.
         await book.change(lambda tables: _store(tables, outcomes))
     if failure := next(filter(None, failures), None):
         raise failure
@@ -84,7 +85,7 @@ async def submit_batch(billing: Billing, looks: Sequence[bytes] | None = None) -
 def _store(tables: ClaimsTables, outcomes: Sequence[tuple[QueuedClaim, Refused | None]]) -> None:
     for claim, refusal in outcomes:
         if refusal is None:
-            tables.queue.remove(claim.control)
+            tables.queue.complete(claim)
         else:
             tables.queue.reject(claim, refusal.code, refusal.words)
 

@@ -1,0 +1,301 @@
+"""The X12 routes: one endpoint that answers interchanges, the 837 and 835 downloads, and the queue of large files."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections import defaultdict
+from collections.abc import Sequence
+from datetime import datetime
+from typing import TYPE_CHECKING, Annotated, Final
+
+import msgspec
+
+from consilium.appkit import Context, Job, JobContext, Request, Response, Route, RouteError
+from consilium.applications.claims.access import ADJUDICATE, BILL, PAY, READ
+from consilium.applications.claims.cli.context import ClaimsContext
+from consilium.applications.claims.cli.queries import payment_named
+from consilium.applications.claims.edi import claims_out, interchanges, values
+from consilium.applications.claims.edi.claim_documents import TYPES, KeptClaim
+from consilium.applications.claims.edi.claims_out import ReceivedClaim
+from consilium.applications.claims.edi.exchange import Exchange
+from consilium.applications.claims.edi.parties import Directory
+from consilium.applications.claims.edi.remittances_out import SettledClaim, Transfer, remittance_advice
+from consilium.applications.claims.errors import NO_ANSWER, NOT_BILLABLE, UNKNOWN_CARD, UNKNOWN_CLAIM
+from consilium.applications.claims.formats import x12
+from consilium.applications.claims.formats.x12_names import control_number
+from consilium.applications.claims.routes.claim_views import claim_for, only_visible
+from consilium.applications.claims.routes.fhir_answers import reporting_notes
+from consilium.applications.claims.service import office_of, patients_of, service_of
+from consilium.applications.claims.store import KnownClaim
+from consilium.applications.claims.workflows.billing import called
+from consilium.applications.claims.workflows.members import is_final
+from consilium.applications.claims.workflows.payer_match import institution_names
+from consilium.formats import strict
+from consilium.ledger.api import Refused
+
+if TYPE_CHECKING:
+    from consilium.applications.claims.database.tables import ClaimsTables
+
+X12: Final = "application/edi-x12"
+ID_CHARS_MAX: Final = 15
+"""The length of a sender's or a receiver's id in an interchange."""
+QUEUE_INTERVAL_S: Final = 2.0
+_NEEDS: Final = {
+    **dict.fromkeys(("837P", "837I", "837D", "270", "278"), (BILL,)),
+    "276": (READ,),
+    "835": (ADJUDICATE, PAY),
+}
+"""The permissions that each kind of transaction needs."""
+
+
+class ClaimSelection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A page of the claims that await this payer's decision, oldest first."""
+
+    offset: Annotated[int, msgspec.Meta(ge=0)] = 0
+    limit: Annotated[int, msgspec.Meta(ge=1, le=5000)] = 1000
+
+
+class RejectedClaim(msgspec.Struct, frozen=True):
+    """A claim that could not be submitted. `control` is its number in the 277CA."""
+
+    control: str
+    number: str
+    patient: str
+    code: str
+    detail: str
+
+
+class QueueStatus(msgspec.Struct, frozen=True):
+    """The numbers of claims that await the ledger and that it rejected, with the oldest of the latter."""
+
+    waiting: int
+    rejected: int
+    rejections: list[RejectedClaim]
+
+
+@reporting_notes
+async def receive(context: Context, request: Request) -> Response:
+    """Answer the interchanges in the body."""
+    found = await asyncio.to_thread(x12.read, request.body)
+    for transaction in (one for interchange in found for one in interchange.accepted()):
+        _require_allowed(context, transaction)
+    exchange = Exchange(await service_of(context), context.visible, set())
+    try:
+        answer = await interchanges.answer_file(exchange, found)
+    except Refused as refusal:
+        if not is_final(refusal):
+            raise
+        raise RouteError(refusal, 422) from None
+    return Response(answer, patients=sorted(exchange.disclosed))
+
+
+@reporting_notes
+async def waiting_claims(context: Context, request: Request) -> Response:
+    """Write the undecided claims as 837s. The notes name each claim that X12 cannot express."""
+    office, page = await office_of(context), request.parameters
+    found = await office.seen(await office.book.open_ids("payer", office.session.identity))
+    waiting = [one for one in found if one.waits and one.claim.text.bill.use == "claim"]
+    shown, patients = await only_visible(context, office, waiting[page.offset : page.offset + page.limit])
+    body, omitted = await _write_claims(context, office, [one.claim for one in shown])
+    for claim, refusal in omitted:
+        strict.note(f"Omitted the claim {claim.id.hex()}: {refusal.words}")
+    headers = {"Consilium-Waiting": str(len(waiting)), "Consilium-Omitted": str(len(omitted))}
+    return Response(body or None, 200 if body else 204, headers=headers, patients=patients)
+
+
+async def one_claim(context: Context, request: Request) -> Response:
+    """Write one claim as an 837."""
+    office = await office_of(context)
+    claim = await claim_for(context, office, request.path["id"])
+    if claim.text.bill.use != "claim":
+        raise NOT_BILLABLE(f"{called(claim)} is a prior authorisation, and not a claim for payment")
+    body, omitted = await _write_claims(context, office, [claim])
+    if omitted:
+        raise omitted[0][1]
+    return Response(body, patients=list((await patients_of(office, [claim])).values()))
+
+
+async def payment_advice(context: Context, request: Request) -> Response:
+    """Write a payment as an 835. A claim whose patient the caller may not see counts only in the total."""
+    office = await office_of(context)
+    paid = await payment_named(office, request.path["id"])
+    remittance = paid.text.remittance
+    seen = {one.claim.id: one for one in await office.seen(paid.claims)}
+    shown, patients = await only_visible(context, office, list(seen.values()))
+    ids, settled = {one.claim.id for one in shown}, []
+    for claim, part in zip(paid.claims, remittance.parts, strict=False):
+        if claim in ids:
+            cover = await office.book.cover(seen[claim].claim.look)
+            settled.append(
+                SettledClaim(seen[claim].claim, cover and cover.text.cover, part.amount, part.amount < 0)
+            )
+    number = next(iter(values.bare(remittance.names)), paid.id.hex())
+    day = remittance.day or office.today
+    transfer = Transfer(number, paid.payer, paid.provider, day, remittance.currency, remittance.total)
+    return Response(await _write_advice(context, office, transfer, settled), patients=patients)
+
+
+async def denial_advice(context: Context, request: Request) -> Response:
+    """Write the denial of a claim as an 835 without a payment."""
+    office = await office_of(context)
+    claim = await claim_for(context, office, request.path["id"])
+    reply, bill = None if claim.reply is None else claim.reply.reply, claim.text.bill
+    if reply is None or reply.outcome not in ("denied", "failed") or bill.use != "claim":
+        raise NO_ANSWER(
+            f"{called(claim)} is not a denied claim; an approved claim is in the 835 of its payment"
+        )
+    cover, day = await office.book.cover(claim.look), reply.written or office.today
+    transfer = Transfer(claim.id.hex(), claim.payer, claim.provider, day, bill.currency, 0)
+    body = await _write_advice(
+        context, office, transfer, [SettledClaim(claim, cover and cover.text.cover, 0)]
+    )
+    return Response(body, patients=[] if cover is None else [cover.text.person])
+
+
+async def queue_status(context: Context, request: Request) -> Response:
+    """Report the progress of the queue, and its rejected claims."""
+    office = await office_of(context)
+    counts, rejected = await office.book.queue_counts(), await office.book.queued(rejected=True)
+    covers = await office.book.query(lambda tables: {one.look: tables.cover(one.look) for one in rejected})
+    patients = {look: cover.text.person for look, cover in covers.items() if cover is not None}
+    shown = await context.visible(set(patients.values()))
+    listed = [
+        RejectedClaim(one.control, one.number, one.patient, *one.error)
+        for one in rejected
+        if one.error is not None and patients.get(one.look) in shown
+    ]
+    return Response(QueueStatus(*counts, listed), patients=sorted(shown))
+
+
+async def dismiss(context: Context, request: Request) -> None:
+    """Delete a rejected claim from the queue."""
+
+    def remove(tables: ClaimsTables) -> bool:
+        found = tables.queue.get(request.path["control"])
+        if found is not None and found.error is not None:
+            tables.queue.remove(found.control)
+        return found is None or found.error is not None
+
+    if not await (await office_of(context)).book.change(remove):
+        raise UNKNOWN_CLAIM("the claim is waiting for the ledger, and has not been rejected")
+
+
+async def submit_queue(context: JobContext) -> None:
+    """Read the ledger's news, and submit the queued claims."""
+    while await (await service_of(context)).submit_queued():
+        pass
+
+
+def _require_allowed(context: Context, transaction: x12.Transaction) -> None:
+    body = transaction.body
+    is_response = isinstance(body, x12.Review) and body.direction == "response"
+    if transaction.kind not in _NEEDS or is_response:
+        detail = (
+            f"ST01: a {transaction.kind} response is not accepted; send an 837, 835, 270, 276 or 278 request"
+        )
+        raise RouteError(NOT_BILLABLE(detail), 422, field="ST01")
+    if missing := [one for one in _NEEDS[transaction.kind] if one not in context.caller.permissions]:
+        detail = f"a {transaction.kind} needs the permission claims.{missing[0]}"
+        raise RouteError(Refused("gateway.out_of_scope", detail), 403)
+
+
+async def _write_claims(
+    context: Context, office: ClaimsContext, claims: Sequence[KnownClaim]
+) -> tuple[bytes, list[tuple[KnownClaim, Refused]]]:
+    """Return one interchange for each kind of claim, and the claims that cannot be written."""
+    directory = Directory(context.settings, await institution_names(office.session))
+    received = await office.book.query(lambda tables: [_received(tables, one) for one in claims])
+    kinds: defaultdict[x12.Kind, list[tuple[KnownClaim, KeptClaim]]] = defaultdict(list)
+    omitted: list[tuple[KnownClaim, Refused]] = []
+    control, now = await _stamp(context, b"837", [one.id for one in claims], len(TYPES))
+
+    def write(kind: x12.Kind, some: Sequence[KeptClaim], number: int) -> bytes:
+        batch = claims_out.claim_batch(some, claims[0].payer, directory, str(number), now)
+        own = batch.receiver.id[:ID_CHARS_MAX]
+        return x12.write(kind, [batch], x12.Envelope(sender=own, receiver=own, control=number), now)
+
+    def write_all() -> bytes:
+        for one in received:
+            try:
+                kept = claims_out.as_x12(one, directory)
+                write(kept.kind, [kept], control)
+                kinds[kept.kind].append((one.claim, kept))
+            except Refused as refusal:
+                omitted.append((one.claim, refusal))
+        return b"".join(
+            write(kind, [kept for _, kept in some], number)
+            for number, (kind, some) in enumerate(kinds.items(), control)
+        )
+
+    return await asyncio.to_thread(write_all), omitted
+
+
+def _received(tables: ClaimsTables, claim: KnownClaim) -> ReceivedClaim:
+    cover, related = tables.cover(claim.look), claim.text.bill.related
+    if cover is None:
+        raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
+    earlier = [] if related is None else tables.claims(related.claim, "claim", claim.provider)
+    return ReceivedClaim(
+        claim, cover.text.cover, control_number(earlier[-1].text.bill, earlier[-1].id) if earlier else ""
+    )
+
+
+async def _write_advice(
+    context: Context, office: ClaimsContext, transfer: Transfer, claims: Sequence[SettledClaim]
+) -> bytes:
+    directory = Directory(context.settings, await institution_names(office.session))
+    control, now = await _stamp(
+        context, b"835", [transfer.number.encode(), *(one.claim.id for one in claims)], 1
+    )
+
+    def write() -> bytes:
+        advice = remittance_advice(transfer, claims, directory)
+        sender, receiver = advice.trace.originator[1:], advice.payee.id
+        envelope = x12.Envelope(sender=sender, sender_type="30", receiver=receiver, control=control)
+        return x12.write("835", [advice], envelope, now)
+
+    return await asyncio.to_thread(write)
+
+
+async def _stamp(context: Context, kind: bytes, ids: Sequence[bytes], count: int) -> tuple[int, datetime]:
+    exchange = Exchange(await service_of(context), context.visible, set())
+    return await exchange.stamp(hashlib.sha256(b"".join((kind, *ids))).digest(), count)
+
+
+JOBS: Final = (Job("queue", QUEUE_INTERVAL_S, submit_queue),)
+ROUTES: Final = (
+    Route(
+        "POST",
+        "x12",
+        receive,
+        (READ, BILL, ADJUDICATE, PAY),
+        "Send an 837, 835, 270, 276 or 278, and receive its acknowledgments or its response.",
+        accepts=("*/*",),
+        produces=X12,
+        bytes_max=x12.FILE_BYTES_MAX,
+        timeout_s=600,
+    ),
+    Route(
+        "GET",
+        "x12/837",
+        waiting_claims,
+        READ,
+        "Download the claims that await your decision as 837s.",
+        query=ClaimSelection,
+        produces=X12,
+        timeout_s=300,
+    ),
+    Route("GET", "claims/{id}/837", one_claim, READ, "Download a claim as an 837.", produces=X12),
+    Route("GET", "claims/{id}/835", denial_advice, READ, "Download a denial as an 835.", produces=X12),
+    Route("GET", "payments/{id}/835", payment_advice, READ, "Download a payment as an 835.", produces=X12),
+    Route(
+        "GET",
+        "queue",
+        queue_status,
+        (READ, BILL),
+        "Follow the queue of accepted X12 claims.",
+        returns=QueueStatus,
+    ),
+    Route("DELETE", "queue/{control}", dismiss, BILL, "Dismiss a rejected claim from the queue.", status=204),
+)

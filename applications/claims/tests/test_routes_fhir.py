@@ -1,0 +1,212 @@
+"""The FHIR operations and the JSON routes, between two gateways on a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+import pytest_asyncio
+
+from consilium.applications.claims.tests.gateways import APP, ok, partners_on
+from consilium.applications.claims.tests.x12_messages import CPT, DAY, TODAY, Person
+from consilium.ingest.validation.structure import check_resource
+from consilium.testkit.local_cluster import LocalCluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
+
+SUBMIT = "/fhir/Claim/$submit"
+NUMBERS = "https://riverside.example/claims"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def partners():
+    async with LocalCluster(4) as cluster, partners_on(cluster) as found:
+        yield found
+
+
+def item(code="99213", value=150, day=DAY):
+    return {
+        "sequence": 1,
+        "productOrService": {"coding": [{"system": CPT, "code": code}]},
+        "servicedDate": str(day),
+        "net": {"value": value, "currency": "USD"},
+    }
+
+
+def claim(card, number, *items, **elements):
+    return {
+        "resourceType": "Claim",
+        "identifier": [{"system": NUMBERS, "value": number}],
+        "status": "active",
+        "type": {
+            "coding": [{"system": "http://terminology.hl7.org/CodeSystem/claim-type", "code": "professional"}]
+        },
+        "use": "claim",
+        "patient": card["patient"],
+        "created": str(TODAY),
+        "provider": {"display": "Riverside Clinic"},
+        "priority": {"coding": [{"code": "normal"}]},
+        "insurance": [{"sequence": 1, "focal": True, "coverage": card["coverage"]}],
+        "item": list(items or [item()]),
+        **elements,
+    }
+
+
+def valid(reply):
+    """Return the resource of a successful response, after checking its structure."""
+    assert not check_resource(ok(reply).exact).faults
+    return reply.json
+
+
+async def test_a_claim_is_submitted_once_decided_paid_and_explained(partners):
+    card = await partners.insure(Person("F1", "Ada"))
+    answers = await asyncio.gather(*(partners.clinic.post(SUBMIT, claim(card, "F-1")) for _ in range(3)))
+    first = valid(answers[0])
+    assert (first["resourceType"], first["outcome"]) == ("ClaimResponse", "queued")
+    assert [one.json for one in answers] == [first] * 3
+    assert (await partners.clinic.get("/fhir/Claim/F-1/$explanation-of-benefit")).code == "claims.no_answer"
+
+    decided = await partners.decide("F-1")
+    assert (decided["claim"], decided["granted"], decided["patient_pays"]) == (first["id"], "100.00", "20.00")
+    assert (await partners.pay("F-1"))["total"] == "100.00"
+    assert ok(await partners.payer.post(f"{APP}/payments", {"claims": ["F-1"]})).json == []
+
+    assert await partners.state("F-1") == "paid"
+    status = valid(await partners.clinic.get(f"/fhir/Claim/{first['id']}/$status"))
+    assert (status["outcome"], status["payment"]["amount"]["value"]) == ("complete", 100)
+    explanation = valid(await partners.clinic.get("/fhir/Claim/F-1/$explanation-of-benefit"))
+    assert explanation["insurer"]["display"] == "node-1"
+    bundle = valid(await partners.clinic.get(f"/fhir/Patient/{card['account']}/$explanation-of-benefit"))
+    assert [one["resource"] for one in bundle["entry"]] == [explanation]
+    (payment,) = ok(await partners.clinic.get(f"{APP}/payments")).json
+    assert payment["parts"] == [{"claim": first["id"], "number": "F-1", "amount": "100.00"}]
+
+
+async def test_an_invalid_claim_names_its_field_and_changes_nothing(partners):
+    card = await partners.insure(Person("F2", "Bea"))
+    stranger = [{"sequence": 1, "focal": True, "coverage": {"reference": "Coverage/unknown"}}]
+    for changes, status, field in (
+        ({"item": [item(day="soon")]}, 422, "Claim.item[0].servicedDate"),
+        ({"item": [item(value=-5)]}, 422, "Claim.item[0].net"),
+        ({"item": [item(day=TODAY + timedelta(days=9))]}, 422, "Claim.item.serviced"),
+        ({"total": {"value": 151, "currency": "USD"}}, 422, "Claim.total"),
+        ({"status": "draft"}, 422, "Claim.status"),
+        ({"insurance": stranger}, 422, "Claim.insurance.coverage"),
+        ({"patient": {"display": "Carl Mensah"}}, 422, "Claim.patient"),
+        ({"insurer": {"display": "node-2"}}, 422, "Claim.insurer"),
+        ({"resourceType": "Observation"}, 400, "Claim"),
+    ):
+        reply = await partners.clinic.post(SUBMIT, claim(card, "F-2", **changes))
+        assert (reply.status, reply.json["issue"][0].get("expression")) == (status, [field]), reply.text
+    assert await partners.state("F-2") is None
+
+    accepted = ok(await partners.clinic.post(SUBMIT, claim(card, "F-2", accident={"date": str(DAY)})))
+    assert "Claim.accident" in accepted.headers["Consilium-Notes"]
+    other_content = await partners.clinic.post(SUBMIT, claim(card, "F-2", item(value=160)))
+    same_service = await partners.clinic.post(SUBMIT, claim(card, "F-2b"))
+    assert (other_content.status, other_content.code) == (409, "claims.sent_before")
+    assert (same_service.status, same_service.code) == (409, "claims.billed_before")
+    cancelled = valid(await partners.clinic.post(SUBMIT, claim(card, "F-2", status="cancelled")))
+    assert (cancelled["status"], await partners.state("F-2")) == ("cancelled", "voided")
+
+
+async def test_a_bundle_may_name_the_member_id_and_each_claim_succeeds_alone(partners):
+    await partners.insure(Person("F3", "Cleo"))
+    own = {"patient": {"reference": "Patient/77"}, "coverage": {"reference": "Coverage/9"}}
+    resources = [
+        claim(own, "F-3"),
+        claim(own, "F-3b", item("99214", day="never")),
+        {"resourceType": "Patient", "id": "77", "name": [{"given": ["Cleo"], "family": "Okafor"}]},
+        {"resourceType": "Coverage", "id": "9", "status": "active", "subscriberId": "f-3"},
+    ]
+    bundle = {
+        "resourceType": "Bundle",
+        "type": "collection",
+        "entry": [{"resource": one} for one in resources],
+    }
+    wrapped = {"resourceType": "Parameters", "parameter": [{"name": "resource", "resource": bundle}]}
+    good, bad = (one["resource"] for one in valid(await partners.clinic.post(SUBMIT, wrapped))["entry"])
+    assert good["outcome"] == "queued"
+    assert bad["issue"][0]["expression"] == ["Claim.item[0].servicedDate"]
+    assert (await partners.decide("F-3"))["granted"] == "100.00"
+
+
+async def test_eligibility_and_a_prior_authorisation_that_a_claim_uses(partners):
+    card = await partners.insure(Person("F4", "Dora"))
+    question = {
+        "resourceType": "CoverageEligibilityRequest",
+        "id": "q",
+        "status": "active",
+        "purpose": ["benefits"],
+        "patient": card["patient"],
+        "created": str(TODAY),
+        "insurance": [{"focal": True, "coverage": card["coverage"]}],
+        "item": [{"productOrService": item("70551")["productOrService"]}],
+    }
+    path = "/fhir/CoverageEligibilityRequest/$submit"
+    (insurance,) = valid(await partners.clinic.post(path, question))["insurance"]
+    assert (insurance["inforce"], insurance["item"][0]["authorizationRequired"]) == (True, True)
+    other = await partners.clinic.post(path, {**question, "patient": {"display": "Carl Mensah"}})
+    assert other.json["issue"][0]["expression"] == ["CoverageEligibilityRequest.patient"]
+
+    request = claim(card, "F-4a", item("70551", 900), use="preauthorization")
+    assert valid(await partners.clinic.post(SUBMIT, request))["use"] == "preauthorization"
+    assert (await partners.decide("F-4a"))["state"] == "pended"
+    assert (await partners.decide("F-4a", reviewed=True))["state"] == "granted"
+    number = valid(await partners.clinic.post(SUBMIT, request))["preAuthRef"]
+    cited = [{"sequence": 1, "focal": True, "coverage": card["coverage"], "preAuthRef": [number]}]
+    ok(await partners.clinic.post(SUBMIT, claim(card, "F-4", item("70551", 900), insurance=cited)))
+    assert (await partners.decide("F-4"))["granted"] == "320.00"
+    assert ok(await partners.clinic.get(f"{APP}/claims/F-4a")).json["units_left"] == [0]
+
+
+async def test_the_payers_system_decides_an_appeal_and_pays_with_fhir(partners):
+    card = await partners.insure(Person("F5", "Edna"))
+    ok(await partners.clinic.post(SUBMIT, claim(card, "F-5")))
+    await partners.cluster.wait_level()
+    assert (await partners.payer.post(f"{APP}/claims/F-5/decision", {"decision": "deny"})).status == 422
+    assert (await partners.decide("F-5", decision="deny", reason="No referral."))["state"] == "denied"
+    assert ok(await partners.clinic.post(f"{APP}/claims/F-5/appeal", {"reason": "It was urgent."})).json[
+        "appealed"
+    ]
+    await partners.cluster.wait_level()
+
+    named = {"identifier": {"system": NUMBERS, "value": "F-5"}}
+
+    def response(value):
+        total = {"category": {"coding": [{"code": "benefit"}]}, "amount": {"value": value, "currency": "USD"}}
+        return {
+            "resourceType": "ClaimResponse",
+            "status": "active",
+            "outcome": "complete",
+            "request": named,
+            "total": [total],
+        }
+
+    too_much = await partners.payer.post("/fhir/ClaimResponse/$submit", response(151))
+    assert (too_much.status, too_much.code) == (422, "claims.more_than_billed")
+    ok(await partners.payer.post("/fhir/ClaimResponse/$submit", response(90)))
+    amount = {"value": 90, "currency": "USD"}
+    payment = {
+        "resourceType": "PaymentReconciliation",
+        "id": "p5",
+        "status": "active",
+        "paymentDate": str(TODAY),
+        "paymentAmount": amount,
+        "detail": [{"request": named, "amount": amount}],
+    }
+    first, second = [
+        ok(await partners.payer.post("/fhir/PaymentReconciliation/$submit", payment)) for _ in range(2)
+    ]
+    assert first.json == second.json
+    await partners.cluster.wait_level()
+    assert await partners.state("F-5") == "paid"
+
+
+async def test_billing_needs_its_own_scope(partners):
+    card = await partners.insure(Person("F6", "Fay"))
+    filer = await partners.gateway.service("claims.read", scope="system/*.cruds")
+    assert (await filer.post(SUBMIT, claim(card, "F-6"))).status == 403
+    assert (await partners.clinic.post(f"{APP}/payments", {})).status == 403
+    assert await partners.state("F-6") is None
