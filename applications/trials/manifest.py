@@ -16,6 +16,8 @@ APPLICATION = Application(
     hooks="hooks",
     portal="portal",
     public_events=("trials.invited",),
+    routes="coordinator.routes",
     demo="demo",
+    demo_data="demo_data",
     converter="formats.readers",
 )

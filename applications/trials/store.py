@@ -45,9 +45,11 @@ class SiteLog:
     Args:
         path: A path in a node's folder, or in its `trials` folder, names a log in the institution's database. Any
             other path gets a separate database. An earlier release's file at the path is imported.
+        database: The institution's database, if the caller has it open. It stays open.
     """
 
-    def __init__(self, path: Path | StoreLocation) -> None:
+    def __init__(self, path: Path | StoreLocation, database: Database | None = None) -> None:
+        self._shared: Final = database
         self._location: Final = StoreLocation(path) if isinstance(path, Path) else path
         self.path: Final = self._location.path
         self.people: Final[dict[bytes, Person]] = {}
@@ -61,11 +63,24 @@ class SiteLog:
         self._held = AsyncExitStack()
         self._writing: Final = asyncio.Lock()
 
+    @classmethod
+    def of_trial(cls, database: Database, trial: bytes) -> SiteLog:
+        """Return a trial's default log in the institution's open database. The commands use the same log."""
+        return cls(Path(FOLDER, f"{trial.hex()}{SUFFIX}"), database)
+
+    @classmethod
+    async def snapshot(cls, database: Database, trial: bytes) -> SiteLog:
+        """Return the current contents of a trial's default log, without waiting for its lock. It cannot be changed."""
+        log = cls.of_trial(database, trial)
+        await asyncio.to_thread(lambda: log._load(log._open()))
+        return log
+
     async def __aenter__(self) -> SiteLog:
         """Open, lock and load the log. Raises `trials.bad_book` if it is in use or its folder does not exist."""
         async with AsyncExitStack() as held:
             database = await asyncio.to_thread(self._open)
-            held.push_async_callback(asyncio.to_thread, database.close)
+            if self._shared is None:
+                held.push_async_callback(asyncio.to_thread, database.close)
             try:
                 await held.enter_async_context(database.exclusive(f"trial-{self._key.hex()}", LOCK_TIMEOUT_S))
             except Refused as refusal:
@@ -120,6 +135,10 @@ class SiteLog:
         from consilium.applications.trials.database.schema import SCHEMA
         from consilium.applications.trials.database.tables import log_key
 
+        if self._shared is not None:
+            self._shared.prepare(SCHEMA)
+            self._key = log_key(self._shared, self.path)
+            return self._shared
         location = replace(self._location, path=self.path.parent)
         if location.path.name != FOLDER or not location.is_in_node_folder:
             location = self._location

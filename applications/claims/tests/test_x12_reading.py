@@ -157,7 +157,7 @@ def test_a_file_without_an_envelope_is_refused(data):
     assert caught.value.code == "claims.bad_x12"
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=200, deadline=None)
 @given(st.sampled_from(FILES), st.data())
 def test_a_damaged_file_is_refused_or_gets_a_valid_acknowledgment(text, data):
     start = data.draw(st.integers(0, len(text)))

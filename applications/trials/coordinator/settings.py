@@ -1,0 +1,38 @@
+"""What a site configures about its trials, in the table `[trials]` of `applications.toml`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+Name = Annotated[str, Meta(min_length=1, max_length=200)]
+Days = Annotated[int, Meta(ge=0, le=36_600)]
+
+
+class Visit(Struct, frozen=True, forbid_unknown_fields=True):
+    """A visit of the protocol's schedule. Its values are stored under the names `<visit>/<item>`.
+
+    Attributes:
+        day: The planned day, counted from the day of enrolment, which is day 0.
+        window_days: How many days earlier or later the visit may take place.
+    """
+
+    name: Name
+    day: Days
+    items: Annotated[tuple[Name, ...], Meta(min_length=1, max_length=100)]
+    window_days: Days = 0
+
+
+class Study(Struct, frozen=True, forbid_unknown_fields=True):
+    """The parts of a protocol that are not on the ledger. `strata` names the strata in the order of their numbers."""
+
+    title: str = ""
+    strata: tuple[Name, ...] = ()
+    visits: Annotated[tuple[Visit, ...], Meta(max_length=200)] = ()
+
+
+class Settings(Struct, frozen=True, forbid_unknown_fields=True):
+    """The studies, by the trial's id in lowercase hexadecimal digits."""
+
+    studies: dict[Annotated[str, Meta(pattern="^[0-9a-f]{32}$")], Study] = {}
