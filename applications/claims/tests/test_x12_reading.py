@@ -171,7 +171,9 @@ def test_a_damaged_file_is_refused_or_gets_a_valid_acknowledgment(text, data):
         json.dumps(describe(damaged))
     for interchange in interchanges:
         (response,) = x12.read(x12.acknowledge(interchange, 1, NOW), is_strict=True)
-        assert list(response.problems()) == []
+        # A 999 must repeat the type that it rejects, although its guide lists only the health care types.
+        echoes = {("AK1", 1, "7"), ("AK2", 1, "7")}
+        assert {(one.segment, one.element, one.code) for one in response.problems()} <= echoes
         for found in interchange.accepted():
             if isinstance(found.body, x12.ClaimBatch):
                 outcomes = [x12.ClaimOutcome(True)] * damaged.count(b"CLM*")
