@@ -55,6 +55,7 @@ VARIATIONS = {
     "undeclared component separator": (TEXT[:106] + TEXT[106:].replace(":", ">")).encode(),
     "padding": f"\n\n{textwrap.indent(TEXT, '  ')}\n\x1a".encode(),
     "unpadded isa": re.sub(r" +\*", "*", TEXT).encode(),
+    "no-break spaces": TEXT.replace(" ", "\xa0").encode(),
     "no last terminator": FLAT[:-1].encode(),
     **{f"wrapped at {width}": wrapped(width) for width in (80, 104, 105, 106, 7)},
 }

@@ -19,12 +19,11 @@ from consilium.applications.claims.formats.x12.guides import (
 )
 from consilium.applications.claims.formats.x12.model.base import Kind
 from consilium.applications.claims.formats.x12.model.common import day_of
-from consilium.applications.claims.formats.x12.syntax import Delimiters, Elements, element
+from consilium.applications.claims.formats.x12.syntax import CONTROL_CHARACTER, Delimiters, Elements, element
 
 _NUMBER: Final = re.compile(r"-?(?:[0-9]+\.?[0-9]*|\.[0-9]+)")
 _WHOLE_NUMBER: Final = re.compile(r"-?[0-9]+")
 _TIME: Final = re.compile(r"(?:[01][0-9]|2[0-3])[0-5][0-9](?:[0-5][0-9][0-9]{0,2})?")
-_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffd]")
 _PERIOD_ELEMENT: Final = "1251"
 _QUALIFIED: Final = frozenset({"REF", "DTP", "AMT", "QTY", "NTE"})
 """Segments that the model holds with any qualifier."""
@@ -204,7 +203,7 @@ class Checker:
 def _fault(rule: ElementRule, text: str, previous: str) -> tuple[str, str] | None:
     """Return the IK403 code and the reason if a value breaks its rule."""
     length = len(text)
-    if _CONTROL_CHARACTER.search(text):
+    if CONTROL_CHARACTER.search(text):
         return "6", "contains a control character"
     if rule.codes:
         return None if text in rule.codes else ("7", "is not a code that is allowed here")

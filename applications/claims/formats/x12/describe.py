@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from consilium.applications.claims.formats.x12.model.base import Segment
-from consilium.applications.claims.formats.x12.model.envelopes import Interchange
+from consilium.applications.claims.formats.x12.model.envelopes import Interchange, Problem
 from consilium.applications.claims.formats.x12.reader import read
 from consilium.formats import Json, strict
 
@@ -50,4 +50,6 @@ def _plain(value: Any) -> Any:
         if last in fields:
             fields[last] = fields.pop(last)
     fields.pop("digest", None)
+    if isinstance(value, Problem):
+        fields = {name: one for name, one in fields.items() if one}
     return {name: _plain(one) for name, one in fields.items() if one not in (None, "", ())}

@@ -19,7 +19,7 @@ from consilium.applications.claims.formats.x12.model.common import (
     Service,
     day_text,
 )
-from consilium.applications.claims.formats.x12.syntax import Elements
+from consilium.applications.claims.formats.x12.syntax import CONTROL_CHARACTER, Elements
 
 COMPONENT: Final = "\x01"
 REPETITION: Final = "\x02"
@@ -185,7 +185,7 @@ def _text(value: str | int | Decimal | date, place: str, *, is_prose: bool = Fal
         return format(value, "f") if isinstance(value, Decimal) else str(value)
     if is_prose and not value.isascii():
         value = without_accents(value)
-    if not value.isprintable():
+    if CONTROL_CHARACTER.search(value):
         raise X12_UNWRITABLE(f"{place} contains a line break or another control character")
     return value.strip()
 

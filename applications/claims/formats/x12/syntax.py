@@ -21,6 +21,9 @@ ISA_ELEMENTS: Final = 16
 Elements = list[str]
 """A segment: its id, followed by its elements."""
 
+CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff\ufffd]")
+"""What no value may contain. The last character stands for bytes that could not be decoded."""
+
 _PADDING: Final = re.compile(r"[\s\x00\x1a\ufeff]*")
 _START: Final = re.compile(r"ISA[^A-Za-z0-9 \r\n][0-9]{2}[^A-Za-z0-9 ]")
 _NO_BREAKS: Final = str.maketrans("", "", "\r\n")
@@ -56,7 +59,7 @@ def split(data: bytes) -> Iterator[RawInterchange]:
     """Yield the interchanges of a file. Raises Refused `claims.bad_x12`."""
     if len(data) > FILE_BYTES_MAX:
         raise BAD_X12(f"the file is larger than {FILE_BYTES_MAX} bytes")
-    text = _decode(data)
+    text = _decode(data).replace("\N{NO-BREAK SPACE}", " ")
     start, count = _skip_padding(text, 0), 0
     for _ in range(INTERCHANGES_MAX):
         delimiters = _delimiters(text[start : start + HEADER_CHARS_MAX], is_first=not count)
