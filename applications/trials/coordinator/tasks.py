@@ -96,4 +96,4 @@ def next_task(
     if is_randomised_trial and one.place is None:
         return Task("randomise")
     visit = next((each for each in visits if each.status in ("due", "overdue")), None)
-    return visit and Task("visit", visit.last_day, visit.status == "overdue", visit.name)
+    return Task("visit", visit.last_day, visit.status == "overdue", visit.name) if visit else None

@@ -64,7 +64,7 @@ function consentForm({ trial, participant }: Detail, { post }: Actions): unknown
   ];
   return form({
     button: t("participants.recordConsent"),
-    fields: [...(isOfAge ? [] : code), { name: "signed", type: "checkbox", label: t("participants.signed", { form: trial.form }) }],
+    fields: [...(isOfAge ? [] : code), { name: "signed", type: "checkbox", label: t("participants.signed", { form: trial.form ?? "" }) }],
     submit: async (values, key) => {
       const body = { form: trial.form, code: values.text("code"), new_code: isOfAge || values.checked("lost") };
       if (Boolean(body.code) === body.new_code) throw new InputError(t("participants.codeOrLost"), "code");

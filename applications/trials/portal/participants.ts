@@ -87,14 +87,14 @@ class ParticipantsPage extends WorkPage {
     if (this.#issued) return html`<p><a class="button" href="#/participants/${this.#issued.id}">${t("participants.continue")}</a></p>`;
     const open = this.#worklist.trials.filter((trial) => trial.status === "enrolling" && trial.form);
     if (!open.length) return html`<p>${t("participants.noOpenTrials")}</p>`;
-    const choices = open.map((trial) => ({ value: trial.id, label: titleOf(trial), hint: t("participants.formVersion", { form: trial.form }) }));
+    const choices = open.map((trial) => ({ value: trial.id, label: titleOf(trial), hint: t("participants.formVersion", { form: trial.form ?? "" }) }));
     return html`<h2>${t("participants.new")}</h2>${form({
       button: t("participants.recordConsent"),
       fields: [
         { name: "trial", type: "radios", label: t("participants.trial"), choices, value: open.length === 1 ? open[0]?.id : undefined },
         { name: "name", label: t("participants.siteName"), hint: t("participants.siteNameHint"), maxLength: 200 },
         { name: "patient", type: "scan", label: t("participants.record"), hint: t("participants.recordHint"), optional: true },
-        { name: "of_age", type: "date", label: t("participants.ofAge"), hint: t("participants.ofAgeHint"), min: isoDay(Date.now()), optional: true },
+        { name: "of_age", type: "date", label: t("participants.ofAge"), hint: t("participants.ofAgeHint"), min: isoDay(new Date()), optional: true },
         { name: "signed", type: "checkbox", label: t("participants.signedShown") },
       ],
       submit: async (values, key) => {

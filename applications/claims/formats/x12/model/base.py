@@ -14,7 +14,7 @@ A field without a default is required.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Annotated, ClassVar, Literal, Self, TypeVar
+from typing import Annotated, ClassVar, Literal, Self, TypeVar, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -63,7 +63,7 @@ def walk(levels: Iterable[LevelT], above: tuple[LevelT, ...] = ()) -> Iterator[t
     for level in levels:
         path = (*above, level)
         yield path
-        yield from walk(level.children, path)
+        yield from walk(cast("tuple[LevelT, ...]", level.children), path)
 
 
 def nest(top: LevelT, *below: LevelT) -> LevelT:
