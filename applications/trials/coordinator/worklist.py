@@ -210,7 +210,7 @@ async def recruitment_lists(context: Context, request: Request) -> Response:
     names = await context.names({who for trial in trials for who in recruiting.already_invited(trial.log)})
     for trial in trials:
         for one in await recruiting.volunteers(context.session, trial.overview.id):
-            inviter = await context.institution_name(one.asked_by)
+            inviter = context.institution_name(one.asked_by)
             volunteers.append(VolunteerRow(one.id.hex(), trial.row.id, one.reach, inviter))
         for invitation, people in {one.invitation: one.people for one in trial.log.asked}.items():
             if sent := await context.session.state(recruitment.INVITATIONS, invitation):
@@ -241,7 +241,7 @@ async def _site_trial(context: Context, trial: bytes) -> SiteTrial:
     row = TrialRow(
         id=trial.hex(),
         title=study.title or await _recruitment_title(context, log),
-        sponsor=await context.institution_name(overview.trial.owner),
+        sponsor=context.institution_name(overview.trial.owner),
         begun=tasks.day_of(overview.trial.begun_ms, zone),
         form=form.form if form else None,
         status="locked" if overview.course.locked_ms else "closed" if site.ended_ms else "enrolling",
