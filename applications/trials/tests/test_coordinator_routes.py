@@ -125,6 +125,6 @@ async def test_a_participant_from_consent_to_withdrawal(consilium_cluster):
         ("6.2", 1, "Hana Novak"),
     ]
     async with SiteLog(
-        gateway.folder / "trials" / f"{TRIAL.hex()}.book"
+        cluster.nodes[0].path / "trials" / f"{TRIAL.hex()}.book"
     ) as log:  # The commands' log is the same.
         assert log.entries == received
