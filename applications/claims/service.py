@@ -37,6 +37,8 @@ class ClaimsService:
     def __init__(self, session: Session, database: Database) -> None:
         self.session = session
         self.office = ClaimsContext(batching(session), ClaimsDatabase(database), SyncResult())
+        self.large_file = asyncio.Lock()
+        """Held while a large file is checked. The queue's job pauses meanwhile, so that the answer comes first."""
         self._is_open = False
         self._submissions: set[asyncio.Task[None]] = set()
         self._sync_lock = asyncio.Lock()

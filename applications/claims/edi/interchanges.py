@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Sequence
+from contextlib import nullcontext
 from datetime import datetime
 from typing import Final
 
@@ -35,7 +36,9 @@ async def answer_file(exchange: Exchange, interchanges: Sequence[x12.Interchange
         await _record(exchange, advices)
     batches = [one.body for _, one in transactions if isinstance(one.body, x12.ClaimBatch)]
     count = sum(len(path[-1].claims) for batch in batches for path in x12.walk(batch.levels))
-    return b"".join([await _answer(exchange, one, is_small=count <= IMMEDIATE_MAX) for one in interchanges])
+    is_small = count <= IMMEDIATE_MAX
+    async with nullcontext() if is_small else exchange.service.large_file:
+        return b"".join([await _answer(exchange, one, is_small=is_small) for one in interchanges])
 
 
 async def _record(exchange: Exchange, advices: Sequence[tuple[x12.Interchange, x12.Remittance]]) -> None:

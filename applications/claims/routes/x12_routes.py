@@ -183,8 +183,9 @@ async def dismiss(context: Context, request: Request) -> None:
 
 async def submit_queue(context: JobContext) -> None:
     """Read the ledger's news, and submit the queued claims."""
-    while await (await service_of(context)).submit_queued():
-        pass
+    service = await service_of(context)
+    while not service.large_file.locked() and await service.submit_queued():
+        await service.synchronise()
 
 
 def _require_allowed(context: Context, transaction: x12.Transaction) -> None:

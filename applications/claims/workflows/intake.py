@@ -29,7 +29,7 @@ from consilium.ledger.api import Refused
 if TYPE_CHECKING:
     from consilium.applications.claims.database.tables import ClaimsTables
 
-BATCH_MAX: Final = 256
+BATCH_MAX: Final = 128
 """The number of queued claims that are submitted together, and so share ledger transactions."""
 LOCK_TIMEOUT_S: Final = 30.0
 """How long a gateway waits while another one submits a batch."""

@@ -6,6 +6,7 @@ its terms for all members in one step.
 
 from __future__ import annotations
 
+import asyncio
 from datetime import date
 from typing import Final
 
@@ -24,6 +25,7 @@ class Plans:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._known: dict[bytes, tuple[Document, Plan]] = {}
+        self._fetching = asyncio.Lock()
 
     async def on(self, digest: bytes | None, day: date) -> Plan | None:
         """Return the plan version that applies on a date of service, or None if there is none.
@@ -47,8 +49,10 @@ class Plans:
 
     async def _read(self, digest: bytes) -> tuple[Document, Plan]:
         if digest not in self._known:
-            about, raw = await documents.fetch(self._session.rpc, digest)
-            self._known[digest] = about, adjudication.read(raw)
+            async with self._fetching:
+                if digest not in self._known:
+                    about, raw = await documents.fetch(self._session.rpc, digest)
+                    self._known[digest] = about, adjudication.read(raw)
         return self._known[digest]
 
 
