@@ -64,10 +64,11 @@ from consilium.client import (
     reading_private_data as reading,
     refused_by as refused_by,
     require_not_erased,
+    texts,
 )
 from consilium.contracts.api import DAY_MS
 from consilium.formats import terminology
-from consilium.ledger.api import Operation, Refused
+from consilium.ledger.api import Operation, Refused, codec
 
 # --- prescribers ------------------------------------------------------------------------------------------------------
 
@@ -196,6 +197,34 @@ async def issue_signed(
             await check()  # A concurrent command took a mark first. This raises the error for a duplicate.
         raise
     return replace(found, text=text, note=Note())
+
+
+def sign_draft(doctor: Wallet, chain_id: bytes, draft: bytes) -> bytes:
+    """Sign a draft from the gateway on the prescriber's own device. Nothing is sent.
+
+    Args:
+        doctor: The prescriber's own wallet.
+        chain_id: The network's id.
+        draft: The decoded `input` of the draft's Task.
+
+    Returns:
+        The signed prescription, for the parameter `text` of `Task/[id]/$sign`.
+
+    Raises:
+        Refused: `codec.*` if the draft is malformed.
+    """
+    text = codec.decode(draft, Text, texts.OPEN_BYTES_MAX)
+    signed = document.sign_text(
+        doctor,
+        chain_id,
+        key=text.key,
+        clinic=text.clinic,
+        prescription=text.prescription,
+        limits=text.limits,
+        signed_ms=text.signed_ms,
+        who=text.doctor,
+    )
+    return codec.encode(signed)
 
 
 async def hold(session: Session, slip: View | SlipStatus) -> SlipStatus:

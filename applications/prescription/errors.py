@@ -128,6 +128,16 @@ TOO_MANY_REFILLS: Final = Refusal(
     "The prescription has more refills than the country's rules allow.",
     "Reduce the refills to the number that the message gives.",
 )
+TOO_MANY_DRAFTS: Final = Refusal(
+    "prescription.too_many_drafts",
+    "Too many drafts are waiting for this prescriber's signature.",
+    "Have the prescriber sign or cancel some of them. A draft expires after seven days.",
+)
+UNKNOWN_DRAFT: Final = Refusal(
+    "prescription.unknown_draft",
+    "This institution has no draft with this id. It may have expired, or its patient may have been erased.",
+    "Use the id of a Task that `MedicationRequest/$draft` returned, or send the draft again.",
+)
 
 REFUSALS: Final = declared(
     AGAINST_THE_RULES,
@@ -152,5 +162,7 @@ REFUSALS: Final = declared(
     SUSPECTED_DUPLICATE,
     TEXT_DIFFERS,
     TOO_LONG,
+    TOO_MANY_DRAFTS,
     TOO_MANY_REFILLS,
+    UNKNOWN_DRAFT,
 )

@@ -13,6 +13,7 @@ APPLICATION = Application(
     privacy="privacy",
     unlinked="Prescriptions that were issued without the patient's account.",
     staff_actions="staff",
+    routes="routes",
     converter="formats.converter",
     portal="portal",
     demo="demo",

@@ -5,15 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consilium.appkit import PrivacyHooks
+from consilium.applications.prescription.database.schema import DRAFTS
 from consilium.applications.prescription.database.tables import SlipTables
+from consilium.applications.prescription.model.draft import Draft
 from consilium.client import Disclosure
 from consilium.database import DatabaseTransaction
 
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the last known state of each prescription, without the code that opens it."""
+    """Yield the last known state of each prescription and draft, without the code that opens it."""
     slips = SlipTables(transaction).of_patient(patient)
-    return (("prescriptions", kept.seen) for _, kept in slips if kept.seen is not None)
+    yield from (("prescriptions", kept.seen) for _, kept in slips if kept.seen is not None)
+    for row in transaction.rows_of(DRAFTS, patient):
+        draft = transaction.unpack(row.draft, Draft)
+        order = draft.text.prescription.bundle.decode(errors="replace")
+        yield "drafts", {"state": draft.state, "prescriber": draft.text.doctor.hex(), "order": order}
 
 
 def account(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Disclosure]:

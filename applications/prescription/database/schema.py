@@ -1,4 +1,4 @@
-"""The tables of an institution's saved slips.
+"""The tables of an institution's saved slips and drafts.
 
 A slip is encrypted under its patient's key if the prescription names the patient's id on the ledger. Most name no such
 id, so that nobody can link them to a chart, and the institution's key encrypts those.
@@ -6,11 +6,14 @@ id, so that nobody can link them to a chart, and the institution's key encrypts 
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema("prescription", legacy="consilium.applications.prescription.database.legacy")
 SLIPS: Final = SCHEMA.table(
@@ -27,3 +30,16 @@ PREFIXES: Final = SCHEMA.table(
     sa.Column("key", sa.LargeBinary, primary_key=True, index=True),
     patient_column(nullable=True),
 )
+DRAFTS: Final = SCHEMA.table(
+    "drafts",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the Task's id
+    patient_column(nullable=True),
+    sa.Column("waits_for", sa.LargeBinary, index=True),  # a keyed hash of the prescriber, until they sign
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("draft", sa.LargeBinary, nullable=False),
+)
+
+
+@SCHEMA.migration
+def _add_drafts(operations: Operations, transaction: DatabaseTransaction) -> None:
+    DRAFTS.create(transaction.connection)

@@ -42,7 +42,7 @@ def as_fhir(raw: bytes) -> bytes:
 
 async def ordered(
     session: Session,
-    order: typed_orders.Order | Path,
+    order: typed_orders.Order | Path | bytes,
     doctor: str,
     until_ms: int | None,
     country: str | None,
@@ -58,6 +58,8 @@ async def ordered(
     time_ms = await session.tip_ms()
     if isinstance(order, Path):
         raw = as_fhir(read_given(order, DOCUMENT_BYTES_MAX))
+    elif isinstance(order, bytes):
+        raw = order
     else:
         raw = typed_orders.request(order, doctor, datetime.fromtimestamp(time_ms / 1000, UTC))
     shown = fhir.rules_for_document(document_of(raw)).country

@@ -78,7 +78,7 @@ def request(order: Order, doctor: str, written: datetime) -> bytes:
         "id": str(uuid.uuid4()),
         "status": "active",
         "intent": "order",
-        "medicationCodeableConcept": _concept(order.medicine, () if order.code is None else (order.code,)),
+        "medicationCodeableConcept": concept(order.medicine, () if order.code is None else (order.code,)),
         "subject": {"display": order.patient},
         "authoredOn": written.isoformat(timespec="seconds"),
         "requester": {"display": doctor},
@@ -105,7 +105,7 @@ def dispense(
         "resourceType": "MedicationDispense",
         "id": str(uuid.uuid5(uuid.NAMESPACE_OID, f"{event}/{given}") if event else uuid.uuid4()),
         "status": "completed",
-        "medicationCodeableConcept": _concept(medicine, products),
+        "medicationCodeableConcept": concept(medicine, products),
         "whenHandedOver": handed_over.isoformat(timespec="seconds"),
     }
     if prescription is not None:
@@ -139,7 +139,8 @@ def _bundle(resource: Mapping[str, Any]) -> bytes:
     return json.dumps(value, ensure_ascii=False, indent=1).encode()
 
 
-def _concept(text: str, codes: Sequence[str]) -> dict[str, Any]:
+def concept(text: str, codes: Sequence[str]) -> dict[str, Any]:
+    """Return a CodeableConcept for a name and codes in the form `system|code`."""
     coding = []
     for code in codes:
         system, _, value = code.rpartition("|")

@@ -42,17 +42,18 @@ def past(text: str) -> int:
 
 
 class DispenseInput(NamedTuple):
-    """What to dispense: a quantity, a MedicationDispense file, and the receipts (`notes`) and GTINs of any packs.
+    """What to dispense: a quantity, a MedicationDispense, and the receipts (`notes`) and GTINs of any packs.
 
     Without any of these, it is the reported quantity or else all that is available now. `tables` holds the
-    institution's drug tables.
+    institution's drug tables. `event` gives a typed dispense its id, so that a retry is recognised.
     """
 
     amount: typed_orders.Amount | None
-    dispense_file: Path | None
+    dispense_file: Path | bytes | None
     notes: tuple[str, ...] = ()
     gtins: tuple[str, ...] = ()
     tables: terminology.Tables | None = None
+    event: str = ""
 
     async def by(
         self,
@@ -64,7 +65,11 @@ class DispenseInput(NamedTuple):
         at_ms: int | None = None,
     ) -> SlipStatus:
         """Record the dispensing through `client.fill`, `report` or `supply`, as handed over now or at `at_ms`."""
-        is_unsaid = self.amount is None and self.dispense_file is None and not self.notes and not self.gtins
+        is_unsaid = (
+            self.amount is None
+            and self.dispense_file is None
+            and not (self.notes or self.gtins or self.event)
+        )
         if is_unsaid and act is client.fill and found.state.reported is not None:
             return await act(here.session, found, keep=keep)
         # the operation raises the same error, unless the ledger has a more specific one
@@ -73,7 +78,7 @@ class DispenseInput(NamedTuple):
         handed_over = datetime.fromtimestamp((at_ms or await here.session.tip_ms()) / 1000, UTC)
         prescription = None if found.text is None else found.text.prescription
         states = fhir.BEING_GIVEN if act is client.report else fhir.GIVEN
-        event = "" if at_ms is None else f"{here.session.identity.hex()}/{at_ms}"
+        event = self.event if at_ms is None else f"{here.session.identity.hex()}/{at_ms}"
         dispenses = self._dispenses(prescription, handed_over, event, states)
         if self.gtins and found.text is not None:
             with reading_private_data():
@@ -102,19 +107,28 @@ class DispenseInput(NamedTuple):
         done: SlipStatus = filled
         return done
 
+    def dispenses(self, prescription: Prescription, handed_over: datetime) -> list[Dispense]:
+        """Return the dispenses that a fill would record, before any packs are added."""
+        return self._dispenses(prescription, handed_over, self.event, fhir.GIVEN)
+
     def _dispenses(
         self, prescription: Prescription | None, handed_over: datetime, event: str, states: Collection[str]
     ) -> list[Dispense]:
         if self.dispense_file is None:
             return [typed_orders.dispense(self._substituted(prescription), self.amount, handed_over, event)]
-        raw = read_given(self.dispense_file, DOCUMENT_BYTES_MAX)
+        given = self.dispense_file
+        raw, source = (
+            (given, "the request")
+            if isinstance(given, bytes)
+            else (read_given(given, DOCUMENT_BYTES_MAX), str(given))
+        )
         recognition.refuse_other_formats(raw, expected="a FHIR R4 MedicationDispense")
         every = fhir.read_dispenses(raw, states=states)
         # A resource id is local to one system, so only business identifiers show that an order is another one.
         order = () if prescription is None else fhir.identifiers_of(prescription)
         found = fhir.read_dispenses(raw, order, states=states)
         if not found:
-            raise OTHER_ORDER(f"{self.dispense_file} has no MedicationDispense for {', '.join(order)}")
+            raise OTHER_ORDER(f"{source} has no MedicationDispense for {', '.join(order)}")
         if len(found) < len(every):
             strict.note(
                 f"{len(every) - len(found)} dispenses in the file are for other orders, and were not recorded."

@@ -133,6 +133,12 @@ class DispensingPoint:
     slips: SlipStore
     report: Report
 
+    @classmethod
+    def at(cls, desk: Desk) -> DispensingPoint:
+        """Create the context for a gateway's request, without checking the person's accreditation."""
+        saved = SlipStore(desk.database or StoreLocation(desk.folder / FOLDER))
+        return cls(desk.session, saved, Report(as_json=True))
+
     async def give(self, typed: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]) -> Answer:
         """Like `act`, but reject what looks like an accidental repeat of a fill.
 
@@ -280,8 +286,7 @@ async def portal_dispensing_point(desk: Desk, task: contract.Task) -> Dispensing
     time_ms = await desk.session.tip_ms()
     if not await known(desk.session, {}).judge(lambda state: contract.may(state, desk.person, task, time_ms)):
         raise contract.NOT_ACCREDITED(f"{desk.person.hex()} to {task}")
-    saved = SlipStore(desk.database or StoreLocation(desk.folder / FOLDER))
-    return DispensingPoint(desk.session, saved, Report(as_json=True))
+    return DispensingPoint.at(desk)
 
 
 def value(called: str, seen: Seen) -> dict[str, Any]:

@@ -77,7 +77,8 @@ def write_dispenses(found: SlipStatus) -> bytes:
             else:
                 raws = [*resources, *[b""] * len(entry.dispenses)]
                 made = [
-                    _dispense(prescription, entry, *one) for one in zip(entry.dispenses, raws, strict=False)
+                    dispense_resource(prescription, entry, *one)
+                    for one in zip(entry.dispenses, raws, strict=False)
                 ]
                 fillings.append((entry.pharmacy, made))
     entries = [{"resource": one} for _, made in fillings for one in made]
@@ -89,12 +90,11 @@ def write_dispenses(found: SlipStatus) -> bytes:
 def write_task(found: SlipStatus, time_ms: int) -> bytes:
     """Return a Task with the prescription's status at the given block time."""
     text = _text(found)
-    limits, words = text.limits, _STATES[state_of(found, time_ms)]
+    limits = text.limits
     task: dict[str, Any] = {
         "resourceType": "Task",
         "id": text.prescription.request,
-        "status": words.task,
-        "businessStatus": {"text": words.text},
+        **task_status(found, time_ms),
         "intent": "order",
         "code": {"coding": [{"system": TASK_CODES, "code": "fulfill"}]},
         "focus": {"reference": f"MedicationRequest/{text.prescription.request}"},
@@ -109,6 +109,37 @@ def write_task(found: SlipStatus, time_ms: int) -> bytes:
     if found.state.pharmacy is not None:
         task["owner"] = _institution(found.state.pharmacy)
     return encoded(task)
+
+
+def dispense_resource(
+    prescription: Prescription, entry: Entry, dispense: Dispense, raw: bytes
+) -> dict[str, Any]:
+    """Return the pharmacy's original MedicationDispense, or rebuild it from the signed entry if it was dropped."""
+    with suppress(Refused):
+        originals = document_of(raw).of("MedicationDispense") if raw else []
+        for one in originals:
+            if one.id in ("", dispense.id):
+                return one.value | {"status": "completed"}
+    made: dict[str, Any] = {
+        "resourceType": "MedicationDispense",
+        "id": dispense.id,
+        "status": "completed",
+        "medicationCodeableConcept": {"text": prescription.medicine},
+        "performer": [{"actor": _institution(entry.pharmacy)}],
+        "authorizingPrescription": [{"reference": f"MedicationRequest/{prescription.request}"}],
+        "whenHandedOver": _instant(entry.time_ms),
+    }
+    if dispense.amount is not None:
+        made["quantity"] = {"value": dispense.amount, **({"unit": dispense.unit} if dispense.unit else {})}
+    if entry.act == "supply":
+        made["note"] = [{"text": "emergency supply, recorded afterwards"}]
+    return made
+
+
+def task_status(found: SlipStatus, time_ms: int) -> dict[str, Any]:
+    """Return a Task's `status` and `businessStatus`, for which the ledger's state is enough."""
+    words = _STATES[state_of(found, time_ms)]
+    return {"status": words.task, "businessStatus": {"text": words.text}}
 
 
 def write_all(found: SlipStatus, time_ms: int) -> bytes:
@@ -147,29 +178,6 @@ def _original(prescription: Prescription) -> dict[str, Any]:
     if not found:
         raise BAD_DOCUMENT("it has no MedicationRequest")
     return (named or found)[0].value
-
-
-def _dispense(prescription: Prescription, entry: Entry, dispense: Dispense, raw: bytes) -> dict[str, Any]:
-    """Return the pharmacy's original MedicationDispense, or rebuild it from the signed entry if it was dropped."""
-    with suppress(Refused):
-        originals = document_of(raw).of("MedicationDispense") if raw else []
-        for one in originals:
-            if one.id in ("", dispense.id):
-                return one.value | {"status": "completed"}
-    made: dict[str, Any] = {
-        "resourceType": "MedicationDispense",
-        "id": dispense.id,
-        "status": "completed",
-        "medicationCodeableConcept": {"text": prescription.medicine},
-        "performer": [{"actor": _institution(entry.pharmacy)}],
-        "authorizingPrescription": [{"reference": f"MedicationRequest/{prescription.request}"}],
-        "whenHandedOver": _instant(entry.time_ms),
-    }
-    if dispense.amount is not None:
-        made["quantity"] = {"value": dispense.amount, **({"unit": dispense.unit} if dispense.unit else {})}
-    if entry.act == "supply":
-        made["note"] = [{"text": "emergency supply, recorded afterwards"}]
-    return made
 
 
 def _quantity(name: str, amount: Fraction, unit: str) -> dict[str, Any]:

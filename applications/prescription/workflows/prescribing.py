@@ -6,21 +6,32 @@ The page shows the draft before it is signed. The slip is generated with the dra
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Annotated, Final
 
 import msgspec
 
 from consilium.appkit import Act, Desk
 from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import NOT_SIGNED
 from consilium.applications.prescription.formats import orders, typed_orders
 from consilium.applications.prescription.formats.typed_orders import Order
 from consilium.applications.prescription.model import slip as slips
-from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Text
+from consilium.applications.prescription.model.document import (
+    WORD_CHARS_MAX,
+    Limits,
+    Prescription,
+    Text,
+    is_signed,
+)
 from consilium.applications.prescription.operations import order_marks
-from consilium.applications.prescription.workflows.dispensing_point import portal_dispensing_point
-from consilium.client import texts
-from consilium.contracts.api import DAY_MS
+from consilium.applications.prescription.workflows.dispensing_point import (
+    DispensingPoint,
+    portal_dispensing_point,
+)
+from consilium.client import Session, texts
+from consilium.contracts.api import DAY_MS, identity
 from consilium.ledger.api import Refused, codec
 
 DIRECTIONS_CHARS_MAX: Final = 2_000
@@ -84,10 +95,9 @@ async def draft(desk: Desk, asked: Ordered) -> Draft:
     ((prescription, limits, _),) = await orders.ordered(
         session, order, asked.doctor, until_ms, asked.country or None
     )
-    key, clinic = slip.signing.public, session.identity
     review = order_marks.Review(asked.reason.strip() or None)
-    await order_marks.reserve(session, prescription, key, None, review, time_ms)
-    text = Text(key, clinic, desk.person, NO_KEY, time_ms, prescription, review.recorded_in(limits), UNSIGNED)
+    await order_marks.reserve(session, prescription, slip.signing.public, None, review, time_ms)
+    text = unsigned(slip, session, desk.person, time_ms, prescription, review.recorded_in(limits))
     return Draft(slip.code, codec.encode(text).hex())
 
 
@@ -97,17 +107,49 @@ async def issue(desk: Desk, asked: Signed) -> Issued:
     text = codec.decode(bytes.fromhex(asked.text), Text, texts.OPEN_BYTES_MAX)
     if text.doctor != desk.person:
         raise NOT_SIGNED("the signer is not the user who is logged in")
-    review = order_marks.Review.signed_in(text.limits)
+    await require_own_key(here.session, text)
+    await here.save(await here.resume(slip) or await issue_signed(here, slip, text))
+    return Issued(slip.code)
+
+
+def unsigned(
+    slip: slips.Slip,
+    session: Session,
+    doctor: bytes,
+    time_ms: int,
+    prescription: Prescription,
+    limits: Limits,
+) -> Text:
+    """Return the text that a doctor signs, with zeros in place of their key and signature."""
+    return Text(
+        slip.signing.public, session.identity, doctor, NO_KEY, time_ms, prescription, limits, UNSIGNED
+    )
+
+
+async def require_own_key(session: Session, text: Text) -> None:
+    """Check that the doctor's own key signed a text. A session key does not count, because a server may hold it.
+
+    Raises Refused `prescription.not_signed`.
+    """
+    key = await session.state(identity.KEYS, text.doctor_key)
+    is_own = key is not None and (key.identity, key.not_after, key.revoked_ms) == (text.doctor, None, None)
+    if not is_own or not is_signed(text, session.chain_id):
+        raise NOT_SIGNED("the prescriber's own key has not signed it")
+
+
+async def issue_signed(
+    here: DispensingPoint, slip: slips.Slip, text: Text, siblings: tuple[bytes, ...] = ()
+) -> SlipStatus:
+    """Issue a signed text, or return its prescription if it has been issued. `siblings` are as in `Review`."""
+    review = replace(order_marks.Review.signed_in(text.limits), siblings=siblings)
     try:
-        found = await here.resume(slip) or await here.issue(
+        return await here.issue(
             lambda keep: client.issue_signed(here.session, slip, text, review=review, keep=keep)
         )
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:
             raise
-        found = await client.show(here.session, slip)
-    await here.save(found)
-    return Issued(slip.code)
+        return await client.show(here.session, slip)
 
 
 ACTS: Final[Mapping[str, Act]] = {"draft": Act(Ordered, draft), "issue": Act(Signed, issue)}

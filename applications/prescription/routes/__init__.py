@@ -1,0 +1,70 @@
+"""The HTTP interface of prescribers' and pharmacies' systems."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from consilium.appkit import FhirOperation, Job, Role, Route, Routes
+from consilium.applications.prescription import contract, errors
+from consilium.applications.prescription.routes import pharmacy, prescriber
+from consilium.applications.prescription.routes.shared import Handler, collecting_notes
+
+SWEEP_INTERVAL_S: Final = 600.0
+_FORBIDDEN: Final = (
+    contract.NOT_ACCREDITED,
+    contract.NOT_THE_HOLDER,
+    contract.NOT_THE_PRESCRIBER,
+    errors.LOOK_ONLY,
+)
+_CONFLICTS: Final = (
+    *(contract.CANCELLED, contract.ON_HOLD, contract.REPLACED, contract.USED_UP, contract.WITH_A_PHARMACY),
+    *(errors.DUPLICATE_ORDER, errors.GIVEN_ALREADY, errors.SUSPECTED_DUPLICATE),
+)
+
+
+def _operation(
+    path: str, handler: Handler, permission: str | tuple[str, ...], summary: str, is_read: bool = False
+) -> FhirOperation:
+    return FhirOperation(path, collecting_notes(handler), permission, summary, is_read=is_read)
+
+
+_read = partial(_operation, is_read=True)
+
+ROUTES: Final = Routes(
+    permissions={
+        "prescribe": "Draft, follow and cancel prescriptions, and submit a prescriber's signature.",
+        "dispense": "Fetch, reserve and dispense prescriptions.",
+    },
+    roles={"prescriber": Role("Prescriber", ("prescribe",)), "pharmacist": Role("Pharmacist", ("dispense",))},
+    statuses={
+        **{one.code: 403 for one in _FORBIDDEN},
+        **{one.code: 404 for one in (contract.UNKNOWN, errors.UNKNOWN_DRAFT)},
+        **{one.code: 409 for one in _CONFLICTS},
+        errors.NOT_SIGNED.code: 422,
+    },
+    jobs=(Job("sweep", SWEEP_INTERVAL_S, prescriber.sweep),),
+    routes=(
+        _operation("MedicationRequest/$draft", prescriber.create, "prescribe", "Draft a prescription."),
+        _operation("Task/{id}/$sign", prescriber.sign, "prescribe", "Issue a draft with its signature."),
+        _read("Task/{id}/$status", prescriber.status, "prescribe", "Return a prescription's status."),
+        _operation(
+            "Task/{id}/$cancel", prescriber.cancel, "prescribe", "Cancel a draft or its prescription."
+        ),
+        _read("Task/$fetch", pharmacy.fetch, "dispense", "Read a prescription by its token."),
+        _operation("Task/$accept", pharmacy.accept, "dispense", "Reserve a prescription."),
+        _operation("Task/$release", pharmacy.release, "dispense", "Give up a reservation."),
+        _operation("MedicationDispense/$dispense", pharmacy.dispense, "dispense", "Dispense a prescription."),
+        _operation(
+            "MedicationRequest/$cancel", pharmacy.cancel, ("prescribe", "dispense"), "Cancel by token."
+        ),
+        Route(
+            "GET",
+            "drafts",
+            prescriber.waiting,
+            "prescribe",
+            "List the drafts that wait for the caller's signature.",
+            returns=list[prescriber.WaitingDraft],
+        ),
+    ),
+)

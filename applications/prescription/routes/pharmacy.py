@@ -1,0 +1,174 @@
+"""The operations on a prescription's token, which travels in the body so that no URL or log contains it.
+
+Each write first resumes the slip's outbox and then reads the ledger, so a retry finds that its work is done.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Final
+
+from consilium.appkit import Context, Request, Response, terminology_of
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.formats import typed_orders
+from consilium.applications.prescription.model.document import Dispense, Note, Text, account_of
+from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.routes import messages
+from consilium.applications.prescription.routes.shared import exclusive, file_in_chart, find_account
+from consilium.applications.prescription.workflows import chart_entries
+from consilium.applications.prescription.workflows.dispensing import DispenseInput
+from consilium.applications.prescription.workflows.dispensing_point import (
+    DispensingPoint,
+    portal_dispensing_point,
+)
+from consilium.formats import encode_document, strict
+from consilium.ledger.api import Refused
+
+_TOKEN: Final = {"token": "valueString"}
+_DISPENSE_PARAMETERS: Final = {
+    **_TOKEN,
+    "dispense": "resource",
+    "quantity": "valueQuantity",
+    "pack": "valueString",
+    "chart": "valueBoolean",
+}
+
+
+async def fetch(context: Context, request: Request) -> Response:
+    """Return a prescription without reserving it."""
+    slip = messages.Parameters(request, _TOKEN).slip()
+    here = await portal_dispensing_point(context.desk, "dispense")
+    return await _respond(here, await client.show(here.session, await here.slips.find(slip.code)))
+
+
+async def accept(context: Context, request: Request) -> Response:
+    """Reserve a prescription, so that no other pharmacy can dispense it."""
+    here = await portal_dispensing_point(context.desk, "dispense")
+    async with _current(context, here, messages.Parameters(request, _TOKEN).slip()) as found:
+        is_held = found.state.pharmacy == here.session.identity
+        return await _respond(
+            here, found if is_held else await client.claim(here.session, found, keep=here.slips)
+        )
+
+
+async def release(context: Context, request: Request) -> Response:
+    """Give up a reservation."""
+    here = await portal_dispensing_point(context.desk, "dispense")
+    async with _current(context, here, messages.Parameters(request, _TOKEN).slip()) as found:
+        return await _respond(
+            here, found if found.state.pharmacy is None else await client.release(here.session, found)
+        )
+
+
+async def cancel(context: Context, request: Request) -> Response:
+    """Cancel a prescription, as its issuer or as the pharmacy that holds it."""
+    here = DispensingPoint.at(context.desk)
+    async with _current(context, here, messages.Parameters(request, _TOKEN).slip()) as found:
+        needed = "prescribe" if found.state.pharmacy is None else "dispense"
+        if found.state.state == "cancelled":
+            return await _respond(here, found)
+        if needed not in context.caller.permissions:
+            raise contract.NOT_THE_PRESCRIBER() if needed == "prescribe" else contract.WITH_A_PHARMACY()
+        return await _respond(here, await client.cancel(here.session, found))
+
+
+async def dispense(context: Context, request: Request) -> Response:
+    """Dispense, sell the scanned packs in the same transaction, and release any remainder."""
+    given = messages.Parameters(request, _DISPENSE_PARAMETERS, repeating="pack")
+    slip, resource, packs = given.slip(), given.get("dispense"), given.all("pack")
+    amount = _amount(given.get("quantity"))
+    if amount is not None and resource is None and not packs and "idempotency-key" not in request.headers:
+        raise messages.invalid(
+            "quantity", "needs an Idempotency-Key or a `dispense`, so that a retry dispenses once"
+        )
+    here = await portal_dispensing_point(context.desk, "dispense")
+    document = None if resource is None else encode_document(resource)
+    tables = await terminology_of(context.database)
+    wanted = DispenseInput(amount, document, tables=tables, event=context.idempotency_key)
+    async with _current(context, here, slip) as before:
+        if (text := before.text) is None:
+            raise contract.NOT_THE_HOLDER()
+        dispenses = wanted.dispenses(
+            text.prescription, datetime.fromtimestamp(here.session.clock_ms / 1_000, UTC)
+        )
+        patient = await _patient(context, text, dispenses) if given.get("chart") else None
+        if _is_recorded(before.note or Note(), dispenses, here.session.identity, is_typed=resource is None):
+            strict.note("This dispensing had already been recorded.")
+            found = before
+        elif packs:
+            found = await wanted.from_packs(here, context.database, packs, before, here.slips)
+        else:
+            found = await wanted.by(client.fill, here, before, here.slips)
+        if found is not before and found.state.pharmacy == here.session.identity:
+            with suppress(Refused):  # The Task then shows that this pharmacy still holds the remainder.
+                found = await client.release(here.session, found)
+        if patient is not None:
+            ids = {one.id for one in dispenses}
+            await file_in_chart(
+                context, chart_entries.dispenses(found, text, here.session.identity, patient, ids)
+            )
+        return await _respond(here, found)
+
+
+@asynccontextmanager
+async def _current(context: Context, here: DispensingPoint, slip: View) -> AsyncIterator[SlipStatus]:
+    async with exclusive(context, slip):
+        slip = await here.slips.find(slip.code)
+        while await here.resume(slip) is not None:
+            pass
+        yield await here.opened(await client.look(here.session, slip))
+
+
+async def _respond(here: DispensingPoint, found: SlipStatus) -> Response:
+    found = await here.opened(found)
+    _, seen = await here.save(found)
+    for line in (await here.with_refill_warnings(found.slip, seen)).notes:
+        strict.note(line)
+    time_ms = await here.session.tip_ms()
+    if found.text is None:
+        return Response(messages.bundle([messages.bare_task(found, time_ms)]))
+    account = account_of(found.text.prescription.patient)
+    return Response(messages.whole_prescription(found, time_ms), patients=[account] if account else [])
+
+
+def _is_recorded(note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool) -> bool:
+    """Return whether this pharmacy has recorded exactly these dispenses, and has not reversed them."""
+
+    def content(found: Sequence[Dispense]) -> list[object]:
+        # Scanned packs change a typed dispense's products, but its id already stands for the whole request.
+        return [one.id if is_typed else (one.id, one.amount, one.products) for one in found]
+
+    standing: list[list[object]] = []
+    for entry in (one for one in note.entries if one.pharmacy == pharmacy):
+        standing = standing[:-1] if entry.act == "reverse" else [*standing, content(entry.dispenses)]
+    return content(dispenses) in standing
+
+
+def _amount(quantity: dict[str, object] | None) -> typed_orders.Amount | None:
+    if quantity is None:
+        return None
+    value, unit = quantity.get("value"), quantity.get("unit") or quantity.get("code") or ""
+    is_number = isinstance(value, int | Decimal) and not isinstance(value, bool)
+    if (
+        not is_number
+        or not isinstance(unit, str)
+        or "comparator" in quantity
+        or not 0 < Decimal(str(value)) < 10**9
+    ):
+        raise messages.invalid("quantity", "needs a positive value without a comparator")
+    return typed_orders.Amount(Decimal(str(value)), unit)
+
+
+async def _patient(context: Context, text: Text, dispenses: Sequence[Dispense]) -> bytes:
+    """Return the account that the prescription names, or else the one that the pharmacy's own dispense names."""
+    account = await find_account(context, text.prescription.patient, are_own_ids=False)
+    own = await find_account(context, [name for one in dispenses for name in one.patient], are_own_ids=True)
+    if len(accounts := {one for one in (account, own) if one is not None}) != 1:
+        raise messages.invalid(
+            "chart", "needs a prescription or a dispense that identifies one patient's account", 422
+        )
+    return accounts.pop()

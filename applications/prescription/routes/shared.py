@@ -1,0 +1,65 @@
+"""What the prescriber's and the pharmacy's operations have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from functools import wraps
+from typing import Any, Final
+
+from consilium.appkit import Context, Request
+from consilium.applications.prescription.model.document import account_of
+from consilium.applications.prescription.model.slip import View
+from consilium.formats import strict
+from consilium.ledger.api import Refused
+
+LOCKS: Final = 64
+LOCK_TIMEOUT_S: Final = 30.0
+_TRANSIENT: Final = ("database.", "rpc.", "gateway.unreachable", "receiving.full")
+
+Handler = Callable[[Context, Request], Awaitable[Any]]
+
+
+def collecting_notes(handler: Handler) -> Handler:
+    """Let a handler return the notes of the readers, such as the elements that they did not use."""
+
+    @wraps(handler)
+    async def handle(context: Context, request: Request) -> Any:
+        with strict.collect():
+            return await handler(context, request)
+
+    return handle
+
+
+def exclusive(context: Context, slip: View) -> AbstractAsyncContextManager[None]:
+    """Return a context in which no other request of this institution changes the prescription."""
+    number = context.database.lookup("prescription.lock", slip.view.secret)[0] % LOCKS
+    return context.database.exclusive(f"prescription-{number}", LOCK_TIMEOUT_S)
+
+
+async def find_account(context: Context, names: Sequence[str], *, are_own_ids: bool) -> bytes | None:
+    """Return the account that a prescription's names for its patient lead to, or None unless there is exactly one.
+
+    A resource id counts only if `are_own_ids` says that the calling system wrote it.
+    """
+    found = {account_of(names)} if not are_own_ids else set()
+    for name in names:
+        system, _, value = name.rpartition("|")
+        if system != "Patient" and system:
+            found.add(await context.account(name))
+        elif system and are_own_ids:
+            found.add(await context.account(f"Patient/{value}"))
+    accounts = [one for one in found if one is not None]
+    return accounts[0] if len(accounts) == 1 else None
+
+
+async def file_in_chart(context: Context, resources: Sequence[Mapping[str, Any]]) -> None:
+    """File chart entries after the ledger has committed. If the chart rejects them, the response only says so."""
+    try:
+        await context.file(*resources)
+    except Refused as refusal:
+        if refusal.code.startswith(_TRANSIENT):
+            raise
+        strict.note(
+            f"The operation succeeded, but the chart rejected its entry: {refusal.code}: {refusal.words}"
+        )

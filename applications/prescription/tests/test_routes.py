@@ -1,0 +1,226 @@
+"""A practice's and a pharmacy's systems prescribe and dispense through their gateways."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import pytest_asyncio
+
+from consilium.applications.prescription import client
+from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
+from consilium.client.operations.identity import sessions
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+DRAFT, DISPENSE = "/fhir/MedicationRequest/$draft", "/fhir/MedicationDispense/$dispense"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def town() -> AsyncIterator[Any]:
+    async with (
+        LocalCluster(4) as cluster,
+        gateway_of(cluster, 0) as practice,
+        gateway_of(cluster, 1) as pharmacy,
+    ):
+        ehr = await practice.service("prescription.prescribe", scope="system/*.cruds")
+        counter = await pharmacy.service("prescription.dispense", scope="system/*.rs")
+        board, until_ms = cluster.session(3), cluster.session(3).clock_ms + 365 * DAY_MS
+        await asyncio.gather(
+            *(
+                client.accredit(board, who, task, until_ms)
+                for index, caller, task in ((0, ehr, "prescribe"), (1, counter, "dispense"))
+                for who in (cluster.session(index).identity, caller.wallet.identity)
+            )
+        )
+        ada = await practice.patient("Ada", "Lovelace")
+        yield SimpleNamespace(
+            cluster=cluster,
+            practice=practice,
+            pharmacy=pharmacy,
+            ehr=ehr,
+            counter=counter,
+            ada=ada,
+            session=cluster.session(0),
+        )
+
+
+async def drafted(town: Any, **given: Any) -> dict[str, Any]:
+    reply = await town.ehr.post(DRAFT, parameters(request=order(town.ada, town.session.clock_ms), **given))
+    assert reply.status == 201, reply.text
+    return of_type(reply.json, "Task")[0]
+
+
+async def signed(town: Any, task: dict[str, Any]) -> str:
+    reply = await town.ehr.post(
+        f"/fhir/Task/{task['id']}/$sign", signature(task, town.ehr.wallet, town.session.chain_id)
+    )
+    assert (reply.status, reply.json.get("status"), reply.json.get("note")) == (200, "ready", None), (
+        reply.text
+    )
+    await town.cluster.wait_level()
+    return reply.json["identifier"][0]["value"]
+
+
+async def status(town: Any, task: dict[str, Any]) -> str:
+    await town.cluster.wait_level()
+    return (await town.ehr.get(f"/fhir/Task/{task['id']}/$status")).json["status"]
+
+
+async def chart(reader: Any, patient: bytes, kind: str, count: int) -> list[dict[str, Any]]:
+    async def search() -> list[dict[str, Any]]:
+        return of_type((await reader.get(f"/fhir/{kind}?patient={patient.hex()}")).json, kind)
+
+    return await LOCAL_POLL.poll(search, lambda found: len(found) >= count)
+
+
+async def test_a_draft_stays_a_draft_until_the_doctors_own_key_signs_it(town: Any) -> None:
+    request = order(town.ada, town.session.clock_ms)
+    first, again = [await town.ehr.post(DRAFT, request) for _ in range(2)]
+    (task,) = of_type(first.json, "Task")
+    assert (first.status, again.status, of_type(again.json, "Task")[0]["id"]) == (201, 200, task["id"])
+    assert (task["status"], task["for"], "identifier" in task) == (
+        "draft",
+        {"display": "Ada Lovelace"},
+        False,
+    )
+    assert task["id"] in [one["id"] for one in (await town.ehr.get("/apps/prescription/drafts")).json]
+
+    chain, path = town.session.chain_id, f"/fhir/Task/{task['id']}/$sign"
+    session_key = Wallet.create("session", "practitioner")
+    await sessions.begin(
+        town.session, town.ehr.wallet.identity, session_key, town.session.clock_ms + 3_600_000
+    )
+    await town.cluster.wait_level()
+    for body in (
+        parameters(text=task["input"][0]["valueBase64Binary"]),
+        signature(task, town.counter.wallet, chain),
+        signature(task, town.session.wallet, chain),
+        signature(task, session_key, chain),
+        signature(await drafted(town), town.ehr.wallet, chain),
+    ):
+        refused = await town.ehr.post(path, body)
+        assert (refused.status, refused.code) == (422, "prescription.not_signed"), refused.text
+    assert await status(town, task) == "draft"
+
+    assert await signed(town, task) == await signed(town, task)
+    assert await status(town, task) == "ready"
+    assert task["id"] not in [one["id"] for one in (await town.ehr.get("/apps/prescription/drafts")).json]
+    duplicate = await town.ehr.post(DRAFT, request | {"note": [{"text": "Sent again."}]})
+    assert (duplicate.status, duplicate.code) == (409, "prescription.duplicate_order")
+
+
+async def test_a_pharmacy_dispenses_each_part_once(town: Any) -> None:
+    task = await drafted(town)
+    token = await signed(town, task)
+    fetched = (await town.counter.post("/fhir/Task/$fetch", parameters(token=token))).json
+    assert "Amoxicillin 500 mg" in of_type(fetched, "Task")[0]["description"]
+    assert (
+        json.loads(base64.b64decode(of_type(fetched, "Binary")[0]["data"]))["subject"]["display"]
+        == "Ada Lovelace"
+    )
+    for _ in range(2):
+        accepted = await town.counter.post("/fhir/Task/$accept", parameters(token=token))
+        assert of_type(accepted.json, "Task")[0]["status"] == "in-progress"
+    await town.cluster.wait_level()
+    assert (await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")).code == "prescription.with_a_pharmacy"
+
+    def part(count: int) -> dict[str, Any]:
+        dispense = {"resourceType": "MedicationDispense", "id": "d1", "status": "completed"}
+        product = {"medicationCodeableConcept": {"text": "Amoxicillin 500 mg"}}
+        return parameters(
+            token=token, dispense=dispense | product | {"quantity": {"value": count, "unit": "capsule"}}
+        )
+
+    replies = await asyncio.gather(*(town.counter.post(DISPENSE, part(5)) for _ in range(3)))
+    assert [len(of_type(one.json, "MedicationDispense")) for one in replies] == [1, 1, 1], replies[0].text
+    assert (await town.counter.post(DISPENSE, part(6))).code == "prescription.given_already"
+    too_much = await town.counter.post(
+        DISPENSE, parameters(token=token, quantity={"value": 16}), key="too much"
+    )
+    assert too_much.code == "prescription.more_than_prescribed"
+    for _ in range(2):
+        reply = await town.counter.post(
+            DISPENSE, parameters(token=token, quantity={"value": 5}), key="second"
+        )
+        assert [one["valueQuantity"]["value"] for one in of_type(reply.json, "Task")[0]["output"]] == [10, 10]
+    await town.counter.post(DISPENSE, parameters(token=token))
+    assert await status(town, task) == "completed"
+
+
+async def test_only_a_patient_who_agrees_gets_chart_entries(town: Any) -> None:
+    grace = await town.practice.patient("Grace", "Hopper")
+    own = SimpleNamespace(**vars(town) | {"ada": grace})
+    await signed(own, await drafted(own))
+    task = await drafted(own, chart=True)
+    assert await chart(town.ehr, grace, "MedicationRequest", 0) == []
+    token = await signed(own, task)
+    (entry,) = await chart(town.ehr, grace, "MedicationRequest", 1)
+    assert (entry["status"], entry["medicationCodeableConcept"]["text"]) == ("active", "Amoxicillin 500 mg")
+    assert token not in json.dumps(entry)
+
+    reply = await town.counter.post(
+        DISPENSE, parameters(token=token, quantity={"value": 5}, chart=True), key="k"
+    )
+    assert (reply.status, "chart rejected" in reply.text) == (200, False), reply.text
+    (dispensed,) = await chart(town.counter, grace, "MedicationDispense", 1)
+    assert dispensed["quantity"]["value"] == 5
+    assert dispensed["authorizingPrescription"][0]["identifier"] == entry["identifier"][0]
+
+    await town.cluster.wait_level()
+    for _ in range(2):
+        cancelled = await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")
+        assert (cancelled.json.get("status"), cancelled.json.get("note")) == ("cancelled", None), (
+            cancelled.text
+        )
+    statuses = await LOCAL_POLL.poll(
+        lambda: chart(town.ehr, grace, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
+    )
+    assert [one["status"] for one in statuses] == ["stopped"]
+
+
+async def test_a_cancelled_draft_or_prescription_cannot_be_used(town: Any) -> None:
+    task = await drafted(town)
+    assert (await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")).json["status"] == "cancelled"
+    refused = await town.ehr.post(
+        f"/fhir/Task/{task['id']}/$sign", signature(task, town.ehr.wallet, town.session.chain_id)
+    )
+    assert refused.code == "prescription.cancelled"
+    token = await signed(town, await drafted(town))
+    assert (await town.counter.post("/fhir/MedicationRequest/$cancel", parameters(token=token))).status == 403
+    for _ in range(2):
+        cancelled = await town.ehr.post("/fhir/MedicationRequest/$cancel", parameters(token=token))
+        assert of_type(cancelled.json, "Task")[0]["status"] == "cancelled", cancelled.text
+    await town.cluster.wait_level()
+    assert (await town.counter.post(DISPENSE, parameters(token=token))).code == "prescription.cancelled"
+
+
+async def test_bad_input_names_its_element_and_stores_nothing(town: Any) -> None:
+    before, now_ms = (await town.ehr.get("/apps/prescription/drafts")).json, town.session.clock_ms
+    stranger = order(town.ada, now_ms, subject={"display": "A Stranger"})
+    for caller, path, body, element in (
+        (town.ehr, DRAFT, order(town.ada, now_ms, doNotPerform=True), "doNotPerform"),
+        (town.ehr, DRAFT, order(town.ada, now_ms, dispenseRequest={}), "dispenseRequest.quantity"),
+        (town.ehr, DRAFT, parameters(request=stranger, chart=True), "chart"),
+        (town.ehr, DRAFT, parameters(request=stranger, colour="red"), "colour"),
+        (town.ehr, "/fhir/Task/unknown/$sign", parameters(text="not base64"), "text"),
+        (town.counter, "/fhir/Task/$fetch", parameters(token="/etc/hostname"), "token"),
+        (town.counter, DISPENSE, parameters(), "token"),
+    ):
+        reply = await caller.post(path, body)
+        assert reply.status in (400, 422), reply.text
+        assert element in reply.json["issue"][0]["details"]["text"], reply.text
+    assert [one["id"] for one in (await town.ehr.get("/apps/prescription/drafts")).json] == [
+        one["id"] for one in before
+    ]
+    assert (await town.ehr.get("/fhir/Task/unknown/$status")).status == 404
+    assert (await town.counter.post(DRAFT, order(town.ada, now_ms))).code == "gateway.no_permission"
