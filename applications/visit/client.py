@@ -420,6 +420,21 @@ async def join(
     )
 
 
+async def join_signed(session: Session, body: contract.Join) -> Committed:
+    """Submit an attendance that was signed on the patient's or the clinician's own device.
+
+    Args:
+        body: The signed operation.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.*`, `carried.*`, and as `Session.submit`.
+    """
+    return await _submit(session, "visit.join", body)
+
+
 async def end(
     session: Session,
     desk: SigningKey,

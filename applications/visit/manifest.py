@@ -12,6 +12,7 @@ APPLICATION = Application(
     unlinked="The details of a booking that was made without the account's wallet, until 30 days after the visit.",
     hooks="hooks",
     staff_actions="staff",
+    routes="routes",
     portal="portal",
     demo="demo",
     demo_data="demo_data",
