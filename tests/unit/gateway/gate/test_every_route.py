@@ -18,6 +18,7 @@ from consilium.gateway.app import server
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.enforcement import OPEN_ROUTES
+from consilium.gateway.rest.route_options import ROUTE_OPTIONS
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.requesters import TokenAskers
 from consilium.ledger.errors import Refused
@@ -30,8 +31,8 @@ ID = "a" * 32
 VALUES = (ID, 2 * ID, "Observation", "Consent", "AuditEvent", "ward", "1", f"proposed-{ID}", f"granted-{ID}")
 VALUES += (f"summary-{ID}",)
 """Candidates for the variables in a route's path."""
-WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift")
-"""Routes that return the requester's own subscriptions, or that only the portal may use."""
+WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift", "/apps/permissions")
+"""Routes that return the requester's own subscriptions or permissions, or that only the portal may use."""
 
 
 @asynccontextmanager
@@ -100,7 +101,7 @@ async def test_every_route_passes_the_gate(database, tmp_path):
 
         async def refusal(method, path, token):
             async with http.request(method, path, headers={"Authorization": f"Bearer {token}"}) as response:
-                if response.status < 400:
+                if response.status < 400 or path.startswith("/apps/"):  # It may have its own error format.
                     return response.status
                 return (await response.json())["issue"][0]["details"]["coding"][0]["code"]
 
@@ -116,6 +117,12 @@ async def test_every_route_passes_the_gate(database, tmp_path):
             expected = {"unknown": "gateway.unauthorised", "suspended": "identity.suspended"}
             if not path.startswith(WITHOUT_SCOPE) and path != "/fhir":  # A Bundle's entries have the scopes.
                 expected["no-scope"] = "gateway.out_of_scope"
+            if (options := app[ROUTE_OPTIONS].get(route.handler)) is not None:
+                expected["no-scope"] = "gateway.no_permission"
+            if path.startswith("/apps/"):
+                expected = {token: 403 if token == "no-scope" else 401 for token in expected}
+            if options is not None and options.allows_any_origin:  # The application declares it public.
+                continue
             for token, code in expected.items():
                 if (found := await refusal(route.method, path, token)) != code:
                     bypasses.append((route.method, routes[route], token, found))
