@@ -84,6 +84,8 @@ class Presenter:
         bill, status = claim.text.bill, status_of(state)
         reply = None if claim.reply is None else claim.reply.reply
         decided = reply if status in ("archived", "denied", "granted", "paid") else None
+        if decided is not None and status in ("granted", "paid") and decided.outcome != "granted":
+            decided = None  # The response rejects an appeal, so its amounts are not those of the approval.
         return DeskClaim(
             id=claim.id.hex(),
             number=called(claim),

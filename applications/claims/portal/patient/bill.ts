@@ -34,8 +34,11 @@ function totalShare({ claim, decision }: PatientClaim): number | null {
 export function toBills(claims: PatientClaim[]): Bill[] {
   const active = claims.filter(({ state }) => !["voided", "replaced", "resent", "failed"].includes(state.state));
   const passedOn = new Set(active.flatMap(({ claim }) => claim?.earlierClaims ?? []));
-  return claims.map((found) => {
-    const { state, use, appealed } = found.state;
+  return claims.map((stored) => {
+    const { state, use, appealed } = stored.state;
+    // If an appeal against an approval was rejected, the latest response is that rejection, and its amounts are not the claim's.
+    const isUpheld = ["granted", "paid"].includes(state) && stored.decision?.outcome !== "granted";
+    const found = isUpheld ? { ...stored, decision: null } : stored;
     const isAuthorisation = use !== "claim";
     const status = appealed !== null ? "appealed" : isAuthorisation && state === "granted" ? "authorised" : STATUSES[state];
     const isDecided = !isAuthorisation && ["granted", "paid", "denied"].includes(state) && appealed === null;

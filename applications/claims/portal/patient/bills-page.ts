@@ -74,7 +74,8 @@ class BillsPage extends Page {
     if (!bill.isDecided) return `${opening} ${say(status === "denied" ? "notAuthorised" : status)}`;
     const insurer = status === "denied" || insurerPays === 0 ? say("paysNothing") : insurerPays === null ? "" : say(status, insurerPays);
     const share = bill.isPassedOn ? "passedOn" : patientShare === null ? "shareUnknown" : patientShare ? "owe" : "oweNothing";
-    return [opening, insurer, say(share, patientShare)].filter(Boolean).join(" ");
+    const difference = insurerPays !== null && patientShare ? claim.charged - insurerPays - patientShare : 0;
+    return [opening, insurer, say(share, patientShare), difference > 0 ? say("difference", difference) : ""].filter(Boolean).join(" ");
   }
 
   #detail(bill: Bill): TemplateResult {

@@ -53,6 +53,7 @@ export interface LineDecision {
 }
 
 export interface Decision {
+  outcome: string;
   lines: LineDecision[];
   paid: number | null;
   reasons: string[];
@@ -187,6 +188,6 @@ function lineDecision(line: Value): LineDecision {
 
 export const openDecision = (key: Uint8Array, sealed: Uint8Array): Promise<Decision> =>
   open(key, sealed, "reply", ([, reply]) => {
-    const [lines, , , paid, , , reasons, authorisation] = list(reply).slice(9);
-    return { lines: list(lines).map(lineDecision), paid: optional(paid, integer), reasons: texts(reasons), authorisation: text(authorisation) };
+    const [outcome, , , lines, , , paid, , , reasons, authorisation] = list(reply).slice(6);
+    return { outcome: text(outcome), lines: list(lines).map(lineDecision), paid: optional(paid, integer), reasons: texts(reasons), authorisation: text(authorisation) };
   });

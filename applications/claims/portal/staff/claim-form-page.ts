@@ -1,7 +1,7 @@
 // The claim form. `#/new-claim` chooses the patient, `#/new-claim/<coverage>` enters a claim, and `#/new-claim/<coverage>/<claim>` corrects one.
 
 import { html, nothing, type TemplateResult } from "lit";
-import { backLink, type Field, form, type FormValues, isoDay, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { ApiError, backLink, type Field, form, type FormValues, InputError, isoDay, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import { wholeUnits } from "../words.ts";
 import { cardScan } from "./card-scan.ts";
 import { claimPath } from "./claim-view.ts";
@@ -11,6 +11,8 @@ import type { Claim, ClaimDetail, Eligibility, Line, Members } from "./types.ts"
 const LINES_MAX = 100;
 const TEXT_CHARS_MAX = 180;
 const HINT_CODES_MAX = 8;
+/** The fields that the server validates (desk/claim_form.py). */
+const FIELD_ERROR = /^(number|diagnoses|corrects|lines\[\d+\]\.(code|modifiers|units|charge))$/;
 const USES = ["claim", "standard", "urgent"];
 
 const words = (text: string): string[] => text.split(/[\s,;]+/).filter(Boolean);
@@ -114,9 +116,10 @@ class ClaimFormPage extends WorkPage {
       const claim = await this.api.post<Claim>(`desk/members/${member}/claims`, body, key);
       await this.navigate(`#/claims/${claim.id}`, t("new-claim.sent", { number: claim.number, payer: claim.payer }));
     } catch (error) {
+      if (!(error instanceof ApiError) || !FIELD_ERROR.test(error.field)) throw error;
       // The server counts only the lines that were sent.
-      if (error instanceof Error && "field" in error) error.field = String(error.field).replace(/^lines\[(\d+)\]/, (_, sent) => `lines[${indices[Number(sent)]}]`);
-      throw error;
+      const field = error.field.replace(/^lines\[(\d+)\]/, (_, sent) => `lines[${indices[Number(sent)]}]`);
+      throw new InputError(t(`new-claim.invalid.${field.split(".").at(-1)}`), field);
     }
   }
 }

@@ -11,14 +11,16 @@ const REASON_CHARS_MAX = 199;
 const VIEWS = { adjudication: "undecided", authorisations: "authorisations", duplicates: "duplicates" };
 
 /** Returns the possible decisions, of which the first follows the plan if the coverage has one. */
-function choices({ claim, proposal }: ClaimDetail): Choice[] {
+function choices({ claim, lines, proposal }: ClaimDetail): Choice[] {
+  // A denial would replace the amounts of the earlier approval. The plan's decision answers such an appeal instead.
+  const wasApproved = claim.status === "appealed" && proposal?.outcome === "granted" && lines.some((line) => line.paid);
   const amounts = { paid: money(proposal?.paid ?? null, claim.currency), share: money(proposal?.patient_share ?? null, claim.currency) };
   const outcome = proposal?.outcome === "granted" && claim.currency ? t("adjudication.amounts", amounts) : "";
   const byPlan = proposal && { value: "by-plan", label: t(`adjudication.byPlan.${proposal.outcome}`), hint: [outcome, ...proposal.reasons.map(reasonText)].join(" ") };
   return [
     ...(byPlan ? [byPlan] : []),
     { value: "grant", label: t("adjudication.grant"), hint: t("adjudication.grant.hint") },
-    { value: "deny", label: t("adjudication.deny"), hint: t("adjudication.deny.hint") },
+    ...(wasApproved ? [] : [{ value: "deny", label: t("adjudication.deny"), hint: t("adjudication.deny.hint") }]),
   ];
 }
 
@@ -47,7 +49,8 @@ class ReviewPage extends WorkPage {
       ]) : nothing}
       ${worklist<Claim>({
         name: this.name, caption: t(`${this.name}.title`), empty: t(`${this.name}.none`), rows: list.rows, isTruncated: list.is_truncated,
-        key: (row) => row.id, href: (row) => `#/${this.name}/${row.id}`, columns: claimColumns("patient", "services", "provider", "day", "charged", "due", "status"),
+        key: (row) => row.id, href: (row) => `#/${this.name}/${row.id}`,
+        columns: claimColumns("patient", "services", "provider", "day", "charged", "due", ...(this.name === "authorisations" ? [] : ["status" as const])),
       })}
       ${list.is_truncated ? claimFinder((typed) => this.#find(typed)) : nothing}
       ${list.failures.length ? html`<h2>${t("adjudication.unread")}</h2><p>${t("adjudication.unread.hint")}</p>

@@ -31,6 +31,7 @@ export default {
   "bills.cancelled": "Der Vorgang wurde storniert. Es ist nichts zu zahlen.",
   "bills.replaced": "Eine korrigierte Fassung hat diesen Vorgang ersetzt.",
   "bills.owe": "Sie zahlen {amount}.",
+  "bills.difference": "Die übrigen {amount} müssen Sie nicht zahlen.",
   "bills.oweNothing": "Sie zahlen nichts.",
   "bills.passedOn": "Der Rest wurde mit Ihrer anderen Versicherung abgerechnet.",
   "bills.shareUnknown": "Die Entscheidung nennt Ihren Eigenanteil nicht. Bitte fragen Sie bei {provider} nach.",

@@ -31,6 +31,7 @@ export default {
   "bills.cancelled": "It has been cancelled, so there is nothing to pay.",
   "bills.replaced": "A corrected version has replaced it, so it no longer counts.",
   "bills.owe": "You owe {amount}.",
+  "bills.difference": "You do not pay the remaining {amount}.",
   "bills.oweNothing": "You owe nothing.",
   "bills.passedOn": "The rest has been billed to your other insurer.",
   "bills.shareUnknown": "The decision does not say what you owe. Please ask {provider}.",
