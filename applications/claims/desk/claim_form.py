@@ -18,7 +18,7 @@ import msgspec
 from consilium.appkit import RouteError
 from consilium.applications.claims.cli import parsers
 from consilium.applications.claims.contract import LINES_MAX, Use
-from consilium.applications.claims.formats import fhir_builders as write
+from consilium.applications.claims.formats import fhir_builders as write, x12_names
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.formats.fhir_explanation import original
 from consilium.applications.claims.formats.fhir_parties import institution_reference
@@ -34,7 +34,6 @@ ICD_10_CM: Final = "http://hl7.org/fhir/sid/icd-10-cm"
 MODIFIERS_MAX: Final = 4
 DIAGNOSES_MAX: Final = 25
 
-_X12_SOURCE: Final = b"urn:consilium:x12:source"
 _CODE_SYSTEMS: Final = (
     (re.compile(r"[0-9]{4}[0-9FTU]"), CPT),
     (re.compile(r"D[0-9]{4}"), "http://www.ada.org/cdt"),
@@ -109,7 +108,11 @@ def is_correctable(bill: Bill) -> bool:
     A claim that came as X12 has its source attached, and an edit would contradict that.
     """
     is_json = bill.document.removeprefix(BOM_UTF8).lstrip().startswith(b"{")
-    return is_json and _X12_SOURCE not in bill.document and not any(line.details for line in bill.lines)
+    return (
+        is_json
+        and x12_names.SOURCE.encode() not in bill.document
+        and not any(line.details for line in bill.lines)
+    )
 
 
 def diagnoses_of(bill: Bill) -> list[str]:

@@ -1,7 +1,7 @@
 // The claim form. `#/new-claim` chooses the patient, `#/new-claim/<coverage>` enters a claim, and `#/new-claim/<coverage>/<claim>` corrects one.
 
 import { html, nothing, type TemplateResult } from "lit";
-import { ApiError, backLink, type Field, form, type FormValues, InputError, isoDay, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { ApiError, backLink, type Field, form, type FormValues, isoDay, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import { wholeUnits } from "../words.ts";
 import { cardScan } from "./card-scan.ts";
 import { claimPath } from "./claim-view.ts";
@@ -119,7 +119,8 @@ class ClaimFormPage extends WorkPage {
       if (!(error instanceof ApiError) || !FIELD_ERROR.test(error.field)) throw error;
       // The server counts only the lines that were sent.
       const field = error.field.replace(/^lines\[(\d+)\]/, (_, sent) => `lines[${indices[Number(sent)]}]`);
-      throw new InputError(t(`new-claim.invalid.${field.split(".").at(-1)}`), field);
+      // The error must remain an ApiError, so that the form uses a new idempotency key for the corrected values.
+      throw Object.assign(error, { field, code: "portal.invalid_field", detail: t(`new-claim.invalid.${field.split(".").at(-1)}`) });
     }
   }
 }
