@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.claims.cli.commands import app
+from consilium.applications.claims.cli.cards import app
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.tests.test_commands import Institution, files as files
 from consilium.applications.claims.tests.town import PAT, PLAN, Town, covered
