@@ -308,7 +308,24 @@ async def vaccination(journey):
     await journey.at(
         CLINIC, "vaccination", "certify", *person, "--code", "cvx|208", "--out", "ada.vaccination"
     )
+    nurse = Wallet.create("Noor", "practitioner")
+    await sdk.records.enrol(journey.sessions[CLINIC], "practitioner", nurse)
+    dose = {
+        "resourceType": "Immunization",
+        "status": "completed",
+        "vaccineCode": {"coding": [{"system": "http://hl7.org/fhir/sid/cvx", "code": "140"}]},
+        "patient": {"reference": f"Patient/{journey.id}"},
+        "occurrenceDateTime": "2024-10-01",
+        "lotNumber": journey.word("vaccine lot"),
+    }
+    async with endpoint_of(journey.cluster, 0, nurse.identity) as endpoint:
+        await send(endpoint, "POST", "Immunization/$certify", dose, 200)
+        cards = await endpoint.get(f"Patient/{journey.id}/$health-cards-issue?credentialType=Immunization")
+        # A card is compressed, so the search would not find the lot in it.
+        journey.canaries.secret("health card", cards["parameter"][0]["valueString"].encode())
     yield
+    async with endpoint_of(journey.cluster, 0, nurse.identity) as endpoint:
+        await send(endpoint, "POST", "Immunization/$certify", dose, 422)
 
 
 async def visit(journey):

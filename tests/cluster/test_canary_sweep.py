@@ -39,6 +39,7 @@ EXPORTED = (
     "participant",
     "payment note",
     "trial entry",
+    "vaccine lot",
     "volunteer contact",
 )
 TRIAL_RECORDS = {"participant", "trial entry"}
