@@ -105,6 +105,27 @@ async def certify(session: Session, one: Vaccination) -> Issued:
     return Issued(certificate.make(secret, one, await _proof(session, key, root, done)), done)
 
 
+async def certificate_of(session: Session, one: Vaccination) -> Certificate:
+    """Rebuild the certificate of a vaccination that this institution has certified. It sends no transaction.
+
+    Args:
+        one: The vaccination, with exactly the certified details.
+
+    Returns:
+        The holder's complete certificate.
+
+    Raises:
+        Refused: `vaccination.unknown`, `vaccination.withdrawn`, `vaccination.corrected` or `vaccination.not_proved`.
+    """
+    secret = secret_of(session, one)
+    key, root = SigningKey(secret).public, _root(secret, one)
+    known = await session.state(contract.CERTIFICATES, session.identity, key)
+    if known is None:
+        raise contract.UNKNOWN(key.hex())
+    verification.require_current_certificate(known, root)
+    return certificate.make(secret, one, await _proof(session, key, root, None))
+
+
 async def certify_all(session: Session, several: Sequence[Vaccination]) -> AsyncIterator[Outcome]:
     """Certify vaccinations separately and in random order, so that the chain does not reveal who queued together.
 

@@ -19,7 +19,6 @@ ROLES: Final = (
         site=DemoSite.HOSPITAL,
         page="doses",
         staff_roles=("vaccination.vaccinator",),
-        licensed=True,
         title={"en": "Vaccinator", "de": "Impfstelle"},
         description={
             "en": "Record a dose, certify it, print the health card, and verify a presented card.",

@@ -143,7 +143,16 @@ def read_message(text: str, drugs: terminology.Tables | None = None) -> Message:
         raise BAD_FILE("PID: the message needs exactly one PID segment, before its doses")
     if not 0 < len(doses) <= DOSES_PER_MESSAGE_MAX:
         raise BAD_FILE(f"RXA: the message needs from 1 to {DOSES_PER_MESSAGE_MAX} RXA segments")
-    return Message(_identifiers(patients[0]), _name(patients[0]), [_reported(one) for one in doses])
+    message = Message(_identifiers(patients[0]), _name(patients[0]), [_reported(one) for one in doses])
+    if not any(one.problem for one in message.doses):
+        _report_unread(segments)
+    return message
+
+
+def _report_unread(segments: list[_Segment]) -> None:
+    for segment in segments:
+        if segment.name != "OBX":
+            strict.report_unread(segment.fields, "", HARMLESS)
 
 
 def _reported(dose: _Dose) -> ReportedDose:
@@ -187,9 +196,7 @@ def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntr
                 entries[position] = ParsedEntry(entries[position].where, None, refusal)
             entries.append(entry)
         if all(one.found for one in entries[start:]):
-            for segment in segments:
-                if segment.name != "OBX":
-                    strict.report_unread(segment.fields, "", HARMLESS)
+            _report_unread(segments)
     if not entries:
         raise BAD_FILE("its messages have no RXA segment, so they report no vaccination")
     return entries

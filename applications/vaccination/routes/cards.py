@@ -83,7 +83,8 @@ async def verify(context: Context, request: Request) -> dict[str, Any]:
     """Verify presented cards against the operator's trust list and this institution's own keys. Nothing is stored."""
     registry, now_s = DoseRegistry(context), context.session.clock_ms / 1000
     await registry.catch_up()
-    own = await registry.store.run(lambda transaction: _own_issuer(transaction, registry.iss))
+    name = context.institution_name(context.session.identity)
+    own = await registry.store.run(lambda transaction: _own_issuer(transaction, registry.iss, name))
 
     def work() -> dict[str, Any]:
         presented = inputs.read(request.body)
@@ -155,9 +156,9 @@ def _resource_links(context: Context, issued: Sequence[IssuedCard]) -> list[dict
     ]
 
 
-def _own_issuer(transaction: DatabaseTransaction, iss: str) -> trust.Issuer:
+def _own_issuer(transaction: DatabaseTransaction, iss: str, name: str) -> trust.Issuer:
     public = [one.public for one in keys.published(transaction)]
-    return trust.Issuer(iss, "", public, [keys.revocation_list(transaction, one.kid) for one in public])
+    return trust.Issuer(iss, name, public, [keys.revocation_list(transaction, one.kid) for one in public])
 
 
 def _trusted(context: Context) -> trust.TrustList:

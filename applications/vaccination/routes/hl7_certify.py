@@ -66,7 +66,11 @@ async def _process(registry: DoseRegistry, text: str, message: vxu.Message, note
         answer = await registry.store.run(lambda transaction: doses.acknowledgment(transaction, text))
         if answer is None:
             results = await submissions.process(registry, account, items)
-            issues = [*map(_dose_issue, results), *(Issue("I", 0, "", "note", one) for one in notes)]
+            is_plain = all(one.outcome in ("certified", "unchanged") for one in results)
+            issues = [
+                *map(_dose_issue, () if is_plain else results),
+                *(Issue("I", 0, "", "note", one) for one in notes),
+            ]
             new = ack.write(text, "AA" if all(one.severity == "I" for one in issues) else "AE", issues)
             if not any(one.outcome == "failed" for one in results):
                 await registry.store.run(

@@ -13,7 +13,7 @@ from consilium.applications.vaccination import client, contract
 from consilium.applications.vaccination.database import doses
 from consilium.applications.vaccination.errors import BAD_ENTRY, UNKNOWN_DOSE, UNKNOWN_PATIENT
 from consilium.applications.vaccination.formats import cells, fhir, products
-from consilium.applications.vaccination.model import entry, vaccines
+from consilium.applications.vaccination.model import certificate, entry, vaccines
 from consilium.applications.vaccination.model.dose import Dose
 from consilium.applications.vaccination.routes.paths import patient_in_path
 from consilium.applications.vaccination.workflows import charts
@@ -92,7 +92,10 @@ async def worklist(context: Context, request: Request) -> Response:
         lambda opened: [doses.recent(opened, one, ROWS_PER_STATE_MAX) for one in STATES]
     )
     shown = await context.visible({one.account for group in groups for one in group})
-    rows = [_row(registry, one) for group in groups for one in group if one.account in shown]
+    by_date = (
+        one for group in groups for one in sorted(group, key=lambda dose: dose.vaccination.day, reverse=True)
+    )
+    rows = [_row(registry, one) for one in by_date if one.account in shown]
     is_truncated = any(len(group) == ROWS_PER_STATE_MAX for group in groups)
     return Response(
         Worklist(rows, is_truncated, unread, await _is_permitted(registry)), patients=sorted(shown)
@@ -166,6 +169,13 @@ async def certify(context: Context, request: Request) -> Response:
         dose = stored if is_current else (await registry.certify(current or stored, "reinstate"))[0]
         await registry.file_cards(account)
     return Response(_row(registry, dose), patients=[account])
+
+
+async def certificate_file(context: Context, request: Request) -> Response:
+    """Return the holder's file of a valid certificate, with which they can disclose single fields or claim a reward."""
+    dose = await _dose_in_path(DoseRegistry(context), request)
+    held = await client.certificate_of(context.session, dose.vaccination)
+    return Response(certificate.write(held), patients=[dose.account])
 
 
 async def revoke(context: Context, request: Request) -> Response:
@@ -290,4 +300,12 @@ ROUTES: Final = (
     ),
     Route("GET", "patients/{id}/doses", of_patient, "read", "List a patient's doses.", returns=PatientDoses),
     Route("GET", "products/{gtin}", product, "record", "Find the vaccine code of a GTIN.", returns=Product),
+    Route(
+        "GET",
+        "doses/{id}/certificate",
+        certificate_file,
+        "issue",
+        "Get the holder's certificate file.",
+        produces="application/octet-stream",
+    ),
 )

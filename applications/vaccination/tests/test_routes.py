@@ -18,6 +18,7 @@ import pytest_asyncio
 
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.health_cards import inputs, jws, qr_codes, trust, verification
+from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.tests.card_issuer import ISS, OtherIssuer, claims
 from consilium.applications.vaccination.tests.clinic import CALLED, YEAR_MS, ada
 from consilium.applications.vaccination.tests.messages import AUTHORITY, rxa, verdict, vxu
@@ -267,6 +268,8 @@ async def test_a_withdrawal_on_the_ledger_revokes_the_card(clinic: Clinic, tmp_p
     assert [await clinic.status(one, tmp_path) for one in cards] == ["revoked", "valid"]
     (revoked,) = [one for one in await patient.rows() if one["state"] == "revoked"]
     assert (await clinic.nurse.post(f"{APP}/doses/{revoked['id']}/certificate")).json["state"] == "certified"
+    file = await clinic.nurse.get(f"{APP}/doses/{revoked['id']}/certificate")
+    assert (await client.refresh(session, certificate.read(file.body))).texts["lot"] == "FF8871"
     renewed = (await patient.cards())[0]
     assert [await clinic.status(one, tmp_path) for one in (cards[0], renewed)] == ["revoked", "valid"]
 

@@ -24,6 +24,7 @@ from consilium.ledger.api import Refused
 
 IMMUNIZATION: Final = "Immunization"
 CHARTS_PER_REQUEST: Final = 20
+CONCURRENT_CHARTS_MAX: Final = 4
 CHANGED_CHARTS_MAX: Final = 500
 SETTLED_MS: Final = 15_000
 """The time after which every gateway's copy of a chart includes a change. Until then, the chart is read again."""
@@ -39,9 +40,11 @@ async def read_changed(registry: DoseRegistry) -> int:
     visible = await context.visible({one.account for one in changed})
     readable = [one for one in changed if one.account in visible]
 
+    reading = asyncio.Semaphore(CONCURRENT_CHARTS_MAX)
+
     async def read_one(chart: filings.ChangedChart) -> bool:
         try:
-            async with registry.locked(chart.account):
+            async with reading, registry.locked(chart.account):
                 await read(registry, chart.account)
         except Refused as error:
             if error.code not in UNREADABLE:

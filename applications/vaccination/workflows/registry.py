@@ -26,6 +26,8 @@ from consilium.applications.vaccination.workflows import issuing, revocation
 from consilium.client import require_not_erased
 from consilium.ledger.api import Refused
 
+LOCKS: Final = 32
+"""Patients share this many locks, because SQLite keeps a file for each."""
 LOCK_TIMEOUT_S: Final = 30.0
 CLEARED: Final = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}
 """The label that files a document as a general record, as its vaccinations are."""
@@ -59,7 +61,8 @@ class DoseRegistry:
     async def locked(self, account: bytes) -> AsyncIterator[None]:
         """Exclude other requests and gateways from a patient's doses. Raises `erasure.erased`."""
         database = self.context.database
-        async with database.exclusive(f"vaccination-{database.patient_ref(account).hex()}", LOCK_TIMEOUT_S):
+        lock = database.patient_ref(account)[0] % LOCKS
+        async with database.exclusive(f"vaccination-{lock}", LOCK_TIMEOUT_S):
             await require_not_erased(self.session, account)
             await self.catch_up()
             yield

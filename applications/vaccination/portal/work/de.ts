@@ -39,6 +39,7 @@ export default {
   "doses.ofPatient": "Hier verabreichte Impfungen",
   "doses.cards": "SMART Health Cards",
   "doses.print": "Nachweise drucken",
+  "doses.file": "Zertifikat",
   "doses.save": "Datei speichern",
   "doses.qr": "QR-Code des Nachweises für {against}",
   "doses.issuedBy": "SMART Health Card, ausgestellt von {issuer}",

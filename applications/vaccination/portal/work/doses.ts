@@ -105,7 +105,10 @@ class DosesPage extends WorkPage {
     const canRevoke = this.may("vaccination.revoke") && ["certified", "outdated"].includes(dose.state);
     const canRetract = dose.can_retract && this.may("vaccination.record");
     const label = t(canRevoke ? "doses.revoke" : "doses.retract");
-    return html`${action ? this.#certifyButton(dose, action) : nothing}
+    const saveFile = (): Promise<void> => this.api.download(`doses/${dose.id}/certificate`, `${dose.day}.vaccination`);
+    const hasFile = dose.state === "certified" && this.may("vaccination.issue");
+    return html`${hasFile ? actionButton({ label: t("doses.file"), subject, run: saveFile }) : nothing}
+      ${action ? this.#certifyButton(dose, action) : nothing}
       ${canRevoke || canRetract ? html`<a href="#/doses/${dose.patient}/${dose.id}" aria-label="${label}: ${subject}">${label}</a>` : nothing}`;
   }
 

@@ -39,6 +39,7 @@ export default {
   "doses.ofPatient": "Doses given here",
   "doses.cards": "SMART Health Cards",
   "doses.print": "Print the cards",
+  "doses.file": "Certificate",
   "doses.save": "Save the file",
   "doses.qr": "QR code of the card for {against}",
   "doses.issuedBy": "SMART Health Card issued by {issuer}",
