@@ -23,6 +23,7 @@ from consilium.appkit import (
     variant,
     when,
 )
+from consilium.applications.vaccination import contract
 from consilium.applications.vaccination.cli import parsers
 from consilium.applications.vaccination.model import certificate, verification
 from consilium.applications.vaccination.model.dose import CertificateReference, Dose
@@ -116,7 +117,7 @@ def _dose(session: Session, file: str) -> Dose:
     held = parsers.scanned([file])
     checked = verification.check(held, session.genesis)
     if checked.institution != session.identity:
-        raise Refused("vaccination.unknown", f"{checked.called} issued {file}, so only it can issue the card")
+        raise contract.UNKNOWN(f"{checked.called} issued {file}, so only it can issue the card")
     reference = CertificateReference(checked.key, checked.root)
     vaccination = certificate.vaccination_of(held)
     return Dose(b"", vaccination, PersonName(), "certified", certificate=reference, performer=checked.called)

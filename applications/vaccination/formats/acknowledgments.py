@@ -59,7 +59,7 @@ def write(message: str, code: Code, issues: Sequence[Issue]) -> str:
     found = _DELIMITERS.match(message)
     header = message.partition("\r")[0] if found and len(set(found[1])) == len(found[1]) else _DEFAULT_HEADER
     delimiters = header[3:8]
-    separator, component = delimiters[:2]
+    separator, component = delimiters[0], delimiters[1]
     fields = dict(enumerate(header.split(separator), start=1))
     sides = (fields.get(number, "") for number in (5, 6, 3, 4))
     kind, now = component.join(("ACK", "V04", "ACK")), utc_now().strftime("%Y%m%d%H%M%S+0000")

@@ -72,7 +72,7 @@ async def _reconcile(
 
 
 def _references(subjects: Collection[bytes], transaction: DatabaseTransaction) -> set[CertificateReference]:
-    found = set()
+    found: set[CertificateReference] = set()
     for mark in (doses.certificate_mark(transaction.database, one) for one in subjects):
         found.update(reference for _, reference in cards.attested(transaction, mark))
         certified = (one for one in doses.of_certificate(transaction, mark) if one.state == "certified")
