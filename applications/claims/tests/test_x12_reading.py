@@ -132,6 +132,12 @@ def test_a_wrong_count_rejects_the_transaction_but_convert_shows_it(tmp_path):
     assert b"IK5*R*4~" in x12.acknowledge(x12.read(path.read_bytes())[0], 1, NOW)
 
 
+def test_another_guide_is_rejected_but_its_content_is_shown():
+    found = transaction(FILES[5].replace("005010X217", "005010X216"))
+    assert (found.kind, [one.code for one in found.errors]) == (None, ["I6"])
+    assert found.body == samples.review()
+
+
 def test_unused_segments_and_elements_are_reported():
     text = FILES[1].replace("LX*1~", "LX*1*7~", 1).replace("HI*", "DN1*36~\nXYZ*1~\nHI*", 1)
     found = transaction(recounted(text))

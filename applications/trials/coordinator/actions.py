@@ -14,7 +14,13 @@ from msgspec import Meta, Struct
 
 from consilium.appkit import Context, Request, Response, RouteError
 from consilium.applications.trials import client
-from consilium.applications.trials.contract.participants import ENROLLED_ALREADY, PARTICIPANTS, Participant
+from consilium.applications.trials.contract.participants import (
+    ENROLLED_ALREADY,
+    PARTICIPANTS,
+    SPEAKERS,
+    Participant,
+    participant_of,
+)
 from consilium.applications.trials.contract.randomisation import ASSIGNED_ALREADY
 from consilium.applications.trials.contract.trial import UNKNOWN
 from consilium.applications.trials.coordinator.worklist import (
@@ -185,13 +191,9 @@ async def renew_consent(context: Context, request: Request) -> Response:
     if bool(asked.code) == asked.new_code:
         raise RouteError(BAD_CODE("give either the participant's code or new_code"), 422, field="code")
     async with _locked(context, who) as (log, one):
-        now_ms, person = await session.tip_ms(), log.people[who]
+        now_ms = await session.tip_ms()
         form = queries.form_to_sign(await queries.course(session, one.trial), asked.form, now_ms)
-        if (
-            asked.new_code
-            and (person.of_age_ms or now_ms + 1) <= now_ms
-            and (who, OWN_CONSENT) not in log.standing
-        ):
+        if asked.new_code and await _awaits_hand_over(context, log, who, now_ms):
             # This consent stays off the ledger for now, because its date would reveal a birthday.
             own = await data_entry.grown(session, log, who, by=context.caller.name, form=form)
         else:
@@ -206,6 +208,19 @@ async def renew_consent(context: Context, request: Request) -> Response:
         return Response(
             Consented(who.hex(), own.code if asked.new_code else None), patients=log.accounts_of([who])
         )
+
+
+async def _awaits_hand_over(context: Context, log: SiteLog, who: bytes, now_ms: int) -> bool:
+    """Return whether a participant has come of age, and the ledger does not have their own key yet."""
+    of_age_ms = log.people[who].of_age_ms
+    if of_age_ms is None or now_ms < of_age_ms:
+        return False
+    if (who, OWN_CONSENT) not in log.standing:
+        return True
+    return (
+        await context.session.state(SPEAKERS, participant_of(data_entry.own_consent(log, who).body.key))
+        is None
+    )
 
 
 def _scanned_key(code: str, one: Participant) -> ParticipantKey:

@@ -122,7 +122,7 @@ class ParticipantsPage extends WorkPage {
     if (!this.#issued) return nothing;
     const { name, code } = this.#issued;
     const heading = t("participants.codeOf", { name });
-    return html`<section class="card"><h2>${heading}</h2><p>${t("participants.codeHint")}</p>
+    return html`<section><h2>${heading}</h2><p>${t("participants.codeHint")}</p>
       ${qr(`consilium:trial/${code}`, heading)}<p><code>${code}</code></p></section>`;
   }
 }

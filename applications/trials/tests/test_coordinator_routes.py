@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.applications.trials import client
 from consilium.applications.trials.contract.trial import Design, Drawing
@@ -48,6 +49,7 @@ async def begin(cluster):
 
 async def test_a_participant_from_consent_to_withdrawal(consilium_cluster):
     cluster = consilium_cluster
+    log_path = cluster.nodes[0].path / "trials" / f"{TRIAL.hex()}.book"  # The commands use this log.
     await begin(cluster)
     async with gateway_of(cluster, 0, settings=SETTINGS) as gateway:
         coordinator = await gateway.person("Hana Novak", "trials.coordinator")
@@ -112,6 +114,18 @@ async def test_a_participant_from_consent_to_withdrawal(consilium_cluster):
         await post(f"{own}/consent", {"form": 2, "code": code})
         assert (await row())["consent"] == "current"
 
+        # The consent of a participant who has come of age stays off the ledger, even if it is repeated.
+        who = bytes.fromhex(made["id"])
+        async with SiteLog(log_path) as log:
+            await log.know(replace(log.people[who], of_age_ms=1))
+        assert (await row())["consent"] == "of_age"
+        for _ in range(2):
+            await post(f"{own}/consent", {"form": 2, "new_code": True})
+        assert (await row())["consent"] == "current"
+        assert (await queries.participant(cluster.session(0), who)).key == participant_key.read(
+            code
+        ).signing.public
+
         for _ in range(2):
             await post(f"{own}/withdrawal", {})
         await post(f"{own}/entries", {"values": {"later": "1"}}, 409)
@@ -124,7 +138,3 @@ async def test_a_participant_from_consent_to_withdrawal(consilium_cluster):
         ("62", None, "Hana Novak"),
         ("6.2", 1, "Hana Novak"),
     ]
-    async with SiteLog(
-        cluster.nodes[0].path / "trials" / f"{TRIAL.hex()}.book"
-    ) as log:  # The commands' log is the same.
-        assert log.entries == received

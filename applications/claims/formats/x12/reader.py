@@ -219,6 +219,11 @@ def _kind(set_id: str, version: str) -> Kind | None:
     return None
 
 
+def _related_kind(segments: list[Elements]) -> Kind | None:
+    """Return a supported kind of the same transaction set, for a transaction that follows another guide."""
+    return next((kind for kind, one in STANDARDS.items() if one.set_id == element(segments[0], 1)), None)
+
+
 def _transaction(
     segments: list[Elements], group: Elements, delimiters: Delimiters, earlier: set[str], is_strict: bool
 ) -> Transaction:
@@ -237,6 +242,9 @@ def _transaction(
         body = Parser(kind, segments, delimiters, findings).body()
         if kind.startswith("837"):
             check_claims(kind, segments, findings)
+    elif related := _related_kind(segments):
+        # The transaction is rejected, but `consilium convert` can still show what it has in common with ours.
+        body = Parser(related, segments, delimiters, findings).body()
     return Transaction(
         kind=kind,
         type=element(header, 1),
