@@ -13,7 +13,7 @@ from consilium.applications.trials.contract.documents import Kind
 from consilium.applications.trials.contract.trial import Design, Drawing
 from consilium.applications.trials.operations import recruiting
 from consilium.applications.trials.store import SiteLog
-from consilium.client.operations.consent import consent
+from consilium.client import consent
 from consilium.contracts.api import DAY_MS
 
 ROLE: Final = "trial-coordinator"

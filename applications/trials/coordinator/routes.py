@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from consilium.appkit import Role, Route, Routes
-from consilium.appkit.routes import Handler
+from consilium.appkit import Context, Request, Role, Route, Routes
 from consilium.applications.trials.coordinator import actions, worklist
 from consilium.applications.trials.coordinator.settings import Settings
 
 
-def _action(path: str, handler: Handler, permission: str, summary: str, body: Any = None) -> Route:
+def _action(
+    path: str,
+    handler: Callable[[Context, Request], Awaitable[Any]],
+    permission: str,
+    summary: str,
+    body: Any = None,
+) -> Route:
     return Route("POST", path, handler, permission, summary, body=body, returns=actions.Done)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from datetime import date, datetime, timedelta, tzinfo
+from datetime import date, timedelta
 from typing import Literal
 
 from msgspec import Struct
@@ -34,11 +34,6 @@ class Task(Struct, frozen=True):
     due: date | None = None
     is_overdue: bool = False
     visit: str = ""
-
-
-def day_of(time_ms: int, zone: tzinfo) -> date:
-    """Return the calendar day of a time."""
-    return datetime.fromtimestamp(time_ms / 1000, zone).date()
 
 
 def consent_status(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from datetime import date, tzinfo
 from typing import Final, Literal
+from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
@@ -18,9 +19,8 @@ from consilium.applications.trials.coordinator.settings import Study
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.operations import queries, recruiting
 from consilium.applications.trials.store import SiteLog
-from consilium.config.sections import time_zone_of
+from consilium.formats import day_of, local_zone
 from consilium.ledger.api import Refused
-from consilium.runtime.local_zone import local_zone
 
 PARTICIPANTS_MAX: Final = 5_000
 ID_BYTES: Final = 16
@@ -133,7 +133,7 @@ def id_in(request: Request) -> bytes:
 def zone_of(context: Context) -> tzinfo:
     """Return the institution's time zone."""
     config = context.database.config
-    return (config and time_zone_of(config.node.time_zone)) or local_zone()
+    return ZoneInfo(config.node.time_zone) if config and config.node.time_zone else local_zone()
 
 
 async def require_site(context: Context, trial: bytes) -> None:
@@ -214,7 +214,7 @@ async def recruitment_lists(context: Context, request: Request) -> Response:
             volunteers.append(VolunteerRow(one.id.hex(), trial.row.id, one.reach, inviter))
         for invitation, people in {one.invitation: one.people for one in trial.log.asked}.items():
             if sent := await context.session.state(recruitment.INVITATIONS, invitation):
-                last_day = tasks.day_of(sent.until_ms, trial.zone)
+                last_day = day_of(sent.until_ms, trial.zone)
                 invited += [InvitedRow(trial.row.id, names[who], last_day) for who in people if who in names]
     return Response(Recruitment([one.row for one in trials], volunteers, invited), patients=sorted(names))
 
@@ -242,7 +242,7 @@ async def _site_trial(context: Context, trial: bytes) -> SiteTrial:
         id=trial.hex(),
         title=study.title or await _recruitment_title(context, log),
         sponsor=context.institution_name(overview.trial.owner),
-        begun=tasks.day_of(overview.trial.begun_ms, zone),
+        begun=day_of(overview.trial.begun_ms, zone),
         form=form.form if form else None,
         status="locked" if overview.course.locked_ms else "closed" if site.ended_ms else "enrolling",
         needs_identifier=overview.trial.numbered,
@@ -269,12 +269,12 @@ async def _recruitment_title(context: Context, log: SiteLog) -> str:
 def _participant(
     trial: SiteTrial, who: bytes, one: Participant, entered: set[str], names: dict[bytes, str]
 ) -> tuple[ParticipantRow, list[tasks.VisitStatus]]:
-    person, since = trial.log.people[who], tasks.day_of(one.since_ms, trial.zone)
+    person, since = trial.log.people[who], day_of(one.since_ms, trial.zone)
     of_age_ms = None if OWN_CONSENT in entered else person.of_age_ms
     consent, deadline_ms = tasks.consent_status(one, trial.overview.course, trial.now_ms, of_age_ms=of_age_ms)
-    deadline = None if deadline_ms is None else tasks.day_of(deadline_ms, trial.zone)
+    deadline = None if deadline_ms is None else day_of(deadline_ms, trial.zone)
     schedule = trial.study.visits if one.state == "enrolled" else ()
-    visits = tasks.visits_of(schedule, since, entered, tasks.day_of(trial.now_ms, trial.zone))
+    visits = tasks.visits_of(schedule, since, entered, day_of(trial.now_ms, trial.zone))
     task = tasks.next_task(
         one,
         consent,

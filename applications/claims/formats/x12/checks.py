@@ -18,7 +18,7 @@ from consilium.applications.claims.formats.x12.guides import (
     guide,
 )
 from consilium.applications.claims.formats.x12.model.base import Kind
-from consilium.applications.claims.formats.x12.model.common import day_of
+from consilium.applications.claims.formats.x12.model.segments import day_of
 from consilium.applications.claims.formats.x12.syntax import CONTROL_CHARACTER, Delimiters, Elements, element
 
 _NUMBER: Final = re.compile(r"-?(?:[0-9]+\.?[0-9]*|\.[0-9]+)")

@@ -22,8 +22,8 @@ from consilium.applications.claims.formats.x12.layout import (
     segment_ids,
 )
 from consilium.applications.claims.formats.x12.model.base import Kind, Level, Loop, Segment
-from consilium.applications.claims.formats.x12.model.common import day_of
 from consilium.applications.claims.formats.x12.model.envelopes import STANDARDS, Body
+from consilium.applications.claims.formats.x12.model.segments import day_of
 from consilium.applications.claims.formats.x12.syntax import Delimiters, Elements, element
 
 _DECIMAL: Final = re.compile(r"-?(?:[0-9]{1,18}\.?[0-9]{0,18}|\.[0-9]{1,18})")

@@ -12,7 +12,6 @@ from consilium.applications.claims.formats.x12.claim_rules import check_claims
 from consilium.applications.claims.formats.x12.findings import Findings, printable_id
 from consilium.applications.claims.formats.x12.model.acknowledgments import InterchangeResult
 from consilium.applications.claims.formats.x12.model.base import Kind
-from consilium.applications.claims.formats.x12.model.common import day_of
 from consilium.applications.claims.formats.x12.model.envelopes import (
     STANDARDS,
     Envelope,
@@ -21,6 +20,7 @@ from consilium.applications.claims.formats.x12.model.envelopes import (
     Problem,
     Transaction,
 )
+from consilium.applications.claims.formats.x12.model.segments import day_of
 from consilium.applications.claims.formats.x12.parser import Parser
 from consilium.applications.claims.formats.x12.syntax import (
     Delimiters,

@@ -20,7 +20,8 @@ from consilium.applications.claims.formats.x12.model.acknowledgments import (
 )
 from consilium.applications.claims.formats.x12.model.base import Segment, nest
 from consilium.applications.claims.formats.x12.model.claims import BilledClaim, ClaimBatch
-from consilium.applications.claims.formats.x12.model.common import (
+from consilium.applications.claims.formats.x12.model.envelopes import Group, Interchange, Problem, Transaction
+from consilium.applications.claims.formats.x12.model.segments import (
     Amount,
     Header,
     Party,
@@ -30,7 +31,6 @@ from consilium.applications.claims.formats.x12.model.common import (
     day_of,
     reference,
 )
-from consilium.applications.claims.formats.x12.model.envelopes import Group, Interchange, Problem, Transaction
 from consilium.applications.claims.formats.x12.model.status import ClaimStatus, Status, StatusLevel, Tracking
 from consilium.applications.claims.formats.x12.reader import is_party_id
 from consilium.applications.claims.formats.x12.syntax import Delimiters

@@ -13,7 +13,7 @@ from consilium.applications.claims.errors import X12_UNWRITABLE
 from consilium.applications.claims.formats.x12.claim_rules import SERVICE_SEGMENTS
 from consilium.applications.claims.formats.x12.layout import SERVICE_FORMS, Layout, Slot, layout_of
 from consilium.applications.claims.formats.x12.model.base import Kind, Level, Loop
-from consilium.applications.claims.formats.x12.model.common import (
+from consilium.applications.claims.formats.x12.model.segments import (
     DIAGNOSIS_QUALIFIERS,
     Code,
     Service,

@@ -9,8 +9,8 @@ from typing import Final
 from consilium.applications.claims.errors import X12_UNWRITABLE
 from consilium.applications.claims.formats.x12.model.acknowledgments import InterchangeResult
 from consilium.applications.claims.formats.x12.model.base import Kind
-from consilium.applications.claims.formats.x12.model.common import day_text
 from consilium.applications.claims.formats.x12.model.envelopes import STANDARDS, Body, Envelope
+from consilium.applications.claims.formats.x12.model.segments import day_text
 from consilium.applications.claims.formats.x12.reader import read
 from consilium.applications.claims.formats.x12.serializer import COMPONENT, REPETITION, Serializer
 from consilium.applications.claims.formats.x12.syntax import Delimiters, Elements

@@ -10,7 +10,7 @@ from typing import Annotated, ClassVar, Self
 from msgspec import Struct
 
 from consilium.applications.claims.formats.x12.model.base import Level, Loop, Segment, level_in, walk
-from consilium.applications.claims.formats.x12.model.common import (
+from consilium.applications.claims.formats.x12.model.segments import (
     DIAGNOSIS_QUALIFIERS,
     Adjustment,
     Amount,

@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Annotated, ClassVar
 
 from consilium.applications.claims.formats.x12.model.base import Loop, Segment
-from consilium.applications.claims.formats.x12.model.common import (
+from consilium.applications.claims.formats.x12.model.segments import (
     Adjustment,
     Amount,
     Contact,
