@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
+from weakref import WeakKeyDictionary
 
 import aiohttp
 import msgspec
@@ -32,6 +33,7 @@ from tests.portal.visitor import STOPPED_ENDPOINTS
 
 RECORD_NUMBERS = "https://hospital.example/mrn"
 LOCAL_POLL = Retry(first_s=0.05, max_s=0.5, within_s=60)
+_COMMAND_LOCKS: WeakKeyDictionary[object, asyncio.Lock] = WeakKeyDictionary()
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
@@ -181,7 +183,9 @@ class Gateway:
 
     async def command(self, *words: str) -> Any:
         """Run `consilium gateway …` for this node."""
-        return await gateway_command(*words, "--node", str(self.cluster.nodes[self.index].path))
+        # The runner replaces the process's standard output, so only one command may run at a time.
+        async with _COMMAND_LOCKS.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
+            return await gateway_command(*words, "--node", str(self.cluster.nodes[self.index].path))
 
     async def log_in(self, subject: str) -> str:
         """Follow the portal's login for a known subject, and return the access token."""

@@ -9,6 +9,7 @@ import "consilium-web/portal/parts/own-key.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
 import { readDraft, signText } from "./document.js";
+import { draftList, issueDraft, loadDrafts } from "./drafts.ts";
 import { saidOf } from "./finding.js";
 import { readSlip } from "./slip.js";
 import { amount } from "./words.js";
@@ -23,7 +24,7 @@ class Prescribe extends Page {
     super();
     /** What was typed, as the form has it. @type {Record<string, string>} */
     this.typed = {};
-    /** What is to be signed. @type {{slip: string, raw: Uint8Array, says: any} | null} */
+    /** What is to be signed. @type {{slip?: string, task?: string, raw: Uint8Array, says: any} | null} */
     this.draft = null;
     /** The code that the patient gets. */
     this.slip = "";
@@ -34,9 +35,16 @@ class Prescribe extends Page {
 
   #act = (name, asked) => new Staffroom(this.shift.fhir).act("prescription", name, asked);
 
+  #waiting = [];
+
+  async load() {
+    this.#waiting = await loadDrafts(this.shift);
+  }
+
   view() {
     if (this.slip) return this.#done();
-    return this.draft ? this.#signing(this.draft.says) : this.#form();
+    if (this.draft) return this.#signing(this.draft.says);
+    return html`${draftList(this.#waiting, (task, raw) => (this.draft = { task, raw, says: readDraft(raw) }))}${this.#form()}`;
   }
 
   #form() {
@@ -86,7 +94,7 @@ class Prescribe extends Page {
       <p class="whom">${t("prescribe.for", { patient: saidOf(says).whom })}</p>
       <p>${t("prescribe.says", { amount: amount(Number(limits.portion), limits.unit), date: new Date(limits.untilMs - 1) })}
         ${times > 1 ? t("prescribe.says.often", { count: times }) : nothing}<br>${saidOf(says).how}</p>
-      ${this.typed.reason ? html`<p>${limits.rules.at(-1)}</p>` : nothing}
+      ${limits.rules.at(-1)?.startsWith("Not a duplicate: ") ? html`<p>${limits.rules.at(-1)}</p>` : nothing}
       <p class="soft">${t("prescribe.unchecked")}</p>
       <p class="soft">${t("prescribe.own")}</p>
       <cs-own-key .session=${this.session} .button=${t("prescribe.sign")} .act=${(wallet) => this.#sign(wallet)}></cs-own-key>
@@ -95,8 +103,13 @@ class Prescribe extends Page {
 
   /** @param {import("consilium-web/client/wallet.js").Wallet} wallet */
   async #sign(wallet) {
-    const { slip, raw, says } = this.draft;
+    const { slip, task, raw, says } = this.draft;
     require(wallet.identity === this.shift.practitioner && says.doctor === wallet.identity, "prescription.not_signed", wallet.identity);
+    if (task) {
+      const token = await issueDraft(this.shift, task, signText(raw, this.session.chainId, wallet));
+      [this.slip, this.#waiting] = [token, this.#waiting.filter((one) => one.id !== task)];
+      return;
+    }
     require(says.key === readSlip(slip).key, "prescription.text_differs");
     const text = toHex(signText(raw, this.session.chainId, wallet));
     [this.slip, this.typed] = [(await this.#act("issue", { slip, text })).slip, {}];

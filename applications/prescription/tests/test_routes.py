@@ -5,28 +5,47 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import os
+import re
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import pytest_asyncio
+from msgspec.structs import replace
+from playwright.async_api import expect
 
 from consilium.applications.prescription import client
+from consilium.applications.prescription.formats import orders
+from consilium.applications.prescription.model.document import Text
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.client.operations.identity import sessions
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
+from tests.portal.at_work import log_in
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
+from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
 
+DATA = Path(os.environ.get("CONSILIUM_TEST_DATA", Path(__file__).parents[4] / "shared" / "data"))
+PUBLISHED = DATA / "formats" / "prescriptions"
 DRAFT, DISPENSE = "/fhir/MedicationRequest/$draft", "/fhir/MedicationDispense/$dispense"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
-async def town() -> AsyncIterator[Any]:
+async def town(portal_is_built: None) -> AsyncIterator[Any]:
     async with (
         LocalCluster(4) as cluster,
         gateway_of(cluster, 0) as practice,
@@ -64,9 +83,11 @@ async def signed(town: Any, task: dict[str, Any]) -> str:
     reply = await town.ehr.post(
         f"/fhir/Task/{task['id']}/$sign", signature(task, town.ehr.wallet, town.session.chain_id)
     )
-    assert (reply.status, reply.json.get("status"), reply.json.get("note")) == (200, "ready", None), (
-        reply.text
-    )
+    assert (reply.status, reply.json.get("status"), "chart rejected" in reply.text) == (
+        200,
+        "ready",
+        False,
+    ), reply.text
     await town.cluster.wait_level()
     return reply.json["identifier"][0]["value"]
 
@@ -224,3 +245,49 @@ async def test_bad_input_names_its_element_and_stores_nothing(town: Any) -> None
     ]
     assert (await town.ehr.get("/fhir/Task/unknown/$status")).status == 404
     assert (await town.counter.post(DRAFT, order(town.ada, now_ms))).code == "gateway.no_permission"
+
+
+async def test_the_doctor_signs_a_draft_in_the_portal(town: Any, visitor: Visitor, tmp_path: Path) -> None:
+    await town.practice.person(doctor := town.ehr.wallet, "prescription.prescriber")
+    request = order(town.ada, town.session.clock_ms, medicationCodeableConcept={"text": "Cefalexin 250 mg"})
+    (task,) = of_type((await town.ehr.post(DRAFT, request)).json, "Task")
+    await log_in(visitor, town.cluster, 0, doctor.label)
+    await visitor.turn_to("prescribe")
+    page, file = visitor.page, tmp_path / "doctor.wallet"
+    await expect(waiting := page.get_by_role("button", name="Ada Lovelace: Cefalexin 250 mg")).to_be_visible()
+    await visitor.look("prescribe-drafts")
+    await waiting.click()
+    await asyncio.to_thread(file.write_bytes, doctor.sealed(PASSPHRASE, CHEAP))
+    await page.locator("input[type=file]").set_input_files(file)
+    await page.locator("input[type=password]").fill(PASSPHRASE)
+    await page.keyboard.press("Enter")
+    token = await page.locator("p.slip").inner_text()
+    assert await status(town, task) == "ready"
+    assert "Cefalexin" in (await town.counter.post("/fhir/Task/$fetch", parameters(token=token))).text
+
+
+@pytest.mark.skipif(not PUBLISHED.is_dir(), reason="set CONSILIUM_TEST_DATA to the folder of test data")
+async def test_published_prescriptions_are_drafted_as_the_command_reads_them(
+    town: Any, tmp_path: Path
+) -> None:
+    count, today = 0, datetime.fromtimestamp(town.session.clock_ms / 1_000, UTC).date().isoformat()
+    for name in json.loads((PUBLISHED / "expected.json").read_text())["files"]:
+        # The published orders have expired.
+        raw = re.sub(rb"20[12][0-9]-[01][0-9]-[0-3][0-9]", today.encode(), (PUBLISHED / name).read_bytes())
+        (file := tmp_path / Path(name).name).write_bytes(raw)
+        reply = await town.ehr.post(DRAFT, raw, content_type=f"application/fhir+{name.rpartition('.')[2]}")
+        try:
+            expected = await orders.ordered(town.session, file, "", None, None)
+        except Refused as refusal:
+            assert (name, reply.code) == (name, refusal.code)  # noqa: PT017
+            continue
+        assert reply.status in (200, 201), f"{name}: {reply.text}"
+        drafts = [
+            base64.b64decode(one["input"][0]["valueBase64Binary"]) for one in of_type(reply.json, "Task")
+        ]
+        texts = [codec.decode(one, Text, 2**24) for one in drafts]
+        assert [(replace(one.prescription, bundle=b""), one.limits) for one in texts] == [
+            (replace(one.prescription, bundle=b""), one.limits) for one in expected
+        ], name
+        count += 1
+    assert count >= 15

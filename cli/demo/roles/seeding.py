@@ -48,6 +48,7 @@ DOCTOR: Final = DemoRole(
     person=doctor.NAME,
     site=DemoSite.HOSPITAL,
     page=f"patients/Group/{PATIENT_LIST}",
+    staff_roles=("prescription.prescriber", "visit.clinician"),
     licensed=True,
 )
 

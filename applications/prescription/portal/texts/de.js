@@ -119,6 +119,8 @@ export default {
   "prescribe.days.some": { one: "in {count} Tag", other: "in {count} Tagen" },
   "prescribe.country": "Nach wessen Regeln",
   "prescribe.country.none": "keines Landes",
+  "prescribe.waiting": "Zur Unterschrift",
+  "prescribe.new": "Neues Rezept",
   "prescribe.check": "Prüfen und unterschreiben",
   "prescribe.sign": "Unterschreiben und verschreiben",
   "prescribe.for": "Für {patient}",

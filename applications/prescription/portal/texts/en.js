@@ -119,6 +119,8 @@ export default {
   "prescribe.days.some": { one: "{count} day from now", other: "{count} days from now" },
   "prescribe.country": "Whose rules",
   "prescribe.country.none": "no country's",
+  "prescribe.waiting": "Waiting for your signature",
+  "prescribe.new": "New prescription",
   "prescribe.check": "Check and sign",
   "prescribe.sign": "Sign and prescribe",
   "prescribe.for": "For {patient}",
