@@ -42,6 +42,11 @@ BAD_DOCUMENT: Final = Refusal(
     "The message names each event, counted from 0, and its element. Correct them in the system that "
     "exported the document, and submit it again.",
 )
+BAD_HEADER: Final = Refusal(
+    "supply.bad_header",
+    "A header of the EPCIS request has an invalid value.",
+    "Correct the header that the message names.",
+)
 BAD_QUERY: Final = Refusal(
     "supply.bad_query",
     "A parameter of the EPCIS query is invalid or not supported.",
@@ -117,10 +122,20 @@ NO_CONTENTS: Final = Refusal(
     "The supplier's events do not say what a shipped case or pallet contains.",
     "Capture all files of the delivery in one command, or ask the supplier for its packing events.",
 )
+NOT_ACCEPTABLE: Final = Refusal(
+    "supply.not_acceptable",
+    "The server does not support the EPCIS version or representation that the request asks for.",
+    "Ask for EPCIS 2.0 in JSON-LD, or omit the header that the message names.",
+)
 NOT_AS_PRINTED: Final = Refusal(
     "supply.not_as_printed",
     "The details on the pack differ from those that its manufacturer recorded.",
     "Do not hand it out: it may be a copy. Contact its manufacturer.",
+)
+NOT_FOUND: Final = Refusal(
+    "supply.not_found",
+    "The event, capture job, query, delivery or lot does not exist at this institution.",
+    "Check its name or id. In a URL, it must be percent-encoded.",
 )
 NOT_IN_CASE: Final = Refusal(
     "supply.not_in_case",
@@ -154,6 +169,11 @@ NO_KEY: Final = Refusal(
     "unique.",
     "Scan the code that includes the product number (GTIN).",
 )
+OTHER_LOT: Final = Refusal(
+    "supply.other_lot",
+    "The code is not that of one of your packs of this lot.",
+    "Compare the lot number on the pack, and scan its DataMatrix.",
+)
 REPEATED_EVENT: Final = Refusal(
     "supply.repeated_event",
     "This event appears twice in the document and was recorded once.",
@@ -174,6 +194,11 @@ TOO_LONG: Final = Refusal(
     "A field of the code is longer than allowed.",
     "Scan the code again. If the error persists, the scanner is omitting the separators between fields.",
 )
+TOO_MANY_EVENTS: Final = Refusal(
+    "supply.too_many_events",
+    "More events match the query than its `maxEventCount` allows.",
+    "Narrow the query, or raise the limit.",
+)
 TOO_PRECISE: Final = Refusal(
     "supply.too_precise",
     "The quantity is more precise than the step in which its lot is tracked.",
@@ -192,6 +217,7 @@ REFUSALS: Final = declared(
     BAD_CODE,
     BAD_DATE,
     BAD_DOCUMENT,
+    BAD_HEADER,
     BAD_QUERY,
     BOOK_UNUSABLE,
     CAPS_LOCK,
@@ -206,17 +232,21 @@ REFUSALS: Final = declared(
     NO_CONTENTS,
     NO_NOTE,
     NO_SERIAL,
+    NOT_ACCEPTABLE,
     NOT_AS_PRINTED,
+    NOT_FOUND,
     NOT_IN_CASE,
     NOT_LISTED,
     NOT_MADE_HERE,
     NOT_TAKEN_BACK,
     NOT_THE_AUTHOR,
     NO_KEY,
+    OTHER_LOT,
     REPEATED_EVENT,
     ROUNDED_NUMBER,
     SERIAL_TAKEN,
     TOO_LONG,
+    TOO_MANY_EVENTS,
     TOO_PRECISE,
     TOO_SHORT,
 )

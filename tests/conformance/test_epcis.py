@@ -40,7 +40,8 @@ def test_the_export_of_every_shared_file_is_valid(test_data, node_tools):
     errors = schema_errors(node_tools, documents)
     # One document has a sensor report with an exception and no type. epcis2.js requires a type, and we invent none.
     name = "openepcis/valid/2.0-capture-documents-SensorData_with_combined_events"
-    error = "EPCISDocument/epcisBody/eventList/8/sensorElementList/0/sensorReport/0 should have required property 'type'"
+    report = "EPCISDocument/epcisBody/eventList/8/sensorElementList/0/sensorReport/0"
+    error = f"{report} should have required property 'type'"
     assert errors == {f"{name}.json": [error], f"{name}.xml": [error]}
     for one in errors:
         del documents[one]["epcisBody"]["eventList"][8]

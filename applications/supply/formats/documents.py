@@ -21,7 +21,7 @@ from consilium.applications.supply.formats import epcis_json, epcis_xml, product
 from consilium.applications.supply.formats.event_bodies import EventBody, encode, json_ld
 from consilium.applications.supply.formats.event_kinds import events_of
 from consilium.applications.supply.formats.problems import Faults
-from consilium.applications.supply.model.events import ErrorDeclaration, Event
+from consilium.applications.supply.model.events import ErrorDeclaration, Event, subject_of
 from consilium.formats import as_utf8, read_json, recognition
 from consilium.ledger.api import Refused
 
@@ -62,7 +62,7 @@ def read_contents(raw: bytes) -> Contents:
     faults.require_none()
     bodies = []
     for event, (_, fields), prefixes in zip(events, parsed.events, parsed.prefixes, strict=True):
-        labels = getattr(event, "event", event).labels if parsed.master_data else ()
+        labels = subject_of(event).labels if parsed.master_data else ()
         bodies.append(EventBody(encode(json_ld(fields, prefixes)), labels))
     return Contents(events, bodies, product_names.from_master_data(parsed.master_data))
 

@@ -50,7 +50,7 @@ def from_table(table: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
 
     A number of up to 13 digits can be a GLN or a GTIN without its leading zero, so it is stored as both.
     """
-    names = {}
+    names: dict[str, str] = {}
     for code, row in table.items():
         name = joined(row.get(one) or "" for one in _COLUMNS)
         try:

@@ -218,3 +218,8 @@ class ErrorDeclaration(msgspec.Struct, frozen=True, kw_only=True):
     def number(self) -> int:
         """The declaration's zero-based index in its document."""
         return self.event.number
+
+
+def subject_of(event: Event | ErrorDeclaration) -> Event:
+    """Return the event that an error declaration retracts, or else the event itself."""
+    return event.event if isinstance(event, ErrorDeclaration) else event

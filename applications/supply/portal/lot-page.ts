@@ -16,6 +16,8 @@ interface LotDetails {
   supplier: string | null;
 }
 
+const mayRelease = (lot: ShelfLot): boolean => !isUnfit(lot) && Number(lot.quarantined) > 0;
+
 export abstract class LotPage<Lot extends ShelfLot> extends WorkPage {
   protected readonly application = "supply";
   protected override refreshIntervalMs = 30_000;
@@ -63,7 +65,6 @@ export abstract class LotPage<Lot extends ShelfLot> extends WorkPage {
   }
 
   #lotView(lot: Lot, details: LotDetails): unknown {
-    const mustPull = isUnfit(lot) && Number(lot.quantity) > 0;
     const canScan = details.packs.length > 0;
     return html`${backLink(`#/${this.pageName}`, t(`${this.pageName}.back`))}
       <h2>${lotTitle(lot)}</h2>
@@ -84,13 +85,28 @@ export abstract class LotPage<Lot extends ShelfLot> extends WorkPage {
           return t("stock.packQuarantined", { left: quantityText(this.#selected()?.quantity ?? "0", lot.unit) });
         },
       }) : nothing}
-      ${mustPull ? html`<div class="stock-actions">${this.quarantineButton(lot)}</div>` : nothing}
+      <div class="stock-actions">
+        ${Number(lot.quantity) > 0 ? this.quarantineButton(lot) : nothing}${mayRelease(lot) ? this.#releaseButton(lot) : nothing}
+      </div>
       ${this.extras(lot)}
-      ${canScan ? this.#packs(details) : nothing}
+      ${canScan ? this.#packs(lot, details) : nothing}
       ${Number(lot.quarantined) > 0 ? this.#disposal(lot, details.supplier) : nothing}`;
   }
 
-  #packs(details: LotDetails): unknown {
+  /** Releases one pack, or else all of the lot. */
+  #releaseButton(lot: Lot, pack?: Pack): unknown {
+    return actionButton({
+      label: t(pack ? "stock.release" : "stock.releaseAll"),
+      subject: pack?.serial,
+      run: async (key) => {
+        const code = pack && `https://id.gs1.org/01/${lot.gtin}/21/${encodeURIComponent(pack.serial)}`;
+        await this.api.post(`lots/${lot.lot_id}/release`, { code }, key);
+        await this.refresh(t("stock.released"));
+      },
+    });
+  }
+
+  #packs(lot: Lot, details: LotDetails): unknown {
     const place = (pack: Pack): string => t(pack.is_quarantined ? "stock.inQuarantine" : "stock.onShelf");
     return html`<h2>${t("stock.packs")}</h2>
       ${worklist<Pack>({
@@ -100,6 +116,7 @@ export abstract class LotPage<Lot extends ShelfLot> extends WorkPage {
           { label: t("stock.case"), type: "code", value: (pack) => pack.case, exportOnly: !details.packs.some((pack) => pack.case) },
           { label: t("stock.location"), filter: true, value: place, render: (pack) => tag(place(pack), pack.is_quarantined ? "neutral" : "info") },
         ],
+        actions: mayRelease(lot) ? (pack) => (pack.is_quarantined ? this.#releaseButton(lot, pack) : nothing) : undefined,
       })}`;
   }
 

@@ -2,7 +2,7 @@
 
 import { type Column, number, t, tag, type Tone } from "consilium-web/portal/parts/kit.ts";
 
-export type Condition = "good" | "expiring" | "expired" | "recalled";
+export type Condition = "good" | "undated" | "expiring" | "expired" | "recalled";
 
 export interface LotLine {
   lot_id: string;
@@ -21,7 +21,7 @@ export interface ShelfLot extends LotLine {
   dispensed: string;
 }
 
-const TONES: Record<Condition, Tone> = { good: "good", expiring: "warning", expired: "bad", recalled: "bad" };
+const TONES: Record<Condition, Tone> = { good: "good", undated: "neutral", expiring: "warning", expired: "bad", recalled: "bad" };
 
 export const productName = (item: { product: string; gtin: string }): string => item.product || t("stock.unnamed", { gtin: item.gtin });
 

@@ -17,6 +17,7 @@ export interface ScanResult {
   lines: LotLine[];
   is_received: boolean;
   can_accept: boolean;
+  is_outside: boolean;
 }
 
 const WARNINGS = new Set(["duplicate", "unverifiable", "in_transit", "needs_quantity", "needs_serial", "unreadable"]);
@@ -37,6 +38,7 @@ function tone(result: ScanResult): Tone {
 
 function advice(result: ScanResult): string {
   if (SCANNER_FAULTS.has(result.error)) return t(`verdict.${result.error}`);
+  if (result.is_outside && result.serial) return t("verdict.good.outside");
   return outcome(result) === "good" && !result.serial ? t("verdict.good.noSerial") : t(`verdict.${outcome(result)}.advice`);
 }
 

@@ -12,12 +12,12 @@ ROUTES: Final = Routes(
         "capture": "Capture EPCIS events, and read capture jobs.",
         "query": "Query EPCIS events, and manage named queries.",
         "receive": "List expected deliveries, and receive goods.",
-        "stock": "Read the stock and recalls, verify packs, and quarantine, return or destroy them.",
+        "stock": "Read the stock and recalls, verify packs, and quarantine, release, return or destroy them.",
     },
     roles={
         "goods-in": Role("Goods-in clerk", ("receive",)),
         "stock-keeper": Role("Pharmacy stock keeper", ("receive", "stock")),
     },
-    statuses={"supply.name_taken": 409},
+    statuses={"supply.name_taken": 409, "supply.not_found": 404},
     routes=(*_EPCIS, *discovery.routes_for(_EPCIS), *pages.ROUTES),
 )

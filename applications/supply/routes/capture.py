@@ -13,11 +13,17 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.appkit import Problem, Response, RouteError, wall_ms
-from consilium.applications.supply.errors import BAD_DOCUMENT, ID_CONFLICT, REPEATED_EVENT
+from consilium.applications.supply.errors import (
+    BAD_DOCUMENT,
+    BAD_HEADER,
+    ID_CONFLICT,
+    NOT_FOUND,
+    REPEATED_EVENT,
+)
 from consilium.applications.supply.formats import epcis_writer
 from consilium.applications.supply.formats.event_bodies import encode
 from consilium.applications.supply.formats.problems import said
-from consilium.applications.supply.model.events import ErrorDeclaration
+from consilium.applications.supply.model.events import ErrorDeclaration, subject_of
 from consilium.applications.supply.routes import protocol
 from consilium.applications.supply.routes.protocol import CAPTURE_EVENTS_MAX, Call, route
 from consilium.applications.supply.store import capture_jobs, event_search
@@ -42,7 +48,7 @@ _BODY: Final[dict[str, Any]] = {
 async def _capture_document(call: Call) -> Response:
     behaviour = call.request.headers.get(BEHAVIOUR.lower(), "rollback").strip()
     if behaviour not in ("rollback", "proceed"):
-        raise protocol.bad_header(BEHAVIOUR, f"{said(behaviour)} is neither rollback nor proceed")
+        raise BAD_HEADER(f"{BEHAVIOUR}: {said(behaviour)} is neither rollback nor proceed")
     job_id, created_ms = call.context.idempotency_key, wall_ms()
     with strict.collect() as notes:
         document = await _parsed(call)
@@ -74,7 +80,7 @@ async def _capture_event(call: Call) -> Response:
         (outcome,), _ = await recorder.capture_parsed(document, all_or_none=False)
     if outcome.refusal is not None:
         return protocol.problem_response(_problem(outcome, outcome.refusal, "event"))
-    event = outcome.event.event if isinstance(outcome.event, ErrorDeclaration) else outcome.event
+    event = subject_of(outcome.event)
     stored = await call.inventory.ask(
         lambda store: event_search.stored(store, event, event is not outcome.event)
     )
@@ -91,7 +97,7 @@ async def _list_jobs(call: Call) -> Response:
 async def _read_job(call: Call) -> Response:
     job_id = call.request.path["capture_id"]
     if not job_id.isalnum() or (report := await call.run(capture_jobs.find, job_id)) is None:
-        raise protocol.not_found("capture job", job_id)
+        raise NOT_FOUND(f"there is no capture job {said(job_id)}")
     return call.reply(report, headers={BEHAVIOUR: msgspec.json.decode(report)["captureErrorBehaviour"]})
 
 
@@ -112,7 +118,7 @@ def _results(outcomes: Sequence[Outcome], is_dry_run: bool) -> dict[str, Any]:
     rejected = len(outcomes) if is_dry_run else len(failed)
     errors = [
         protocol.problem_document(_problem(one, refusal, f"eventList[{one.event.number}]"))
-        | {"instance": getattr(one.event, "event", one.event).id}
+        | {"instance": subject_of(one.event).id}
         for one, refusal in failed[:ERRORS_MAX]
     ]
     counts = {"captured": captured, "known": len(outcomes) - captured - rejected, "rejected": rejected}

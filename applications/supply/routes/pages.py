@@ -9,13 +9,13 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from consilium.appkit import Context, Request, Route, RouteError
-from consilium.applications.supply import contract
+from consilium.appkit import Context, Request, Route
+from consilium.applications.supply.errors import NOT_FOUND, OTHER_LOT
 from consilium.applications.supply.formats import product_names
 from consilium.applications.supply.formats.codes import CODE_CHARS_MAX, scanned
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Lot
+from consilium.applications.supply.store.records import Lot, Pack
 from consilium.applications.supply.workflows import capture, goods_in, lot_actions, worklists
 from consilium.applications.supply.workflows.goods_in import ScanResult
 from consilium.applications.supply.workflows.lot_actions import Action
@@ -27,7 +27,6 @@ from consilium.applications.supply.workflows.worklists import (
     RecalledLot,
     ShelfLot,
 )
-from consilium.ledger.api import Refused
 
 _Code = Annotated[str, msgspec.Meta(min_length=1, max_length=CODE_CHARS_MAX)]
 _Quantity = Annotated[str, msgspec.Meta(pattern=r"^(?=.*[1-9])[0-9]{1,15}(\.[0-9]{1,9})?$")]
@@ -54,7 +53,7 @@ class ScanReceipt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     unpack: bool = True
 
 
-class Quarantine(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Selection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The code of one pack of the lot, or none for all of its stock."""
 
     code: _Code | None = None
@@ -101,18 +100,17 @@ async def _lot_details(action: Action, request: Request) -> LotDetails:
 
 
 async def _quarantine(action: Action, request: Request) -> None:
-    lot, code = await _lot(action, request), request.value.code
-    key = None if code is None else scanned(code).key
-    if key is None:
+    lot = await _lot(action, request)
+    if (pack := await _pack(action, request, lot)) is None:
         await lot_actions.quarantine(action, lot)
-        return
-    pack = await action.book.pack(key) if isinstance(key, gs1_keys.Pack) else None
-    if not isinstance(key, gs1_keys.Pack) or pack is None or pack.lot != lot.id:
-        raise RouteError(
-            Refused("gateway.bad_request", "this is not the code of a pack of this lot"), field="code"
-        )
-    if pack.state not in worklists.QUARANTINED:
-        await lot_actions.quarantine(action, lot, ScannedGoods((key,), ()))
+    elif pack.state not in worklists.QUARANTINED:
+        await lot_actions.quarantine(action, lot, ScannedGoods((gs1_keys.Pack(pack.gtin, pack.serial),), ()))
+
+
+async def _release(action: Action, request: Request) -> None:
+    lot = await _lot(action, request)
+    pack = await _pack(action, request, lot)
+    await lot_actions.release(action, lot, None if pack is None else gs1_keys.Pack(pack.gtin, pack.serial))
 
 
 async def _report(action: Action, request: Request) -> None:
@@ -134,14 +132,25 @@ async def _name_product(action: Action, request: Request) -> None:
 
 def _id(request: Request, what: str) -> bytes:
     if not re.fullmatch(r"[0-9a-f]{32}", request.path["id"]):
-        raise RouteError(Refused("gateway.not_found", f"there is no such {what}"), 404)
+        raise NOT_FOUND(f"there is no such {what}")
     return bytes.fromhex(request.path["id"])
 
 
 async def _lot(action: Action, request: Request) -> Lot:
     if (lot := await action.book.lot(_id(request, "lot"))) is None:
-        raise RouteError(contract.UNKNOWN("this institution has no such lot"), 404)
+        raise NOT_FOUND("there is no such lot")
     return lot
+
+
+async def _pack(action: Action, request: Request, lot: Lot) -> Pack | None:
+    """Return the pack whose code the request gives, if it gives one. Raises Refused `supply.other_lot`."""
+    if request.value.code is None:
+        return None
+    key = scanned(request.value.code).key
+    pack = await action.book.pack(key) if isinstance(key, gs1_keys.Pack) else None
+    if pack is None or pack.lot != lot.id:
+        raise OTHER_LOT(str(key))
+    return pack
 
 
 def _route(
@@ -205,7 +214,7 @@ ROUTES: Final = (
     ),
     _route("GET", "lots/{id}", _lot_details, "stock", "List a lot's packs.", returns=LotDetails),
     _route(
-        "POST", "lots/{id}/quarantine", _quarantine, "stock", "Quarantine a pack or a lot.", body=Quarantine
+        "POST", "lots/{id}/quarantine", _quarantine, "stock", "Quarantine a pack or a lot.", body=Selection
     ),
     _route(
         "POST",
@@ -221,6 +230,14 @@ ROUTES: Final = (
         _destroy,
         "stock",
         "Record that a lot's quarantined stock was destroyed.",
+    ),
+    _route(
+        "POST",
+        "lots/{id}/release",
+        _release,
+        "stock",
+        "Release a pack or a lot from quarantine.",
+        body=Selection,
     ),
     _route("PUT", "products/{gtin}", _name_product, "stock", "Name a product.", body=ProductName),
 )

@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from consilium.appkit import Context, Problem, Request, Response, Route, RouteError
-from consilium.applications.supply.errors import BAD_QUERY
+from consilium.applications.supply.errors import BAD_HEADER, BAD_QUERY, NOT_ACCEPTABLE, TOO_MANY_EVENTS
 from consilium.applications.supply.formats.epcis_writer import VERSION
 from consilium.applications.supply.formats.event_bodies import encode
 from consilium.applications.supply.formats.event_queries import positive_integer
@@ -54,9 +54,16 @@ _EXCEPTIONS: Final = {
     422: ("ValidationException", "The request is invalid"),
 }
 _QUERY_EXCEPTIONS: Final = {
-    "supply.bad_query": ("QueryParameterException", "A query parameter is invalid"),
-    "gateway.too_costly": ("QueryTooLargeException", "The query has too many results"),
+    BAD_QUERY.code: ("QueryParameterException", "A query parameter is invalid"),
+    TOO_MANY_EVENTS.code: ("QueryTooLargeException", "The query has too many results"),
 }
+_FIELD_ERRORS: Final = {
+    BAD_QUERY.code: 400,
+    BAD_HEADER.code: 400,
+    NOT_ACCEPTABLE.code: 406,
+    TOO_MANY_EVENTS.code: 413,
+}
+"""The status of each error whose detail begins with the name of a parameter or header."""
 _VERSION: Final = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){0,2}")
 _ACCEPTABLE: Final = re.compile(r"application/(?:(?:ld\+)?json|\*)|\*/\*", re.IGNORECASE)
 
@@ -86,7 +93,7 @@ class Call:
         try:
             return min(positive_integer(self._single("perPage") or str(PAGE_ITEMS_DEFAULT)), PAGE_ITEMS_MAX)
         except ValueError as error:
-            raise bad_parameter("perPage", str(error)) from None
+            raise BAD_QUERY(f"perPage: {error}") from None
 
     def position(self, kind: type[_T]) -> _T | None:
         """Return the value in `nextPageToken`, or None for the first page. Raises Refused `supply.bad_query`."""
@@ -95,9 +102,7 @@ class Call:
         try:
             return msgspec.msgpack.decode(base64.urlsafe_b64decode(token + "=="), type=kind)
         except (ValueError, msgspec.DecodeError):
-            raise bad_parameter(
-                "nextPageToken", "it is not a token from this resource's Link header"
-            ) from None
+            raise BAD_QUERY("nextPageToken: it is not a token from this resource's Link header") from None
 
     def next_link(self, position: object | None) -> dict[str, str]:
         """Return the `Link` header of the next page, if there is one. A token is a position, so it never expires."""
@@ -117,7 +122,7 @@ class Call:
     def _single(self, name: str) -> str | None:
         values = self.request.query.get(name, ())
         if len(values) > 1 or "" in values:
-            raise bad_parameter(name, "it needs exactly one value")
+            raise BAD_QUERY(f"{name}: it needs exactly one value")
         return values[0] if values else None
 
 
@@ -133,34 +138,25 @@ def route(
     """Declare an EPCIS route. It refuses other query `parameters`; with None, the handler must check them."""
 
     async def handle(context: Context, request: Request) -> Response:
-        _negotiate(request)
-        for name in request.query:
-            if parameters is not None and name not in parameters:
-                raise bad_parameter(name, "this parameter is not supported")
-        async with InventoryDatabase(context.database) as inventory:
-            await inventory.require_owner(context.session.identity)
-            try:
+        try:
+            _negotiate(request)
+            for name in request.query:
+                if parameters is not None and name not in parameters:
+                    raise BAD_QUERY(f"{name[:200]}: this parameter is not supported")
+            async with InventoryDatabase(context.database) as inventory:
+                await inventory.require_owner(context.session.identity)
                 return await handler(Call(context, request, inventory, path))
-            except NotValid as invalid:
-                return _invalid_document(invalid)
+        except NotValid as invalid:
+            return _invalid_document(invalid)
+        except Refused as refusal:
+            if refusal.code not in _FIELD_ERRORS:
+                raise
+            raise RouteError(
+                refusal, _FIELD_ERRORS[refusal.code], field=refusal.detail.partition(": ")[0]
+            ) from None
 
     full_path = f"{ROOT}/{path}".removesuffix("/")
     return Route(method, full_path, handle, permission, summary, render_error=problem_response, **options)
-
-
-def bad_parameter(name: str, text: str) -> RouteError:
-    """Return the error for a query parameter."""
-    return RouteError(BAD_QUERY(f"{name[:200]}: {text}"), 400, field=name[:200])
-
-
-def bad_header(name: str, text: str, status: int = 400) -> RouteError:
-    """Return the error for a request header."""
-    return RouteError(Refused("gateway.bad_request", f"{name}: {text}"), status, field=name)
-
-
-def not_found(what: str, name: str) -> RouteError:
-    """Return the error for a resource that does not exist."""
-    return RouteError(Refused("gateway.not_found", f"there is no {what} {said(name)}"), 404)
 
 
 def problem_document(problem: Problem) -> dict[str, Any]:
@@ -195,18 +191,18 @@ def _negotiate(request: Request) -> None:
     """Refuse a request for a version or representation that the server cannot provide."""
     headers, is_capture = request.headers, request.method == "POST"
     if not is_capture and not _ACCEPTABLE.search(headers.get("accept") or "*/*"):
-        raise bad_header("Accept", f"responses are application/json or {JSON_LD}", 406)
+        raise NOT_ACCEPTABLE(f"Accept: responses are application/json or {JSON_LD}")
     for name in VERSIONS:
         if (text := headers.get(name.lower(), "").strip()) == "":
             continue
         if not _VERSION.fullmatch(text):
-            raise bad_header(name, f"{said(text)} is not a version such as {VERSION}")
+            raise BAD_HEADER(f"{name}: {said(text)} is not a version such as {VERSION}")
         version = tuple(map(int, f"{text}.0".split(".")))[:2]
         allows_older = name.endswith("-Min") or is_capture
         if (version > (2, 0) and not name.endswith("-Max")) or (version < (2, 0) and not allows_older):
-            raise bad_header(
-                name, f"the server answers in version {VERSION}, and captures versions up to it", 406
+            raise NOT_ACCEPTABLE(
+                f"{name}: the server answers in version {VERSION}, and captures versions up to it"
             )
     epc_format = headers.get("gs1-epc-format", "No_Preference")
     if epc_format not in ("No_Preference", "Never_Translates", DIGITAL_LINKS) and not is_capture:
-        raise bad_header("GS1-EPC-Format", f"the server supports Never_Translates and {DIGITAL_LINKS}", 406)
+        raise NOT_ACCEPTABLE(f"GS1-EPC-Format: the server supports Never_Translates and {DIGITAL_LINKS}")

@@ -10,17 +10,18 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import Response, Route, RouteError, wall_ms
+from consilium.appkit import Response, Route, wall_ms
+from consilium.applications.supply.errors import BAD_HEADER, BAD_QUERY, NOT_FOUND, TOO_MANY_EVENTS
 from consilium.applications.supply.formats import epcis_writer, event_queries
 from consilium.applications.supply.formats.event_bodies import decode, encode
 from consilium.applications.supply.formats.event_queries import EventQuery
+from consilium.applications.supply.formats.problems import said
 from consilium.applications.supply.model.vocabulary import is_uri
 from consilium.applications.supply.routes import protocol
-from consilium.applications.supply.routes.protocol import PAGING, Call, bad_parameter, route
+from consilium.applications.supply.routes.protocol import PAGING, Call, route
 from consilium.applications.supply.store import event_search, named_queries
 from consilium.applications.supply.store.event_search import Page, Position
 from consilium.formats import read_json
-from consilium.ledger.api import Refused
 
 DEFINITION_BYTES_MAX: Final = 64 * 1024
 DEFINITION_DEPTH_MAX: Final = 8
@@ -49,18 +50,23 @@ class _Token(NamedTuple):
 
 
 async def _events(call: Call, fixed: Iterable[tuple[str, str]] = ()) -> Response:
-    return await _results(call, _parse([*fixed, *_parameters(call)], _prefixes(call)), "SimpleEventQuery")
+    return await _results(
+        call, event_queries.parse([*fixed, *_parameters(call)], _prefixes(call)), "SimpleEventQuery"
+    )
 
 
 async def _event(call: Call) -> Response:
     event_id = call.request.path["event_id"]
     if is_uri(event_id):
         page = await call.run(
-            event_search.search, _parse([("EQ_eventID", event_id)]), None, protocol.PAGE_ITEMS_MAX
+            event_search.search,
+            event_queries.parse([("EQ_eventID", event_id)]),
+            None,
+            protocol.PAGE_ITEMS_MAX,
         )
         if page.events:
             return await _reply(call, page, "SimpleEventQuery", {})
-    raise protocol.not_found("event", event_id)
+    raise NOT_FOUND(f"there is no event {said(event_id)}")
 
 
 async def _results(call: Call, query: EventQuery, name: str) -> Response:
@@ -86,8 +92,7 @@ async def _require_at_most(call: Call, query: EventQuery, count_max: int) -> Non
         if after is None:
             break
     if found > count_max:
-        error = Refused("gateway.too_costly", f"maxEventCount: more than {count_max} events match")
-        raise RouteError(error, 413, field="maxEventCount")
+        raise TOO_MANY_EVENTS(f"maxEventCount: more than {count_max} events match")
 
 
 async def _reply(call: Call, page: Page, name: str, headers: Mapping[str, str]) -> Response:
@@ -112,15 +117,8 @@ def _parameters(call: Call) -> list[tuple[str, str]]:
     given = {name: values for name, values in call.request.query.items() if name not in PAGING}
     for name, values in given.items():
         if len(values) > 1:
-            raise bad_parameter(name, "it is repeated: give it once, and separate its values with |")
+            raise BAD_QUERY(f"{name}: it is repeated: give it once, and separate its values with |")
     return [(name, values[0]) for name, values in given.items()]
-
-
-def _parse(parameters: Iterable[tuple[str, str]], prefixes: Mapping[str, str] | None = None) -> EventQuery:
-    try:
-        return event_queries.parse(parameters, prefixes)
-    except Refused as refusal:
-        raise RouteError(refusal, 400, field=refusal.detail.partition(": ")[0]) from None
 
 
 def _prefixes(call: Call) -> dict[str, str]:
@@ -131,9 +129,7 @@ def _prefixes(call: Call) -> dict[str, str]:
             return msgspec.json.decode(text, type=dict[str, str])
         return dict(map(str.strip, one.split("=", 1)) for one in text.split(",") if one.strip())  # type: ignore[misc]
     except (ValueError, msgspec.DecodeError):
-        raise protocol.bad_header(
-            "GS1-Extensions", "write it as prefix=URI, with commas between entries"
-        ) from None
+        raise BAD_HEADER("GS1-Extensions: write it as prefix=URI, with commas between entries") from None
 
 
 # --- top-level resources ----------------------------------------------------------------------------------------------
@@ -153,8 +149,8 @@ async def _values(call: Call, field: str) -> Response:
 
 async def _subresources(call: Call, field: str, parameter: str) -> Response:
     value = call.request.path["value"]
-    if not (await call.run(event_search.search, _parse([(parameter, value)]), None, 1)).events:
-        raise protocol.not_found(f"event with the {field}", value)
+    if not (await call.run(event_search.search, event_queries.parse([(parameter, value)]), None, 1)).events:
+        raise NOT_FOUND(f"there is no event with the {field} {said(value)}")
     return _collection(call, ["events"], {})
 
 
@@ -190,14 +186,14 @@ async def _create_query(call: Call) -> Response:
     given = given if isinstance(given, dict) else {}
     name, query = given.get("name"), given.get("query")
     if not isinstance(name, str) or not _QUERY_NAME.fullmatch(name):
-        raise bad_parameter("name", "it needs up to 100 letters, digits, spaces and the characters . _ ~ -")
+        raise BAD_QUERY("name: it needs up to 100 letters, digits, spaces and the characters . _ ~ -")
     if not isinstance(query, dict):
-        raise bad_parameter("query", "it must be an object of query parameters")
+        raise BAD_QUERY("query: it must be an object of query parameters")
     for unknown in sorted(given.keys() - {"name", "query", "@context"}):
-        raise bad_parameter(unknown, "this field is not supported")
+        raise BAD_QUERY(f"{unknown}: this field is not supported")
     prefixes = _prefixes(call) | _declared(given.get("@context")) | _declared(query.pop("@context", None))
     definition = {**({"@context": prefixes} if prefixes else {}), "name": name, "query": query}
-    _parse(_stored_parameters(query), prefixes)
+    event_queries.parse(_stored_parameters(query), prefixes)
     await call.run(named_queries.create, name, encode(definition))
     return call.reply(definition, 201, {"Location": call.url("queries", name)})
 
@@ -213,19 +209,19 @@ async def _read_query(call: Call) -> Response:
 
 async def _delete_query(call: Call) -> Response:
     if not await call.run(named_queries.delete, call.request.path["name"]):
-        raise protocol.not_found("query", call.request.path["name"])
+        raise NOT_FOUND(f"there is no query {said(call.request.path['name'])}")
     return call.reply(None, 204)
 
 
 async def _run_query(call: Call) -> Response:
     definition = await _definition(call)
-    query = _parse(_stored_parameters(definition["query"]), definition.get("@context"))
+    query = event_queries.parse(_stored_parameters(definition["query"]), definition.get("@context"))
     return await _results(call, query, definition["name"])
 
 
 async def _definition(call: Call) -> Any:
     if (found := await call.run(named_queries.find, call.request.path["name"])) is None:
-        raise protocol.not_found("query", call.request.path["name"])
+        raise NOT_FOUND(f"there is no query {said(call.request.path['name'])}")
     return decode(found)
 
 
@@ -239,7 +235,7 @@ def _stored_parameters(query: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for name, value in query.items():
         values = value if isinstance(value, list) else [value]
         if any(isinstance(one, list | dict) for one in values):
-            raise bad_parameter(name, "it must be a value or a list of values")
+            raise BAD_QUERY(f"{name}: it must be a value or a list of values")
         yield (
             name,
             "|".join(

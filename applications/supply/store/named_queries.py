@@ -12,17 +12,19 @@ from consilium.database import Database
 
 QUERIES_MAX: Final = 1_000
 
-_NAME: Final = NAMED_QUERIES.c.name
+_COLUMNS: Final = NAMED_QUERIES.c
 
 
 def create(database: Database, name: str, definition: bytes) -> None:
     """Store a query's JSON. This is idempotent. Raises Refused `supply.name_taken`, `supply.bad_query`."""
     key = _key(database, name)
     with database.write() as transaction:
-        if (row := transaction.execute(NAMED_QUERIES.select().where(key == _NAME)).first()) is not None:
+        if (
+            row := transaction.execute(NAMED_QUERIES.select().where(_COLUMNS.name == key)).first()
+        ) is not None:
             if transaction.decrypt(row.record) != definition:
                 raise NAME_TAKEN(name)
-        elif transaction.execute(sa.select(sa.func.count(_NAME))).scalar_one() >= QUERIES_MAX:
+        elif transaction.execute(sa.select(sa.func.count(_COLUMNS.name))).scalar_one() >= QUERIES_MAX:
             raise BAD_QUERY(f"name: {QUERIES_MAX} queries are stored already, so delete one first")
         else:
             transaction.insert(NAMED_QUERIES, {"name": key, "record": transaction.encrypt(None, definition)})
@@ -31,13 +33,13 @@ def create(database: Database, name: str, definition: bytes) -> None:
 def find(database: Database, name: str) -> bytes | None:
     """Return a query's JSON, or None."""
     with database.read() as transaction:
-        row = transaction.execute(NAMED_QUERIES.select().where(_key(database, name) == _NAME)).first()
+        row = transaction.execute(NAMED_QUERIES.select().where(_COLUMNS.name == _key(database, name))).first()
         return None if row is None else transaction.decrypt(row.record)
 
 
 def page(database: Database, after: bytes, count: int) -> tuple[list[bytes], bytes | None]:
     """Return the JSON of up to `count` queries, and the value of `after` for the next page, if there is one."""
-    query = NAMED_QUERIES.select().where(after < _NAME).order_by(_NAME).limit(count + 1)
+    query = NAMED_QUERIES.select().where(_COLUMNS.name > after).order_by(_COLUMNS.name).limit(count + 1)
     with database.read() as transaction:
         rows = transaction.execute(query).all()
         definitions = [transaction.decrypt(row.record) for row in rows[:count]]
@@ -47,7 +49,9 @@ def page(database: Database, after: bytes, count: int) -> tuple[list[bytes], byt
 def delete(database: Database, name: str) -> bool:
     """Delete a query, and return whether it existed."""
     with database.write() as transaction:
-        return bool(transaction.execute(NAMED_QUERIES.delete().where(_key(database, name) == _NAME)).rowcount)
+        return bool(
+            transaction.execute(NAMED_QUERIES.delete().where(_COLUMNS.name == _key(database, name))).rowcount
+        )
 
 
 def _key(database: Database, name: str) -> bytes:

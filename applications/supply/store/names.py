@@ -24,7 +24,8 @@ def save(transaction: DatabaseTransaction, by_code: Mapping[str, str], replace: 
 def find(transaction: DatabaseTransaction, codes: Iterable[str]) -> dict[str, str]:
     """Return the name of each code that has one."""
     by_hash = {transaction.database.lookup("supply.name", code): code for code in codes}
-    hashes, found = list(by_hash), {}
+    hashes = list(by_hash)
+    found: dict[str, str] = {}
     for start in range(0, len(hashes), KEYS_PER_QUERY):
         query = NAMES.select().where(NAMES.c.code.in_(hashes[start : start + KEYS_PER_QUERY]))
         found |= {by_hash[row.code]: transaction.unpack(row.name, str) for row in transaction.execute(query)}

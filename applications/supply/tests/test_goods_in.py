@@ -201,3 +201,24 @@ async def test_the_hook_sells_a_seeded_pack_from_an_open_database(there):
     async with hooks.packs(pharmacy.session, pharmacy.book.database, [pack]) as sale:
         await sale.sell(pharmacy.session)
     assert await check(pharmacy, pack) == "dispensed"
+
+
+async def test_quarantine_is_reversible_unless_the_lot_is_recalled(there):
+    linden = there.linden
+    (lot,) = await linden.book.lots(GTIN)
+    await lot_actions.quarantine(action(linden), lot)
+    await lot_actions.release(action(linden), lot, gs1_keys.Pack(GTIN, "1001"))
+    assert [await check(linden, code(one)) for one in (1001, 1002)] == ["good", "blocked"]
+    await recall(there)
+    with pytest.raises(Refused, match=r"supply\.recalled"):
+        await lot_actions.release(action(linden), lot)
+    assert await shelf(linden) == {LOT: ("1", "1", "recalled")}
+
+
+async def test_a_pack_that_was_shipped_by_quantity_is_received_by_its_serial_number(there):
+    linden, packs = there.linden, [f"(01){BANDAGES}(21){one}(10)S1" for one in (1, 2, 3)]
+    await there.maker.record(events.Commissioning, *packs, by_count=True)
+    await ship(there, f"(01){BANDAGES}(10)S1", count=2)
+    verdicts = [await scan(linden, packs[one]) for one in (0, 0, 1, 2)]
+    assert verdicts == [("good", True), ("duplicate", False), ("good", True), ("not_expected", False)]
+    assert (await shelf(linden))["S1"] == ("2", "0", "undated")

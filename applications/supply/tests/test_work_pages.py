@@ -63,6 +63,14 @@ async def test_a_day_at_goods_in(visitor, tmp_path):
         await page.get_by_label("Product name").fill("=1+1 <b>Metformin</b>")
         await page.get_by_role("button", name="Save name").click()
         await page.get_by_role("heading", name="=1+1 <b>Metformin</b>").wait_for()
+        await page.get_by_label("Scan a pack to quarantine it").fill(on_shelf)
+        await page.keyboard.press("Enter")
+        await page.get_by_text("This is not one of your packs of this lot.").wait_for()
+        assert "400" in visitor.complaints.pop()  # The browser logs the refusal.
+        await page.get_by_role("button", name="Quarantine the whole lot").click()
+        await page.get_by_role("button", name="Release: ").first.click()
+        await page.get_by_text("The stock is back on the shelf.").wait_for()
+        await visitor.look("lot")
         await page.get_by_role("link", name="All lots").click()
         rows = {row["Lot"]: row for row in await exported_rows(page)}
         stock = {
@@ -70,6 +78,7 @@ async def test_a_day_at_goods_in(visitor, tmp_path):
             for lot in ("RP5526", "IB1290", "VS2209")
         }
         assert stock == {"RP5526": ("24", "0"), "IB1290": ("0", "2"), "VS2209": ("0", "1")}
+        assert rows["MF7731"]["On the shelf"] == "1"
         assert rows["MF7731"]["Product"] == "'=1+1 <b>Metformin</b>"
 
         await visitor.turn_to("recalls")

@@ -14,7 +14,7 @@ from consilium.applications.supply.errors import HERE_ALREADY, NO_SERIAL
 from consilium.applications.supply.formats.codes import Scan, scanned
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, Label, Receiving, Unpacking
-from consilium.applications.supply.store import stock, tally
+from consilium.applications.supply.store import stock, tally, trades
 from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows import inventory, lot_actions, verify, worklists
 from consilium.applications.supply.workflows.lot_actions import Action
@@ -84,6 +84,8 @@ class ScanResult(msgspec.Struct, kw_only=True):
     lines: list[LotLine] = []
     is_received: bool = False
     can_accept: bool = False
+    is_outside: bool = False
+    """Whether a verified pack came from outside the network, so that its authenticity is unknown."""
 
 
 class Receipt(NamedTuple):
@@ -109,6 +111,11 @@ async def check(session: Session, book: InventoryDatabase, code: str) -> ScanRes
             and pack.state == "aside"
         ):
             raise contract.SUSPECT("it is in quarantine")
+        if found.place is None and not await book.ask(
+            lambda store: tally.quantities(store, found.lot, ("held",))
+        ):
+            raise contract.SUSPECT("all of this lot is in quarantine")
+        result.is_outside = found.known is not None and found.known.outside
     except Refused as refusal:
         return _rejected(result, refusal)
     return result
@@ -120,6 +127,7 @@ async def receive_scan(action: Action, code: str, receipt: Receipt) -> ScanResul
     try:
         scan, is_retry = await _read(action.book, code, result), await action.is_done("receive")
         goods = await _identify(action, scan, receipt, result, is_retry)
+        action = await _once_per_pack(action, goods, result.lines)
         if result.verdict == "good":
             result.verdict = _fitness(result.lines, scan.expiry, dates.day_of(await action.session.tip_ms()))
         result.can_accept = result.verdict in (*_UNFIT, "unverifiable") and bool(goods)
@@ -203,6 +211,25 @@ async def _unlisted(action: Action, scan: Scan, result: ScanResult) -> ScannedGo
     if found.against is None or code == "supply.on_its_way":
         raise (HERE_ALREADY if is_listed and not code else contract.NOT_IN_SHIPMENT)(str(found.key))
     raise found.against
+
+
+async def _once_per_pack(action: Action, goods: ScannedGoods, lines: list[LotLine]) -> Action:
+    """Detect the second scan of a pack whose lot is tracked by quantity. Raises Refused `supply.here_already`.
+
+    The stock does not list such packs, so the id of the receiving event derives from the pack instead of the request.
+    """
+    is_one_pack = len(goods.items) == len(lines) == 1 and isinstance(goods.items[0], gs1_keys.Pack)
+    lot = await action.book.lot(bytes.fromhex(lines[0].lot_id)) if is_one_pack else None
+    if lot is None or lot.told != "sales":
+        return action
+    transfers = await action.book.ask(lambda store: trades.of_lot(store, lot.id))
+    shipped = sum(one.is_mine for one in transfers)  # After a shipment of this lot, the pack can come back.
+    action = Action(
+        action.session, action.book, f"{action.session.identity.hex()} {goods.items[0]} {shipped}"
+    )
+    if await action.is_done("receive"):
+        raise HERE_ALREADY(str(goods.items[0]))
+    return action
 
 
 async def _counted(

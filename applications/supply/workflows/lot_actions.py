@@ -1,4 +1,4 @@
-"""Quarantine, return or destroy an institution's stock of a lot."""
+"""Quarantine, release, return or destroy an institution's stock of a lot."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from consilium.applications.supply import client, contract
+from consilium.applications.supply.contract.packs import MORE_THAN_THERE
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, Destroying, Event, Hold, Shipping, Unpacking
 from consilium.applications.supply.store import tally, trades
@@ -69,6 +70,21 @@ async def quarantine(action: Action, lot: Lot, goods: ScannedGoods | None = None
         await action.record(f"quarantine {lot.id.hex()}", Hold, goods, reason="non_sellable_other")
 
 
+async def release(action: Action, lot: Lot, pack: gs1_keys.Pack | None = None) -> None:
+    """Put one quarantined pack of a lot, or else all, back on the shelf. This is idempotent.
+
+    Raises Refused `supply.recalled`, `supply.expired`.
+    """
+    (line,) = await worklists.lines_of(action.session, action.book, {lot.id: 0})
+    if line.condition in ("recalled", "expired"):
+        raise (contract.RECALLED if line.condition == "recalled" else contract.EXPIRED)(f"lot {lot.lot}")
+    goods = await action.book.ask(lambda store: _goods(store, lot, "aside"))
+    if pack is not None:
+        goods = ScannedGoods((pack,) if pack in goods.items else (), ())
+    if goods:
+        await action.record("release", Hold, goods, reason="non_sellable_other", is_lifted=True)
+
+
 async def report(action: Action, lot: Lot) -> None:
     """Respond to a lot's recall with the quantity that is in quarantine, was destroyed or has been returned.
 
@@ -108,7 +124,7 @@ async def _dispose(action: Action, lot: Lot, kind: Callable[..., Event], **field
         return
     goods = await action.book.ask(lambda store: _goods(store, lot, "aside"))
     if not goods:
-        raise contract.MORE_THAN_THERE(
+        raise MORE_THAN_THERE(
             "none of this lot is in quarantine, apart from packs that are reported as suspect"
         )
     await action.record("dispose", kind, goods, **fields)

@@ -28,7 +28,7 @@ LISTED_PACKS_MAX: Final = 2_000
 """The maximum number of serial numbers that are listed for one lot."""
 QUARANTINED: Final[tuple[State, ...]] = ("aside", "suspect")
 
-Condition = Literal["good", "expiring", "expired", "recalled"]
+Condition = Literal["good", "undated", "expiring", "expired", "recalled"]
 
 
 class LotLine(msgspec.Struct, kw_only=True):
@@ -142,7 +142,7 @@ async def lot_details(
     session: Session, book: InventoryDatabase, lot: bytes, supplier: bytes | None
 ) -> LotDetails:
     """Return the packs of a lot that are on the premises, beginning with those that are not in quarantine."""
-    found: list[Pack] = [one for state in ("held", *QUARANTINED) for one in await book.packs(lot, state)]  # type: ignore[arg-type]
+    found: list[Pack] = [one for state in ("held", *QUARANTINED) for one in await book.packs(lot, state)]
     lines = [
         PackLine(one.serial, _case_label(one.inside), one.state != "held") for one in found[:LISTED_PACKS_MAX]
     ]
@@ -211,7 +211,9 @@ async def _recalled_among(session: Session, ids: Sequence[bytes]) -> set[bytes]:
 
 
 def _condition(expiry: date | None, today: date) -> Condition:
-    if expiry is None or (expiry - today).days > EXPIRING_DAYS:
+    if expiry is None:
+        return "undated"
+    if (expiry - today).days > EXPIRING_DAYS:
         return "good"
     return "expired" if expiry < today else "expiring"
 
