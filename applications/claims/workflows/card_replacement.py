@@ -35,11 +35,12 @@ async def replace_card(session: Session, book: ClaimsDatabase, lost: KnownCover)
 
     Raises Refused `claims.unknown_card`, `claims.not_covered`, `erasure.erased`.
     """
-    if lost.card is None:
+    old = lost.card
+    if old is None:
         raise UNKNOWN_CARD("only the payer that issued a card can replace it")
     await require_not_erased(session, lost.text.person)
     await resume(session, book, lost.view.look)
-    lost, old = await _refreshed(session, book, lost), lost.card
+    lost = await _refreshed(session, book, lost)
     others = [one for one in await book.cards_of(old.look) if one.view.look != old.look]
     successor = next((one for one in others if not is_replaced(one.text.cover)), None)
     terms = unmarked(lost.text.cover)
