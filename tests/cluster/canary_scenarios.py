@@ -325,7 +325,7 @@ async def vaccination(journey):
         journey.canaries.secret("health card", cards["parameter"][0]["valueString"].encode())
     yield
     async with endpoint_of(journey.cluster, 0, nurse.identity) as endpoint:
-        await send(endpoint, "POST", "Immunization/$certify", dose, 422)
+        await send(endpoint, "POST", "Immunization/$certify", dose, 403)
 
 
 async def visit(journey):
