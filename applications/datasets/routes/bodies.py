@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import msgspec
 
 from consilium.applications.datasets import contract
-from consilium.applications.datasets.contract.duo import CONDITIONS, Asked, Condition, Terms
+from consilium.applications.datasets.contract.duo import CONDITIONS, Condition
 from consilium.applications.datasets.operations import queries
 from consilium.client import Session
 from consilium.contracts.api import DAY_MS
@@ -69,6 +69,31 @@ class Decision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     approve: bool
 
 
+class Terms(msgspec.Struct, frozen=True):
+    """An offer's Data Use Ontology codes, with the values of `DS`, `GS`, `RS` and `TS`."""
+
+    codes: list[str]
+    diseases: list[str]
+    regions: list[str]
+    type: str | None
+    months: int | None
+
+
+class Use(msgspec.Struct, frozen=True):
+    """The use that a buyer has declared."""
+
+    aims: list[str]
+    diseases: list[str]
+    topics: list[str]
+    type: str | None
+    region: str | None
+    months: int | None
+    genetic: bool
+    commercial: bool
+    for_profit: bool
+    agrees: list[str]
+
+
 class Offer(msgspec.Struct, frozen=True):
     """An offer. `view` is the JSON of its ViewDefinition, or empty."""
 
@@ -97,7 +122,7 @@ class Order(msgspec.Struct, frozen=True):
     buyer: str
     is_own: bool
     state: contract.State
-    use: Asked
+    use: Use
     patients: int
     deliveries_left: int
     until_ms: int
@@ -122,7 +147,7 @@ async def offer_of(session: Session, settings: Settings, owner: bytes, offer: co
         about=described.about,
         fields=list(described.fields),
         view=described.view,
-        terms=offer.terms,
+        terms=Terms(**msgspec.structs.asdict(offer.terms)),
         visas=list(described.visas),
         price=await queries.written(session, offer.currency, offer.price),
         price_units=offer.price,
@@ -141,7 +166,7 @@ async def order_of(session: Session, settings: Settings, identifier: bytes, orde
         buyer=order.buyer.hex(),
         is_own=order.buyer == session.identity,
         state=order.state,
-        use=order.asked,
+        use=Use(**msgspec.structs.asdict(order.asked)),
         patients=order.people,
         deliveries_left=order.left,
         until_ms=order.until_ms,

@@ -61,9 +61,9 @@ def scales(design: Design, cost: int) -> list[NoiseScale]:
     return spreads
 
 
-def count_margin(cost: float) -> float:
-    """Return the 95% error bound of one count at a cost in micro-rho."""
-    return Z_95 * _scale(1, cost / MICRO)
+def count_margin(design: Design, cost: int) -> float:
+    """Return the 95% error bound of the most accurate count in one table's answer. It is 0 for an exact table."""
+    return Z_95 * min((one.count for one in scales(design, cost)), default=0.0) if cost else 0.0
 
 
 def sum_sensitivity(column: Column) -> int:

@@ -10,7 +10,7 @@ from functools import partial
 from consilium.appkit import active_items_of as standing
 from consilium.applications.questions import contract
 from consilium.applications.questions.contract import AnswerStatus, AskedTable, Inquiry
-from consilium.applications.questions.model import design, matching
+from consilium.applications.questions.model import design, matching, privacy_budget
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.operations import results
 from consilium.applications.questions.operations.results import QuestionResult, SiteAnswer
@@ -28,11 +28,12 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A table in an inquiry, with its owner's answer status."""
+    """A table in an inquiry, with its owner's answer status and the error bound of its counts."""
 
     table: Table
     standing: AnswerStatus
     has_refused: bool = False
+    margin: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +103,7 @@ async def inquiry(session: Session, identifier: bytes) -> InquiryReport:
             one,
             contract.answer_status(known, its, time_ms),
             part.content is not None and results.REFUSED in part.content.why,
+            privacy_budget.count_margin(part.design, known.cost),
         )
         for one, its, part in zip(asked, said, parts, strict=True)
     ]

@@ -10,7 +10,6 @@ import msgspec
 from consilium.appkit import Context, Request, terminology_of
 from consilium.applications.questions import client, contract
 from consilium.applications.questions.errors import SHELF
-from consilium.applications.questions.model import privacy_budget
 from consilium.applications.questions.operations import queries, results
 from consilium.applications.questions.routes import bodies
 from consilium.applications.questions.routes.tables import UNREADABLE, path_id, require_engine, store_of
@@ -113,15 +112,10 @@ async def _describe(session: Session, identifier: bytes) -> bodies.Inquiry:
         bodies.Site(
             bodies.table_of(site.table, session.identity),
             "refused" if site.has_refused else site.standing,
-            _margin(about.cost, len(report.told)),
+            site.margin,
         )
         for site in report.sites
     ]
     return described(
         questions=[one.label for one in report.told], sites=sites, results=bodies.results_of(report)
     )
-
-
-def _margin(cost: int, questions: int) -> float:
-    """Return the 95% error bound of a count, if the questions share the cost equally."""
-    return privacy_budget.count_margin(cost / max(1, questions)) if cost else 0.0

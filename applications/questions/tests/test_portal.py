@@ -1,0 +1,147 @@
+"""The demo's data steward and researcher at work, on the pages of questions and datasets."""
+
+import json
+import re
+
+import pytest
+import pytest_asyncio
+from playwright.async_api import expect
+
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
+from tests.portal.demo import demo_of
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.asyncio(loop_scope="session")]
+
+SLOW_MS = 60_000
+VIEW = {"title": "Sex", "resource": "Patient", "select": [{"column": [{"name": "gender", "path": "gender"}]}]}
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def demo(tmp_path_factory, portal_is_built):
+    async with demo_of(tmp_path_factory.mktemp("research"), "questions", "datasets") as started:
+        yield started
+
+
+async def press(page, button, confirmation):
+    await page.get_by_role("button", name=button, exact=True).click()
+    await expect(page.locator(".success-banner")).to_contain_text(confirmation, timeout=SLOW_MS)
+
+
+async def follow(visitor, link):
+    await visitor.page.get_by_role("link", name=link).first.click()
+    await expect(visitor.page.locator(".back-link")).to_be_visible()
+
+
+async def downloaded(page, button):
+    async with page.expect_download(timeout=SLOW_MS) as download:
+        await page.get_by_role("button", name=button).click()
+    return await (await download.value).path()
+
+
+async def test_a_question_is_asked_approved_and_exported(demo, visitor):
+    page = visitor.page
+    await demo.log_in(visitor, "researcher")
+    await expect(page.get_by_role("row", name="by sex")).to_contain_text("Riverside")
+    await visitor.look("research-questions")
+    await follow(visitor, "Ask a question")
+    await page.get_by_label("The mean of a column").check()
+    await page.get_by_label("Column", exact=True).select_option("age")
+    await page.get_by_label("Only if sex is").select_option("female")
+    await visitor.look("research-ask")
+    await press(page, "Send the question", "has been sent")
+
+    await demo.log_in(visitor, "data-steward")
+    await visitor.look("steward-inquiries")
+    await follow(visitor, "type 2 diabetes")
+    await press(page, "Refuse", "has been refused")
+    await visitor.turn_to("inquiries")
+    await follow(visitor, "mean age: sex female")
+    await expect(page.locator(".summary-list")).to_contain_text("3,750,000 of 5,000,000 left")
+    await visitor.look("steward-inquiry")
+    await press(page, "Approve and answer", "has been released")
+
+    await demo.log_in(visitor, "researcher")
+    await expect(page.get_by_role("row", name="type 2 diabetes")).to_contain_text("Refused")
+    await expect(page.get_by_role("row", name="mean age")).to_contain_text("Answered")
+    await follow(visitor, "by sex")
+    await visitor.look("research-results")
+    exported = (await downloaded(page, "CSV")).read_text("utf-8-sig")
+    assert len(re.findall(r"sex (?:fe)?male\"?,-?\d+,", exported)) == 2
+
+
+async def test_a_view_definition_becomes_a_table(demo, visitor):
+    page = visitor.page
+    await demo.log_in(visitor, "researcher", "studies")
+    await visitor.look("research-studies")
+    await follow(visitor, "Propose a study")
+    await page.get_by_label("ViewDefinition as JSON").fill(
+        json.dumps(VIEW).replace('"gender"}', '"name.family"}')
+    )
+    await page.get_by_role("button", name="Publish the study").click()
+    await expect(page.locator(".error-summary")).to_contain_text("select[0].column[0].path")
+    await visitor.look("research-study-error")
+    assert "422" in visitor.complaints.pop()
+    await page.get_by_label("ViewDefinition as JSON").fill(json.dumps(VIEW))
+    await press(page, "Publish the study", "is published")
+
+    await demo.log_in(visitor, "data-steward", "cohorts")
+    await visitor.look("steward-tables")
+    await follow(visitor, "Sex")
+    await page.get_by_text("ViewDefinition of Patient").click()
+    await visitor.look("steward-open-table")
+    await press(page, "Open the table", "is open")
+    await expect(page.get_by_role("row", name="Sex")).to_contain_text("1,000,000 of 1,000,000 left")
+
+
+async def test_a_dataset_is_offered_requested_approved_and_delivered(demo, visitor):
+    page = visitor.page
+    await demo.log_in(visitor, "data-steward", "offers")
+    await follow(visitor, "Offer a dataset")
+    await page.get_by_label("Title").fill("=Demographics")
+    await page.get_by_label("ViewDefinition as JSON").fill(json.dumps(VIEW))
+    await page.get_by_label("St. Anna").check()
+    await visitor.look("steward-new-offer")
+    await press(page, "Publish the offer", "is published")
+    await visitor.look("steward-offers")
+    assert "'=Demographics" in (await downloaded(page, "CSV")).read_text("utf-8-sig")
+
+    await demo.log_in(visitor, "researcher", "catalogue")
+    await visitor.look("research-catalogue")
+    await follow(visitor, "Demographics")
+    await page.get_by_label("Purpose").select_option("health")
+    for group in ("Commercial use", "For-profit organisation"):
+        await page.get_by_role("group", name=group).get_by_label("No").check()
+    await page.get_by_label("Children").check()
+    await visitor.look("research-request")
+    await press(page, "Send the request", "awaits the provider's review")
+
+    await demo.log_in(visitor, "data-steward", "licences")
+    await visitor.look("steward-licences")
+    await follow(visitor, "Demographics")
+    await visitor.look("steward-licence")
+    await press(page, "Approve", "is approved")
+    delivery = (await downloaded(page, "Create the delivery")).read_bytes()
+
+    await demo.log_in(visitor, "researcher", "datasets")
+    await visitor.look("research-datasets")
+    await follow(visitor, "Demographics")
+    file = {"name": "delivery.sealed", "mimeType": "application/octet-stream", "buffer": delivery}
+    await page.get_by_label("Delivery file").set_input_files(file)
+    await press(page, "Accept and open", "matches the recorded delivery")
+    await visitor.look("research-dataset")
+    lines = (await downloaded(page, "CSV")).read_text("utf-8-sig").replace('"', "").splitlines()
+    assert (lines[0], len(lines)) == ("person,gender", 16)
+
+
+async def test_the_page_says_what_to_install(demo, visitor):
+    async def without_the_extra(route):
+        await route.fulfill(response=await route.fetch(), json={"is_installed": False})
+
+    await visitor.page.route("**/apps/questions/engine", without_the_extra)
+    await demo.log_in(visitor, "data-steward")
+    await expect(visitor.page.get_by_role("note")).to_contain_text("pip install '.[questions]'")
+    await visitor.look("steward-missing-extra")
