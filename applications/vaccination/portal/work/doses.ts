@@ -81,10 +81,10 @@ class DosesPage extends WorkPage {
       { label: t("doses.patient"), value: (row) => row.name, exportOnly: isOnePatient },
       { label: t("doses.born"), value: (row) => row.born, render: (row) => birthDate(row.born), exportOnly: isOnePatient },
       { label: t("doses.against"), filter: !isOnePatient, value: (row) => row.against },
-      { label: t("doses.vaccine"), value: (row) => row.vaccine, exportOnly: !isOnePatient },
+      { label: t("doses.vaccine"), value: (row) => row.vaccine, exportOnly: true },
       { label: t("doses.code"), type: "code", value: (row) => row.code, exportOnly: true },
       { label: t("doses.day"), type: "date", value: (row) => row.day },
-      { label: t("doses.dose"), value: series, exportOnly: !isOnePatient },
+      { label: t("doses.dose"), value: series, exportOnly: true },
       { label: t("doses.lot"), type: "code", value: (row) => row.lot },
       { label: t("doses.state"), filter: !isOnePatient, value: (row) => t(`doses.${row.state}`), render: (row) => tag(t(`doses.${row.state}`), TONES[row.state]) },
       { label: t("doses.changedBy"), value: (row) => row.changed_by, exportOnly: true },
@@ -109,7 +109,7 @@ class DosesPage extends WorkPage {
     const hasFile = dose.state === "certified" && this.may("vaccination.issue");
     return html`${hasFile ? actionButton({ label: t("doses.file"), subject, run: saveFile }) : nothing}
       ${action ? this.#certifyButton(dose, action) : nothing}
-      ${canRevoke || canRetract ? html`<a href="#/doses/${dose.patient}/${dose.id}" aria-label="${label}: ${subject}">${label}</a>` : nothing}`;
+      ${canRevoke || canRetract ? html`<a class="button second" href="#/doses/${dose.patient}/${dose.id}" aria-label="${label}: ${subject}">${label}</a>` : nothing}`;
   }
 
   #detail(): unknown {
