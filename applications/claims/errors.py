@@ -143,6 +143,11 @@ NOT_COVERED: Final = Refusal(
     "The patient is not covered by this payer on the date of service, or the coverage is another person's.",
     "Check the dates and the member card. If the patient has another payer, send the claim there.",
 )
+NOT_PERMITTED: Final = Refusal(
+    "claims.not_permitted",
+    "The caller lacks the permission for this transaction, or its patient is erased or has denied the caller.",
+    "Ask the operator for the permission that the message names, or let a colleague handle this patient.",
+)
 NOT_SIGNED: Final = Refusal(
     "claims.not_signed",
     "The attached response from a previous payer does not have that payer's signature.",
@@ -258,6 +263,7 @@ REFUSALS: Final = declared(
     NOTHING_ASKED,
     NOT_BILLABLE,
     NOT_COVERED,
+    NOT_PERMITTED,
     NOT_SIGNED,
     NO_ANSWER,
     NO_REASON,

@@ -66,7 +66,7 @@ class QueueTables:
     def counts(self) -> QueueCounts:
         """Count the waiting and the rejected claims."""
         query = sa.select(QUEUE.c.is_rejected, sa.func.count()).group_by(QUEUE.c.is_rejected)
-        found = {bool(is_rejected): count for is_rejected, count in self._transaction.execute(query).all()}
+        found = {bool(row[0]): row[1] for row in self._transaction.execute(query).all()}
         return QueueCounts(found.get(False, 0), found.get(True, 0))
 
     def reject(self, claim: QueuedClaim, code: str, detail: str) -> None:

@@ -55,7 +55,7 @@ def _member(path: Path) -> Member | None:
     subscriber, dependent = x12.level_in(path, "22"), x12.level_in(path, "23")
     if subscriber is None:
         return None
-    member = values.member_of(subscriber.party, dependent and dependent.party, path[0].party)
+    member = values.member_of(subscriber.party, dependent.party if dependent else None, path[0].party)
     born = (dependent or subscriber).birth_date
     return member._replace(birth_date="" if born is None else born.isoformat())
 

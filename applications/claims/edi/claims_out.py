@@ -109,7 +109,8 @@ def _from_fhir(received: ReceivedClaim, directory: Directory) -> KeptClaim:
         raise MISSING_DETAILS(
             "a FHIR claim to a secondary payer lacks the other subscriber's details (loop 2320)"
         )
-    kind = next((kind for kind, name in TYPES.items() if name in words(resource.said["type"])), "837P")
+    kinds = [kind for kind, name in TYPES.items() if name in words(resource.said["type"])]
+    kind: x12.Kind = kinds[0] if kinds else "837P"
     provider = directory.details(claim.provider, None, "name", "npi", "tax_id", *_ADDRESS)
     payer = directory.details(claim.payer, None, "name", "payer_id")
     billing = x12.Party(

@@ -77,7 +77,7 @@ async def _benefits(
     plan = await office.billing.plans.on(card.text.plan, day)
     before = await used_on(office.session, office.book, card.view.look)
     question = eligibility.Question(
-        asked=_asked(procedures, day), first_day=day, last_day=period and period.end
+        asked=_asked(procedures, day), first_day=day, last_day=period.end if period else None
     )
     found = eligibility.judge(
         question, card.text.cover, plan, before, time_ms=office.session.clock_ms, zone=UTC

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from consilium.applications.claims.cli.context import ClaimsContext
+from consilium.applications.claims.errors import NOT_PERMITTED
 from consilium.applications.claims.service import ClaimsService
 from consilium.applications.claims.store import KnownCover
 from consilium.applications.claims.workflows.members import Member, current_cards
@@ -38,7 +39,7 @@ class Exchange:
         shown = await self.visible({cards[0].text.person for cards in usable.values()})
         for member, cards in usable.items():
             if cards[0].text.person not in shown:
-                found[member] = Refused("gateway.denied", "the patient is erased, or has denied you access")
+                found[member] = NOT_PERMITTED("the patient is erased, or has denied you access")
         return found
 
     async def stamp(self, subject: bytes, count: int = 1) -> tuple[int, datetime]:

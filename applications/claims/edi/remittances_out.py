@@ -97,14 +97,14 @@ def _header(
     """Describe the payment and its parties. If the payer's own 835 decided a claim, it supplies the payer's details."""
     kept = (kept_payment(one.claim.reply.reply) for one in claims if one.claim.reply is not None)
     theirs = next((one.header for one in kept if one is not None), None)
-    provider = directory.details(transfer.provider, source and source.party("85"), "name", "npi")
+    provider = directory.details(transfer.provider, source.party("85") if source else None, "name", "npi")
     payee = x12.Organisation(role="PE", name=provider.name, id_type="XX", id=provider.npi)
     if theirs is not None:
         payer, originator = theirs.payer, theirs.trace.originator
         method = "FWT" if theirs.method in ("ACH", "BOP", "FWT") else "CHK"  # ACH needs the account numbers.
     else:
         required = ("name", "tax_id", "street", "city", "state", "postal_code")
-        own = directory.details(transfer.payer, source and source.party("PR"), *required)
+        own = directory.details(transfer.payer, source.party("PR") if source else None, *required)
         originator, method = f"1{own.tax_id}", own.payment_method
         payer = x12.Organisation(
             role="PR",

@@ -10,10 +10,10 @@ from consilium.appkit import Context, Response, RouteError
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.tables import ClaimStatus
+from consilium.applications.claims.errors import NOT_PERMITTED
 from consilium.applications.claims.service import patients_of
 from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.workflows.payer_match import institution_names
-from consilium.ledger.api import Refused
 
 
 class ClaimSummary(msgspec.Struct, frozen=True):
@@ -61,13 +61,13 @@ async def summary_response(office: ClaimsContext, claim: KnownClaim) -> Response
 
 
 async def require_visible(context: Context, patient: bytes) -> None:
-    """Raise Refused `gateway.denied` if the patient is erased or has denied the caller."""
+    """Raise Refused `claims.not_permitted` if the patient is erased or has denied the caller."""
     if patient not in await context.visible([patient]):
-        raise RouteError(Refused("gateway.denied", "the patient is erased, or has denied you access"), 403)
+        raise RouteError(NOT_PERMITTED("the patient is erased, or has denied you access"), 403)
 
 
 async def claim_for(context: Context, office: ClaimsContext, name: str) -> KnownClaim:
-    """Look up a claim whose patient the caller may see. Raises Refused `claims.unknown_claim`, `gateway.denied`."""
+    """Look up a claim that the caller may see. Raises Refused `claims.unknown_claim`, `claims.not_permitted`."""
     claim = await office.claim(name)
     for patient in (await patients_of(office, [claim])).values():
         await require_visible(context, patient)

@@ -21,7 +21,13 @@ from consilium.applications.claims.edi.claims_out import ReceivedClaim
 from consilium.applications.claims.edi.exchange import Exchange
 from consilium.applications.claims.edi.parties import Directory
 from consilium.applications.claims.edi.remittances_out import SettledClaim, Transfer, remittance_advice
-from consilium.applications.claims.errors import NO_ANSWER, NOT_BILLABLE, UNKNOWN_CARD, UNKNOWN_CLAIM
+from consilium.applications.claims.errors import (
+    NO_ANSWER,
+    NOT_BILLABLE,
+    NOT_PERMITTED,
+    UNKNOWN_CARD,
+    UNKNOWN_CLAIM,
+)
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.x12_names import control_number
 from consilium.applications.claims.routes.claim_views import claim_for, only_visible
@@ -198,7 +204,7 @@ def _require_allowed(context: Context, transaction: x12.Transaction) -> None:
         raise RouteError(NOT_BILLABLE(detail), 422, field="ST01")
     if missing := [one for one in _NEEDS[transaction.kind] if one not in context.caller.permissions]:
         detail = f"a {transaction.kind} needs the permission claims.{missing[0]}"
-        raise RouteError(Refused("gateway.out_of_scope", detail), 403)
+        raise RouteError(NOT_PERMITTED(detail), 403)
 
 
 async def _write_claims(

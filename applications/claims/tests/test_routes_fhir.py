@@ -204,6 +204,15 @@ async def test_the_payers_system_decides_an_appeal_and_pays_with_fhir(partners):
     assert await partners.state("F-5") == "paid"
 
 
+async def test_a_denied_appeal_leaves_the_approved_amount_payable(partners):
+    ok(await partners.clinic.post(SUBMIT, claim(await partners.insure(Person("F7", "Gia")), "F-7")))
+    await partners.decide("F-7")
+    ok(await partners.clinic.post(f"{APP}/claims/F-7/appeal", {"reason": "The fee is too low."}))
+    upheld = await partners.decide("F-7", decision="deny", reason="The fee schedule applies.")
+    assert (upheld["state"], upheld["appealed"], upheld["granted"]) == ("granted", False, "100.00")
+    assert (await partners.pay("F-7"))["total"] == "100.00"
+
+
 async def test_billing_needs_its_own_scope(partners):
     card = await partners.insure(Person("F6", "Fay"))
     filer = await partners.gateway.service("claims.read", scope="system/*.cruds")

@@ -231,6 +231,16 @@ async def test_the_payers_835_decides_and_pays(partners):
     assert list(bodies(await partners.clinic.get(f"{APP}/claims/P-2/835"))["835"].claims()) == theirs[1:]
     assert ok(await partners.clinic.get(f"{APP}/claims/ICN1")).json["patient_pays"] == "30.00"
 
+    ok(await partners.clinic.post(f"{APP}/claims/P-1/void"))
+    await partners.send(claims(Billed("P-4", ada, (("99214", "200"),))))
+    reversal = ["CLP*P-1*22*-150*-80**12*ICN1", "CAS*CO*45*-70", patient]
+    netted = messages.remittance(
+        "C3", "20", [*reversal, "CLP*P-4*1*200*100**12*ICN4", "CAS*CO*45*100", patient]
+    )
+    assert [list(bodies(await partners.send(netted, partners.payer))) for _ in range(2)] == [["999"]] * 2
+    advice = bodies(await partners.clinic.get(f"{APP}/payments/C3/835"))["835"]
+    assert (advice.payment, [one.paid for one in advice.claims()]) == (20, [-80, 100])
+
 
 async def test_eligibility(partners):
     ada = await partners.member()
@@ -306,6 +316,35 @@ async def test_a_fhir_claim_becomes_an_837_only_if_it_has_the_details(partners):
     await partners.decide("FX-2")
     (denied,) = bodies(await partners.clinic.get(f"{APP}/claims/FX-2/835"))["835"].claims()
     assert (denied.status, denied.lines[0].adjustments[0].reason) == ("4", "204")
+
+
+async def test_fhir_claims_of_a_hospital_and_a_dentist_become_837s(partners):
+    def code(value):
+        return {"coding": [{"code": value}]}
+
+    card = await partners.insure(Person("FX2", "Hana"))
+    bill = {"typeofbill": "0131", "admtype": "3", "discharge-status": "01"}
+    hospital = {
+        "type": code("institutional"),
+        "diagnosis": [{"sequence": 1, "diagnosisCodeableConcept": code("E11.9")}],
+        "supportingInfo": [
+            {"sequence": at, "category": code(name), "code": code(bill[name])}
+            for at, name in enumerate(bill, 1)
+        ],
+    }
+    filling = {
+        **item(),
+        "productOrService": {"coding": [{"system": "http://www.ada.org/cdt", "code": "D2392"}]},
+        **{"locationCodeableConcept": code("11"), "bodySite": code("12"), "subSite": [code("M")]},
+    }
+    visit = {**item(), "revenue": code("0510")}
+    ok(await partners.clinic.post(SUBMIT, fhir_claim(card, "FX-I", visit, **hospital)))
+    ok(await partners.clinic.post(SUBMIT, fhir_claim(card, "FX-D", filling, type=code("oral"))))
+    await partners.cluster.wait_level()
+    (stay,) = bodies(await partners.payer.get(f"{APP}/claims/FX-I/837"))["837I"].claims()
+    (dental,) = bodies(await partners.payer.get(f"{APP}/claims/FX-D/837"))["837D"].claims()
+    assert (stay.claim.facility, stay.claim.lines[0].revenue_code) == ("13", "0510")
+    assert dental.claim.lines[0].teeth == (x12.Tooth("12", ("M",)),)
 
 
 async def test_a_large_file_is_queued_and_its_later_rejection_is_visible(partners):

@@ -227,7 +227,9 @@ class PayerService:
             if held is not None:
                 raise SUSPECTED_DUPLICATE(held.says)
         is_upheld = state.appealed is not None and reply.outcome in ("denied", "failed")
-        units = [one.units for one in services(bill, reply)] if bill.use != "claim" else []
+        if is_upheld and state.state in ("granted", "paid") and known.reply is not None:
+            reply = _approval_upheld(known.reply.reply, reply)
+        units = [one.units for one in services(bill, reply)] if bill.use != "claim" and not is_upheld else []
         said = signed(self.session.wallet, self.session.chain_id, known.id, reply)
         await client.answer(
             self.session,
@@ -511,6 +513,12 @@ def review_reason(text: str) -> str:
     if not 0 < len(reason) < WORD_CHARS_MAX:
         raise Refused("cli.bad_value", f"give a reason of 1 to {WORD_CHARS_MAX - 1} characters")
     return reason
+
+
+def _approval_upheld(approval: Reply, denial: Reply) -> Reply:
+    """Return the response to a failed appeal against an approval: the same amounts, with the denial's reasons."""
+    why = (*denial.reasons, *(reason for line in denial.lines for reason in line.reasons))
+    return replace(approval, reasons=bounded((*why, *approval.reasons)))
 
 
 def _name_of(claim: KnownClaim) -> Names:
