@@ -65,8 +65,8 @@ class QueueTables:
 
     def counts(self) -> QueueCounts:
         """Count the waiting and the rejected claims."""
-        query = sa.select(QUEUE.c.is_rejected, sa.func.count()).group_by(QUEUE.c.is_rejected)
-        found = {bool(row[0]): row[1] for row in self._transaction.execute(query).all()}
+        query = sa.select(QUEUE.c.is_rejected, sa.func.count().label("claims")).group_by(QUEUE.c.is_rejected)
+        found = {bool(row.is_rejected): row.claims for row in self._transaction.execute(query).all()}
         return QueueCounts(found.get(False, 0), found.get(True, 0))
 
     def reject(self, claim: QueuedClaim, code: str, detail: str) -> None:

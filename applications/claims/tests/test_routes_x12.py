@@ -335,7 +335,9 @@ async def test_fhir_claims_of_a_hospital_and_a_dentist_become_837s(partners):
     filling = {
         **item(),
         "productOrService": {"coding": [{"system": "http://www.ada.org/cdt", "code": "D2392"}]},
-        **{"locationCodeableConcept": code("11"), "bodySite": code("12"), "subSite": [code("M")]},
+        "locationCodeableConcept": code("11"),
+        "bodySite": code("12"),
+        "subSite": [code("M")],
     }
     visit = {**item(), "revenue": code("0510")}
     ok(await partners.clinic.post(SUBMIT, fhir_claim(card, "FX-I", visit, **hospital)))
