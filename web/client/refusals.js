@@ -144,6 +144,7 @@ export default {
   "claims.not_covered": ["The patient is not covered by this payer on the date of service, or the coverage is another person's.", "Check the dates and the member card. If the patient has another payer, send the claim there."],
   "claims.not_denied": ["The claim's status does not allow this: only a denied or failed claim can be resubmitted.", "Replace or void the claim instead."],
   "claims.not_granted": ["This claim has not been approved.", "The payer must approve it first."],
+  "claims.not_permitted": ["The caller lacks the permission for this transaction, or its patient is erased or has denied the caller.", "Ask the operator for the permission that the message names, or let a colleague handle this patient."],
   "claims.not_signed": ["The attached response from a previous payer does not have that payer's signature.", "The provider should resubmit the claim with the unmodified response."],
   "claims.not_the_payer": ["The claim is addressed to another payer.", "Only that payer can adjudicate or pay it."],
   "claims.not_the_provider": ["The claim belongs to another provider.", "Only that provider can change it."],
