@@ -121,6 +121,7 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.staff_actions import Act, Desk
     from consilium.appkit.tag_policy import TagPolicy
+    from consilium.appkit.task_feed import StaffTask, TaskFeed
     from consilium.config.loader import Config
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (
@@ -193,12 +194,14 @@ __all__ = [
     "RouteError",
     "Routes",
     "Signer",
+    "StaffTask",
     "Stage",
     "Standing",
     "Store",
     "StoreLocation",
     "TagPolicy",
     "TakeVoucher",
+    "TaskFeed",
     "Teller",
     "Waits",
     "Whole",

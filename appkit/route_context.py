@@ -110,8 +110,11 @@ class Context(JobContext, Protocol):
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names of the institution's patients. Unknown patients and those not `visible` are left out."""
 
-    async def visible(self, accounts: Collection[bytes]) -> set[bytes]:
-        """Return the patients whom a list may show: those who are not erased and have not denied the caller."""
+    async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
+        """Return the patients whom a list may show: those who are not erased and have not denied the caller.
+
+        Use `completely` for data that may be sensitive. It also drops patients who have denied only some categories.
+        """
 
     async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:
         """Return a chart's current resources of the given types, as far as the caller may read them.

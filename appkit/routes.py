@@ -22,6 +22,7 @@ from typing import Any, Final, Literal, TypeAlias
 import msgspec
 
 from consilium.appkit.route_context import Context, JobContext
+from consilium.appkit.task_feed import TaskFeed
 from consilium.ledger.errors import Refused
 
 PUBLIC: Final = "<public>"
@@ -218,6 +219,7 @@ class Routes:
         settings: The type of the table `[<application>]` in the operator's `applications.toml`. Give every field a
             default.
         statuses: The HTTP status of each error code whose status is not 400.
+        tasks: The tasks that the gateway delivers to subscribers.
         smart_capabilities: What the application adds to `capabilities` in `.well-known/smart-configuration`.
     """
 
@@ -227,6 +229,7 @@ class Routes:
     settings: type[msgspec.Struct] | None = None
     statuses: Mapping[str, int] = field(default_factory=dict)
     jobs: Sequence[Job] = ()
+    tasks: TaskFeed | None = None
     smart_capabilities: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
@@ -235,6 +238,7 @@ class Routes:
                 raise ValueError(f"{name!r}: use at most 32 lowercase letters, digits and hyphens")
         used = {name for route in self.routes for name in permissions_of(route)} - {PUBLIC}
         used |= {name for role in self.roles.values() for name in role.permissions}
+        used |= {self.tasks.permission} if self.tasks else set()
         if unknown := sorted(used - self.permissions.keys()):
             raise ValueError(f"these permissions are used but not declared: {', '.join(unknown)}")
 

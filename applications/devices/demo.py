@@ -14,6 +14,7 @@ from consilium.appkit import PATIENT, SECOND_PATIENT, Stage, Teller, demo_actors
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import output
 from consilium.applications.devices.model.acceptance import Binding, Outcome
+from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.model.measurements import OXYGEN
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value
 from consilium.applications.devices.model.timestamps import DAY_MS
@@ -142,7 +143,7 @@ async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
         if after is not None:
             teller.row(f"             reading {after.first} is missing")
         told = f", received {one.times} times" if one.times > 1 else ""
-        teller.row(f"{output.clock(one.moment_ms, ZONE)[11:]}  {output.measured(one.reading)}{told}")
+        teller.row(f"{output.clock(one.moment_ms, ZONE)[11:]}  {measured(one.reading)}{told}")
 
 
 async def _plan(ward: Ward, who: bytes, responders: list[bytes]) -> None:

@@ -90,6 +90,11 @@ NO_PLOTS: Final = Refusal(
     "Plots need matplotlib, an optional extra that is not installed.",
     "Run `pip install 'consilium[plots]'`. Text output works without it.",
 )
+OTHER_PATIENT: Final = Refusal(
+    "devices.other_patient",
+    "A reading names one patient, but its device was assigned to another. Nothing in the request was stored.",
+    "Correct the device's assignment, or the patient in the sending system.",
+)
 REVOKED_DEVICE: Final = Refusal(
     "devices.revoked_device",
     "The device was reported stolen, lost or broken, so its readings are rejected.",
@@ -145,6 +150,7 @@ REFUSALS: Final = declared(
     NOT_KEPT,
     NOT_PROVED,
     NO_PLOTS,
+    OTHER_PATIENT,
     REVOKED_DEVICE,
     TOO_MANY,
     UNKNOWN_DEVICE,

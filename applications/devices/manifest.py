@@ -12,6 +12,8 @@ APPLICATION = Application(
     errors="errors",
     stores=(Store("devices.sqlite", "Device assignments, readings and alerts.", schema="store.schema"),),
     privacy="privacy",
+    routes="routes",
     portal="portal",
     demo="demo",
+    demo_data="demo_data",
 )

@@ -187,6 +187,19 @@ async def serve(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
     )
     trail = own.audit.trail if own.audit else None
+    patients = Patients(session, hospital.known, hospital.systems)
+    services = Services(
+        session,
+        database,
+        own.folder,
+        gate,
+        patients,
+        exchange.directory,
+        stores.senders,
+        exchange.writer,
+        hospital.names,
+    )
+    applications = await asyncio.to_thread(ApplicationRoutes, own.applications, services, askers)
     subscriptions = await asyncio.to_thread(
         Subscriptions,
         database,
@@ -202,6 +215,8 @@ async def serve(
         is_tried=smart is None,
         audit=trail,
         gate=gate,
+        feeds={name: one.tasks for name, one in own.applications.items() if one.tasks},
+        permissions=applications.permissions_of,
     )
     review = None
     if smart is not None:
@@ -211,19 +226,6 @@ async def serve(
     audit_log = await asyncio.to_thread(
         AuditLogRoutes, database, askers, stores.cursors, settings.privacy_officers, settings.audit_log_days
     )
-    patients = Patients(session, hospital.known, hospital.systems)
-    services = Services(
-        session,
-        database,
-        own.folder,
-        gate,
-        patients,
-        exchange.directory,
-        stores.senders,
-        exchange.writer,
-        hospital.names,
-    )
-    applications = await asyncio.to_thread(ApplicationRoutes, own.applications, services, askers)
     health = partial(_health, session.rpc, charts, database, own.recorder)
     routes = routes_of(
         askers,

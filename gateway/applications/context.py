@@ -150,10 +150,12 @@ class RouteContext(ApplicationContext):
         account = await self.services.patients.find(name)
         return account if covers_patient(requester, account) else None
 
-    async def visible(self, accounts: Collection[bytes]) -> set[bytes]:
+    async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
         """Return the patients whom neither the token nor the ledger hides from the caller."""
         covered = covered_patients(self._requester, accounts)
-        return set(covered) - await self.services.gate.hidden_patients(self._requester, covered)
+        gate = self.services.gate
+        withheld = gate.limited_patients if completely else gate.hidden_patients
+        return set(covered) - await withheld(self._requester, covered)
 
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names in the institution's own Patient resources."""

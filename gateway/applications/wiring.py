@@ -24,6 +24,7 @@ from consilium.gateway.applications.roles import StaffRoles, declared_roles
 from consilium.gateway.applications.serving import RouteHandler, Shared
 from consilium.gateway.applications.settings import ApplicationSettings
 from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.route_options import RouteOptions
@@ -87,6 +88,11 @@ class ApplicationRoutes:
                 return self._running or frozenset()
             self._running = frozenset(one.name for one in found if one.name in self._applications)
         return self._running
+
+    async def permissions_of(self, requester: FhirRequester, application: str) -> frozenset[str]:
+        """Return a requester's permissions in an application."""
+        roles = await self._shared.roles_of(requester)
+        return access.permissions(requester, roles, application, self._applications[application])
 
     async def run_jobs(self, fhir_url: str) -> None:
         """Run the applications' background jobs until cancelled."""

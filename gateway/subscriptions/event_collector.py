@@ -1,4 +1,4 @@
-"""Queue ledger events and proposed consents for the subscriptions that they may concern.
+"""Queue ledger events, proposed consents and tasks for the subscriptions that they may concern.
 
 Events are stored before the cursor advances. The subscriber's access is checked later, at the time of sending. Every
 gateway follows the events, and the first to see an event queues it.
@@ -7,11 +7,12 @@ gateway follows the events, and the first to see an event queues it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import structlog
 
+from consilium.appkit.task_feed import TaskFeed
 from consilium.client.events import EventCursor, fork_since
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.rpc.results import EventAt
@@ -42,7 +43,9 @@ class EventCollector:
         clock_ms: Callable[[], int],
         news: Callable[[str], None],
         base: str = "",
+        feeds: Mapping[str, TaskFeed] | None = None,
     ) -> None:
+        self._feeds = feeds or {}
         self._rpc = rpc
         self._store = store
         self._database = store.database
@@ -53,8 +56,8 @@ class EventCollector:
         self._begun = asyncio.Event()
         self._scanning = asyncio.Lock()
 
-    async def position(self) -> Cursor:
-        """Return the cursor after the newest block, at which a new subscription starts.
+    async def position(self, topic: str = "") -> Cursor:
+        """Return the cursor after the newest block, at which a new subscription to a topic starts.
 
         Raises `gateway.unreachable`.
         """
@@ -64,6 +67,8 @@ class EventCollector:
         except TimeoutError:
             raise Refused("gateway.unreachable", "the node's event stream is unavailable") from None
         await self.scan()
+        if topic == topics.TASK.url:
+            await self._scan_tasks()
         try:
             return await self._after_tip()
         except Refused as refusal:
@@ -129,11 +134,27 @@ class EventCollector:
                     found.append(one.id)
         return found
 
-    # --- proposed consents ---
+    # --- proposed consents and tasks ---
 
     async def _scan_if_subscribed(self) -> None:
-        if any(one.asked.topic == topics.CONSENT.url for one in await self._active()):
+        subscribed = {one.asked.topic for one in await self._active()}
+        if topics.CONSENT.url in subscribed:
             await self.scan()
+        if topics.TASK.url in subscribed:
+            await self._scan_tasks()
+
+    async def _scan_tasks(self) -> None:
+        """Queue events for the tasks that applications have published since the last scan."""
+        topic = frozenset({topics.TASK.url})
+        for application, feed in self._feeds.items():
+            last = await self._database.query(self._store.last_task, application)
+            while tasks := await feed.after(self._database, last):
+                active = await self._active()
+                news = [(one, self._for(active, topic, one.patient, None)) for one in tasks]
+                await self._database.run(self._store.hear_tasks, application, news, self._clock_ms())
+                for identifier in {each for _, told in news for each in told}:
+                    self._news(identifier)
+                last = tasks[-1].position
 
     async def scan(self) -> None:
         """Queue events for the consents proposed since the last scan."""

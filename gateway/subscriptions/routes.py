@@ -37,7 +37,8 @@ from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
 from consilium.gateway.subscriptions.models import ACTIVE, OFF, REQUESTED, Subscription
 from consilium.gateway.subscriptions.sender import NotificationSender
 from consilium.gateway.subscriptions.store import Store
-from consilium.gateway.subscriptions.topics import TOPICS
+from consilium.gateway.subscriptions.tasks import Tasks
+from consilium.gateway.subscriptions.topics import TASK, TOPICS
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.gateway.subscriptions.websocket_channel import WORD_S, WebSocketChannel
 from consilium.ledger.errors import Refused
@@ -88,7 +89,9 @@ class SubscriptionHandler:
         looking: EventEvaluator,
         hooks: WebhookClient,
         lines: WebSocketChannel,
+        tasks: Tasks,
     ) -> None:
+        self._tasks = tasks
         self._askers = askers
         self._subscribers = subscribers
         self._store = store
@@ -102,6 +105,7 @@ class SubscriptionHandler:
     def routes(self) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
         return [
+            *self._tasks.routes(self._askers),
             web.post(_PATH, self.create),
             web.get(_PATH, self.search),
             web.post(f"{_PATH}/_search", self.search_by_form),
@@ -122,8 +126,8 @@ class SubscriptionHandler:
         """Create a subscription. The webhook handshake follows asynchronously."""
         asker, who = await self._who(request)
         resource = await read_resource(request)
-        wanted = self._read(resource, asker, base_of(request))
-        since = str(await self._hearing.position())
+        wanted = await self._read(resource, asker, base_of(request))
+        since = str(await self._hearing.position(wanted.topic))
         made = Subscription(new_id().hex(), who, wanted, _initial_status(resource, wanted), "", since)
         await self._database.run(self._store.add, made)
         self._sending.changed(made.id)
@@ -135,21 +139,24 @@ class SubscriptionHandler:
         asker, who, known = await self._own(request)
         _as_subscriber(asker, known)
         resource = await read_resource(request)
-        wanted = self._read(resource, asker, base_of(request))
+        wanted = await self._read(resource, asker, base_of(request))
         if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
             wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
         status = _initial_status(resource, wanted)
-        since = str(await self._hearing.position()) if known.status == OFF else known.since
+        since = str(await self._hearing.position(wanted.topic)) if known.status == OFF else known.since
         made = await self._database.run(self._store.change, known.id, wanted, status, since, who.scope)
         if made is None:
             raise _unknown()
         self._sending.changed(made.id)
         return await fhir_response(request, _resource(made))
 
-    def _read(self, resource: Any, asker: FhirRequester, base: str) -> requests.Asked:
+    async def _read(self, resource: Any, asker: FhirRequester, base: str) -> requests.Asked:
         """Parse and validate a Subscription. Raises Refused `gateway.*` or `search.*`."""
         wanted = requests.read(resource)
         requests.patients(wanted, asker.patient, base)
+        if wanted.topic == TASK.url:
+            require_scope(asker, "r", "Task")
+            await self._tasks.require_any(asker)
         if wanted.plain_type:
             require_scope(asker, "r", wanted.plain_type)
         for query in requests.queries(wanted, base):

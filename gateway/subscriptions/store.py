@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 import sqlalchemy as sa
 
+from consilium.appkit.task_feed import StaffTask
 from consilium.client.events import Bookmark
 from consilium.client.rpc import Cursor
 from consilium.database import Database, DatabaseTransaction
@@ -51,6 +52,7 @@ EVENTS_KEPT_MAX: Final = 1_000
 LEDGER: Final = "ledger"
 GENERATION: Final = "generation"
 PROPOSALS: Final = "proposals"
+TASKS: Final = "tasks"
 _NOT_RECORDS: Final = ("AuditEvent/", "Consent/proposed-")
 """The references of the resources that never change."""
 
@@ -213,6 +215,23 @@ class Store:
             ).rowcount:
                 self._add(transaction, news, patient, bytes.fromhex(identifier), time_ms)
             transaction.upsert(PROGRESS, {"name": PROPOSALS, "value": str(position)})
+
+    def last_task(self, application: str) -> int:
+        """Return the position of an application's last task that was queued, or 0."""
+        with self.database.read() as transaction:
+            return int(_progress(transaction, f"{TASKS} {application}") or 0)
+
+    def hear_tasks(
+        self, application: str, tasks: Sequence[tuple[StaffTask, Sequence[str]]], time_ms: int
+    ) -> None:
+        """Queue each task for the subscriptions beside it, unless it has been queued before."""
+        with self.database.write() as transaction:
+            last = self.last_task(application)
+            for task, news in tasks:
+                if task.position > last:
+                    self._add(transaction, news, task.patient, task.id, time_ms)
+                    last = task.position
+            transaction.upsert(PROGRESS, {"name": f"{TASKS} {application}", "value": str(last)})
 
     def _add(
         self,

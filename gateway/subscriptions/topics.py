@@ -38,8 +38,10 @@ ACCESS: Final = Topic(f"{PREFIX}access", frozenset({"AuditEvent"}), named=True)
 """A request for a patient's records."""
 CONSENT: Final = Topic(f"{PREFIX}consent", frozenset({"Consent"}), named=True)
 """A consent was proposed, and waits for the patient's signature."""
+TASK: Final = Topic(f"{PREFIX}task", frozenset({"Task"}))
+"""An application has a new task for the institution's staff, such as a home device's alert."""
 
-TOPICS: Final[Mapping[str, Topic]] = {one.url: one for one in (RECORD, RESULT, ACCESS, CONSENT)}
+TOPICS: Final[Mapping[str, Topic]] = {one.url: one for one in (RECORD, RESULT, ACCESS, CONSENT, TASK)}
 _CHANGING: Final = (
     corrections.CORRECTED.name,
     erasure_types.CARRIED.name,
@@ -48,7 +50,7 @@ _CHANGING: Final = (
 )
 """The events that can supersede or remove records of their first subject."""
 KINDS: Final = (records.COMPLETED.name, *_CHANGING, accounting.DECIDED.name, accounting.OPENED.name)
-"""The ledger events that can trigger a topic. Proposed consents are local files and have no event."""
+"""The ledger events that can trigger a topic. Proposed consents and tasks are local and have no event."""
 
 
 def concerns(event: Event) -> tuple[frozenset[str], bytes, bytes] | None:

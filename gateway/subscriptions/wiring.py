@@ -8,8 +8,9 @@ await subscriptions.run()          # until it is cancelled
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
+from consilium.appkit.task_feed import TaskFeed
 from consilium.client.rpc import RpcClient
 from consilium.database import Database
 from consilium.gateway.audit.trail import AuditTrail
@@ -36,6 +37,7 @@ from consilium.gateway.subscriptions.sources import (
     Source,
 )
 from consilium.gateway.subscriptions.store import Store
+from consilium.gateway.subscriptions.tasks import Permissions, Tasks
 from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.gateway.subscriptions.websocket_channel import WebSocketChannel
 
@@ -63,14 +65,18 @@ class Subscriptions:
         is_tried: bool,
         audit: AuditTrail | None = None,
         gate: Gate | None = None,
+        feeds: Mapping[str, TaskFeed] | None = None,
+        permissions: Permissions | None = None,
     ) -> None:
         """Open the store and build the components. This blocks, and raises Refused `database.*`."""
         ledger = LedgerAccessPredictor(rpc)
+        tasks = Tasks(database, feeds or {}, permissions, gate or Gate())
         sources: dict[str, Source] = {
             topics.RECORD.url: Records(charts, ledger),
             topics.RESULT.url: Results(charts, ledger),
             topics.ACCESS.url: AccessLogSource(accountings, ledger),
             topics.CONSENT.url: Proposals(Consents(drafts)),
+            topics.TASK.url: tasks,
         }
         self._store = Store(database)
         self._hooks = WebhookClient(networks, is_tried=is_tried)
@@ -88,9 +94,9 @@ class Subscriptions:
         self._sending = NotificationSender(
             self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms, audit
         )
-        self._hearing = EventCollector(rpc, self._store, drafts, clock_ms, self._sending.news, base)
+        self._hearing = EventCollector(rpc, self._store, drafts, clock_ms, self._sending.news, base, feeds)
         self.routes = SubscriptionHandler(
-            askers, subscribers, self._store, self._hearing, self._sending, looking, self._hooks, lines
+            askers, subscribers, self._store, self._hearing, self._sending, looking, self._hooks, lines, tasks
         ).routes()
 
     async def run(self) -> None:

@@ -14,9 +14,9 @@ from consilium.applications.devices.model.readings import WORD_CHARS_MAX
 from consilium.applications.devices.store import alerts
 from consilium.applications.devices.store.alerts import State, StoredAlert
 from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase, Owner
+from consilium.applications.devices.workflows.zones import local_time_zone
 from consilium.client import Session
 from consilium.contracts.api import identity
-from consilium.formats import local_zone, strict
 from consilium.ledger.api import Refused
 
 EMPLOYED: Final = (identity.APPLICATION, identity.PRACTITIONER)
@@ -97,12 +97,6 @@ async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIter
                 f"{database.folder} is a node of {owner}, but the signer belongs to {who.hex()}"
             )
         yield OpenedDatabase(book, await book.owner(who, local_time_zone()))
-
-
-def local_time_zone() -> str:
-    """Return the institution's time zone or else this computer's, which determines where each day starts and ends."""
-    configured = strict.institution_zone()
-    return (configured if isinstance(configured, ZoneInfo) else local_zone()).key
 
 
 def zone_named(name: str) -> ZoneInfo:

@@ -13,11 +13,9 @@ from consilium.appkit import Answer, Whole, error_value, naming, table, when
 from consilium.applications.devices import contract
 from consilium.applications.devices.client import KnownGateway
 from consilium.applications.devices.model.acceptance import Verdict, device_run_number
+from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.model.entries import Came
-from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC, kind_of
-from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.serial_numbers import printed
-from consilium.applications.devices.model.units import shown
 from consilium.applications.devices.store.alerts import Plan, StoredAlert
 from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.store.patients import Row
@@ -53,33 +51,6 @@ def why(code: str) -> str:
     """Return the cause and remedy for a rejected reading's error code."""
     said = error_value(code, "")
     return f"{said['cause']} {said['remedy']}"
-
-
-def number(value: Value) -> str:
-    """Format a value without its unit."""
-    if value.number is None:
-        return {"<": "below the measuring range", ">": "above the measuring range"}.get(
-            value.bound, "without a value"
-        )
-    return f"{value.bound}{value.number}"
-
-
-def measured(reading: Reading) -> str:
-    """Format a reading's values, combining systolic and diastolic pressure."""
-    values = reading.values
-    found = {kind_of(one.kind): one for one in values}
-    if SYSTOLIC in found and DIASTOLIC in found:
-        rest = [one for one in values if kind_of(one.kind) not in (SYSTOLIC, DIASTOLIC)]
-        pressure = f"{number(found[SYSTOLIC])}/{number(found[DIASTOLIC])} {shown(found[SYSTOLIC].unit)}"
-        return ", ".join([pressure, *map(_one, rest)])
-    return ", ".join(map(_one, values))
-
-
-def _one(value: Value) -> str:
-    kind = kind_of(value.kind)
-    name = kind.title.lower() if kind else next(iter(value.kind), "").rpartition("|")[2] or "unknown"
-    unit = "" if value.number is None else shown(value.unit)
-    return " ".join(f"{name} {number(value)} {unit}".split())
 
 
 # --- command results --------------------------------------------------------------------------------------------------

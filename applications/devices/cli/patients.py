@@ -21,12 +21,12 @@ from consilium.appkit import (
 from consilium.applications.devices.cli import output, plot_commands
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
-from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.store import assignments, device_names, device_zones, patients
 from consilium.applications.devices.store.days import StoredReading, gaps, readings
-from consilium.client import Session, general_compartment, lacks_reason, require_not_erased
-from consilium.contracts.api import DAY_MS, classes, identity
+from consilium.applications.devices.workflows import assignment
+from consilium.client import Session, lacks_reason
+from consilium.contracts.api import DAY_MS, classes
 from consilium.ledger.api import Refused, codec
 
 ROWS_MAX: Final = 500
@@ -176,34 +176,15 @@ async def bind(
     Readings that were taken after the start time and have already arrived are included.
     """
     new_zone = zone_named(zone) if zone else None
-    code = next((code for code, name in classes.NAMES.items() if name == sensitivity), None)
-    if code is None:
-        raise Refused(
-            "cli.bad_value", f"{sensitivity[:40]!r}: give one of {', '.join(classes.NAMES.values())}"
-        )
-    if (await session.identity_of(patient)).kind != identity.PATIENT:
-        raise NOT_A_PATIENT(patient.hex())
-    await require_not_erased(session, patient)
-    await general_compartment(session, patient)
+    code = assignment.category_code(sensitivity)
+    await assignment.require_patient(session, patient)
     now_ms = session.clock_ms
-
-    def write(file: Any, binding: Binding) -> tuple[int, str, list[str], bool]:
-        known, near = device_names.find_device(file, device), []
-        if known is None:
-            near = device_names.similar_serials(file, device)
-            known = device_names.new_device(file, (device,))
-        others = {one.person for one in assignments.bindings_of(file, known)} - {patient}
-        assignments.bind(file, known, binding, now_ms)
-        if new_zone is not None:
-            device_zones.set_zone(file, known, new_zone)
-        return known, device_names.label_of(file, known), near, bool(others)
-
     async with opened(session, chosen, book) as known:
         since_ms = now_ms if since is None else since.ms(now_ms, known.zone)
         binding = Binding(patient, since_ms, is_cleared=cleared, sensitivity=code)
-        number, device, near, was_others = await known.book.change(partial(write, binding=binding))
-        taken = await known.book.take_up(number)
-        own_zone = await known.book.ask(partial(device_zones.zone_of, device=number))
+        device, near, was_others, taken, own_zone = await assignment.assign(
+            known.book, device, binding, now_ms, new_zone
+        )
         unfounded = await lacks_reason(session, known.owner.who, patient)
         since_ = output.clock(binding.since_ms, known.zone)
     said = f"{device} is assigned to {patient.hex()} since {since_}."

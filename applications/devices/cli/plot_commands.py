@@ -24,7 +24,7 @@ from consilium.appkit import (
     wall_ms,
 )
 from consilium.applications.devices.cli import plot_selection, plots
-from consilium.applications.devices.cli.context import BookOption, local_time_zone, opened, zone_named
+from consilium.applications.devices.cli.context import BookOption, opened, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.cli.plot_descriptions import Plot, Target, describe_plot
 from consilium.applications.devices.formats.readers import read
@@ -32,6 +32,7 @@ from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.model.timestamps import HOUR_MS, AssumedZone, at, day_of
 from consilium.applications.devices.store import assignments, days
 from consilium.applications.devices.store.days import ReadingFlag, StoredReading
+from consilium.applications.devices.workflows.zones import local_time_zone
 from consilium.client import Session, read_given, write_new
 from consilium.formats import strict
 from consilium.ledger.api import Refused

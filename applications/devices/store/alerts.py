@@ -33,6 +33,9 @@ if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction, PatientRef
 
 BY_HAND: Final = "somebody asked for it"
+FIRST_NUMBER: Final = 2**32
+"""Alerts are numbered by a counter, so that an erasure frees no number. Older databases have smaller numbers."""
+ALERTS_PER_PAGE: Final = 200
 PATIENTS_PER_PAGE: Final = 200
 NEIGHBOURS_PER_QUERY: Final = 20
 LOOKED_BACK: Final = 400
@@ -368,7 +371,7 @@ def _note(
 
 def store_alert(transaction: DatabaseTransaction, alert: StoredAlert, sensitivity: int) -> None:
     """Insert a new alert."""
-    number = (transaction.execute(sa.select(sa.func.max(tables.ALERTS.c.number))).scalar() or 0) + 1
+    number = FIRST_NUMBER + transaction.next_number("devices.alerts")
     transaction.insert(
         tables.ALERTS, {"number": number, **_columns(transaction, _AlertDetails(alert, sensitivity))}
     )
@@ -437,6 +440,26 @@ def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[StoredA
     """Return all of a patient's alerts, oldest first."""
     is_theirs = tables.ALERTS.c.patient == transaction.database.patient_ref(patient)
     return [one.alert for one in _select(transaction, is_theirs)]
+
+
+def numbered(
+    transaction: DatabaseTransaction,
+    *,
+    after: int = 0,
+    patient: bytes | None = None,
+    alert: bytes | None = None,
+) -> list[tuple[int, StoredAlert]]:
+    """Return alerts with their numbers: a patient's, the one with an id, or else a page of those after a number."""
+    c = tables.ALERTS.c
+    query = sa.select(c.number, c.details).order_by(c.number)
+    if patient is not None:
+        query = query.where(c.patient == person_of(transaction, patient))
+    elif alert is not None:
+        query = query.where(c.id == _id_hash(transaction, alert))
+    else:
+        query = query.where(c.number > after).limit(ALERTS_PER_PAGE)
+    rows = transaction.execute(query).all()
+    return [(row.number, transaction.unpack(row.details, _AlertDetails).alert) for row in rows]
 
 
 def _id_hash(transaction: DatabaseTransaction, look: bytes) -> bytes:

@@ -258,6 +258,12 @@ def held(transaction: DatabaseTransaction, time_ms: int) -> Sequence[DeviceStatu
     return sorted(found, key=lambda one: (one.quiet_ms, one.name))
 
 
+def is_stopped(transaction: DatabaseTransaction, device: int) -> bool:
+    """Return whether a device has been reported as stolen, lost or broken."""
+    c = tables.DEVICES.c
+    return transaction.execute(sa.select(c.revoked_ms).where(c.id == device)).scalar() is not None
+
+
 def refused(
     transaction: DatabaseTransaction, devices: Sequence[int], since_ms: int
 ) -> list[tuple[str, str, int]]:

@@ -61,6 +61,11 @@ def begin(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minut
     _update_gateway(transaction, gateway, since=max(minute, last + 1))
 
 
+def has_begun(transaction: DatabaseTransaction, gateway: bytes) -> bool:
+    """Return whether a gateway has ever run on this database."""
+    return _gateway(transaction, gateway) is not None
+
+
 def reset_future_minutes(transaction: DatabaseTransaction, minute: int) -> None:
     """Move unbatched entries with a future minute to `minute`.
 

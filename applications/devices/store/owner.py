@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
+from zoneinfo import ZoneInfo
 
 from consilium.applications.devices.store.sql import tables
 
@@ -16,6 +17,11 @@ class Owner(NamedTuple):
     who: bytes
     secret: bytes
     zone: str
+
+    @property
+    def time_zone(self) -> ZoneInfo:
+        """The time zone named by `zone`."""
+        return ZoneInfo(self.zone)
 
 
 def owner_of(transaction: DatabaseTransaction) -> Owner | None:

@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from consilium.applications.devices.cli.commands import app
-from consilium.applications.devices.cli.output import measured
 from consilium.applications.devices.model.alert_rules import read_rules
+from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.store import alerts, assignments, device_zones

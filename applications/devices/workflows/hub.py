@@ -56,7 +56,7 @@ class Gateway:
     """A running device gateway that signs with `session`.
 
     `recorder` writes daily records for the institution, or is None if they are written elsewhere. Received data is
-    retained for `kept_ms`.
+    retained for `kept_ms`, or is not deleted by this gateway if that is None.
     """
 
     def __init__(
@@ -66,7 +66,7 @@ class Gateway:
         owner: Owner,
         recorder: Session | None = None,
         *,
-        kept_ms: int = KEPT_MS,
+        kept_ms: int | None = KEPT_MS,
     ) -> None:
         self._session = session
         self._book = book
@@ -152,7 +152,8 @@ class Gateway:
             recorded: Sequence[DailyRecordResult] = ()
             if self._recorder is not None:
                 recorded = await record_due(self._recorder, self._book, self._owner, now_ms)
-            await self._book.change(partial(prune, now_ms=now_ms, kept_ms=self._kept_ms))
+            if self._kept_ms is not None:
+                await self._book.change(partial(prune, now_ms=now_ms, kept_ms=self._kept_ms))
         return TickResult(anchored, flagged, recorded)
 
     async def anchor(self, minute: int) -> int:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from datetime import tzinfo
+from zoneinfo import ZoneInfo
 
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.model.timestamps import AssumedZone
 from consilium.applications.devices.workflows.hub import Gateway
-from consilium.formats import strict
+from consilium.formats import local_zone, strict
 from consilium.ledger.api import Refused
 
 Received = list[Reading | ClockNote]
@@ -24,6 +26,25 @@ async def read_in_device_zones(
     Only the parsed input names its devices. An input that needed a zone is therefore parsed again if one of them has
     its own.
     """
+    results, without_zone = await asyncio.to_thread(_read_all, readers, institution)
+    zones = await gateway.zones({one.device for found in without_zone.values() for one in found})
+
+    def read_again() -> None:
+        for place, found in without_zone.items():
+            try:
+                results[place] = _read_again(readers[place], found, zones, institution)
+            except Refused as refusal:
+                results[place] = refusal
+
+    if without_zone:
+        await asyncio.to_thread(read_again)
+    return results
+
+
+def _read_all(
+    readers: Sequence[Reader], institution: tzinfo
+) -> tuple[list[Received | Refused], dict[int, Received]]:
+    """Return each reader's result, and by position those results for which the institution's zone was assumed."""
     results: list[Received | Refused] = []
     without_zone: dict[int, Received] = {}
     for place, read in enumerate(readers):
@@ -35,13 +56,13 @@ async def read_in_device_zones(
             continue
         if assumed.was_used:
             without_zone[place] = found
-    zones = await gateway.zones({one.device for found in without_zone.values() for one in found})
-    for place, found in without_zone.items():
-        try:
-            results[place] = _read_again(readers[place], found, zones, institution)
-        except Refused as refusal:
-            results[place] = refusal
-    return results
+    return results, without_zone
+
+
+def local_time_zone() -> str:
+    """Return the institution's time zone or else this computer's, which determines where each day starts and ends."""
+    configured = strict.institution_zone()
+    return (configured if isinstance(configured, ZoneInfo) else local_zone()).key
 
 
 def note_zone(device_zone: tzinfo | None, institution: tzinfo) -> None:

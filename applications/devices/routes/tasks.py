@@ -1,0 +1,61 @@
+"""Publish alerts as FHIR Tasks, which the gateway delivers to the subscribers of the topic `task`."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from consilium.appkit import StaffTask, TaskFeed
+from consilium.applications.devices.store import alerts
+from consilium.applications.devices.store.database import DeviceDatabase
+
+if TYPE_CHECKING:
+    from consilium.database import Database
+
+CODE_SYSTEM: Final = "urn:consilium:task"
+STATUSES: Final = {"due": "requested", "flagged": "requested", "answered": "accepted", "closed": "completed"}
+
+
+def task_of(alert: alerts.StoredAlert) -> dict[str, Any]:
+    """Return an alert as a Task, without `id` and `for`."""
+    period = {"start": _instant(alert.first_ms), "end": _instant(alert.last_ms)}
+    return {
+        "resourceType": "Task",
+        "status": STATUSES[alert.state],
+        "intent": "order",
+        "priority": "urgent",
+        "code": {"coding": [{"system": CODE_SYSTEM, "code": "device-alert", "display": "Home device alert"}]},
+        "description": alert.rule,
+        **({"authoredOn": _instant(alert.flagged_ms)} if alert.flagged_ms else {}),
+        **({"note": [{"text": alert.note}]} if alert.note else {}),
+        "input": [
+            {"type": {"text": "Monitoring plan"}, "valueString": alert.plan},
+            {"type": {"text": "Period of the readings"}, "valuePeriod": period},
+        ],
+    }
+
+
+def _instant(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
+
+
+async def _tasks(database: Database, **selection: Any) -> list[StaffTask]:
+    async with DeviceDatabase(database) as book:
+        found = await book.ask(partial(alerts.numbered, **selection))
+    return [StaffTask(number, one.id, one.person, task_of(one)) for number, one in found]
+
+
+async def _after(database: Database, position: int) -> list[StaffTask]:
+    return await _tasks(database, after=position)
+
+
+async def _of_patient(database: Database, patient: bytes) -> list[StaffTask]:
+    return await _tasks(database, patient=patient)
+
+
+async def _find(database: Database, alert: bytes) -> StaffTask | None:
+    return next(iter(await _tasks(database, alert=alert)), None)
+
+
+FEED: Final = TaskFeed("monitor", _after, _of_patient, _find)

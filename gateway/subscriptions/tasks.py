@@ -1,0 +1,107 @@
+"""The event source of the topic `task`: the applications' task feeds, as FHIR Tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from typing import Final
+
+from aiohttp import web
+
+from consilium.appkit.task_feed import StaffTask, TaskFeed
+from consilium.database import Database
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.token_limits import require_scope
+from consilium.gateway.rest.addresses import ROOT
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.responses import fhir_response
+from consilium.gateway.subscriptions.sources import News
+from consilium.ledger.errors import Refused
+
+TYPE: Final = "Task"
+
+Permissions = Callable[[FhirRequester, str], Awaitable[Collection[str]]]
+"""Returns a requester's permissions in an application."""
+
+
+class Tasks:
+    """The tasks of all applications. `feeds` maps each application's name to its feed."""
+
+    def __init__(
+        self, database: Database, feeds: Mapping[str, TaskFeed], permissions: Permissions | None, gate: Gate
+    ) -> None:
+        self.feeds = feeds
+        self._database = database
+        self._permissions = permissions
+        self._gate = gate
+
+    async def require_any(self, asker: FhirRequester) -> None:
+        """Raise Refused `gateway.no_permission` unless the requester is a service that may see some tasks."""
+        if asker.client and not asker.automated:  # A delivery could not check a staff member's roles again.
+            raise Refused("gateway.no_permission", "only a backend service can subscribe to tasks")
+        if not await self._permitted(asker):
+            needed = " or ".join(f"{name}.{feed.permission}" for name, feed in self.feeds.items())
+            raise Refused("gateway.no_permission", f"this topic needs the permission {needed or 'of a task'}")
+
+    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+        """Return the task, if it still exists and the requester may see it."""
+        for application in await self._permitted(asker, patient):
+            if (task := await self.feeds[application].find(self._database, about)) is not None:
+                return [(_entry(application, task), about)]
+        return []
+
+    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+        """Return whether the requester may see the task."""
+        return bool(await self.news(asker, patient, about))
+
+    stands = may_be
+
+    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+        """Return the patient's tasks that the requester may see, as a chart."""
+        entries = [
+            _entry(application, task)
+            for application in await self._permitted(asker, patient)
+            for task in await self.feeds[application].of_patient(self._database, patient)
+        ]
+        return OpenChart(patient, entries, 0)
+
+    def routes(self, askers: TokenResolver) -> list[web.RouteDef]:
+        """Return the routes that read one task. Register them before the generic read routes."""
+
+        async def read(request: web.Request) -> web.StreamResponse:
+            asker = await authenticate_request(request, askers)
+            require_scope(asker, "r", TYPE)
+            application, _, identifier = request.match_info["id"].rpartition("-")
+            task = await self.feeds[application].find(self._database, bytes.fromhex(identifier))
+            if (
+                task is None
+                or application not in await self._permitted(asker, task.patient)
+                or await self._gate.withheld(asker, [Disclosure(TYPE, task.patient)])
+            ):
+                raise Refused("gateway.not_found", "no such task is visible to you")
+            return await fhir_response(request, _entry(application, task).resource)
+
+        return [web.get(f"{ROOT}/{TYPE}/{{id:{name}-[0-9a-f]{{32}}}}", read) for name in self.feeds]
+
+    async def _permitted(self, asker: FhirRequester, patient: bytes | None = None) -> list[str]:
+        """Return the applications whose tasks the requester may see.
+
+        A task belongs to no compartment, so any denial by the patient withholds it.
+        """
+        if self._permissions is None or asker.is_patient_app:
+            return []
+        if patient is not None and await self._gate.limited_patients(asker, [patient]):
+            return []
+        return [
+            name
+            for name, feed in self.feeds.items()
+            if feed.permission in await self._permissions(asker, name)
+        ]
+
+
+def _entry(application: str, task: StaffTask) -> Entry:
+    identifier = f"{application}-{task.id.hex()}"
+    resource = {**task.resource, "id": identifier, "for": {"reference": f"Patient/{task.patient.hex()}"}}
+    return Entry(TYPE, identifier, "1", resource, b"", b"", b"", 0, patient=task.patient)
