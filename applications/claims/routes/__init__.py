@@ -16,6 +16,7 @@ ROUTES: Final = Routes(
     settings=Settings,
     jobs=x12_routes.JOBS,
     statuses={
+        "claims.not_permitted": 403,
         "claims.no_answer": 404,
         "claims.unknown_claim": 404,
         "claims.unknown_payment": 404,

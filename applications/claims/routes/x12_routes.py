@@ -204,7 +204,7 @@ def _require_allowed(context: Context, transaction: x12.Transaction) -> None:
         raise RouteError(NOT_BILLABLE(detail), 422, field="ST01")
     if missing := [one for one in _NEEDS[transaction.kind] if one not in context.caller.permissions]:
         detail = f"a {transaction.kind} needs the permission claims.{missing[0]}"
-        raise RouteError(NOT_PERMITTED(detail), 403)
+        raise NOT_PERMITTED(detail)
 
 
 async def _write_claims(
