@@ -8,12 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from consilium.appkit.cli.nodes import Node
 from consilium.client.operations.identity.carried import Carried
 from consilium.client.session import Session
 from consilium.ledger.crypto import SigningKey
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 
 class Sale(Protocol):
@@ -35,7 +38,7 @@ class Packs(Protocol):
     """Hook `packs`: look up an institution's medicine packs by their scanned barcodes."""
 
     def __call__(
-        self, session: Session, chosen: Node, codes: Sequence[str]
+        self, session: Session, chosen: Node | Database, codes: Sequence[str]
     ) -> AbstractAsyncContextManager[Sale]:
         """Prepare the sale of the packs with these codes."""
 

@@ -165,6 +165,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "collect",
         "institution_zone",
         "note",
+        "notes_so_far",
         "reading",
         "report_unread",
         "skipped",

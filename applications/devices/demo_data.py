@@ -94,6 +94,8 @@ async def seed(demo: DemoNetwork) -> None:
         await gateway.flag()
         await gateway.begin()
     demo.show_code(NURSE, {"en": "A serial number", "de": "Eine Seriennummer"}, CASES[1].serial)
+    number = "{system}|{value}".format(**demo.patients[len(CASES)].identifier)
+    demo.show_code(NURSE, {"en": "A record number", "de": "Eine Patientennummer"}, number)
 
 
 def _reading(case: Case, days_ago: int, now_ms: int) -> Reading:

@@ -43,9 +43,7 @@ PRESCRIPTIONS: Final = (
 async def seed(demo: DemoNetwork) -> None:
     """Issue the prescriptions. The visitor's patient keeps hers, and the others order theirs at the pharmacy."""
     await _accredit(demo)
-    issued = await asyncio.gather(
-        *(_issue(demo, demo.patients[index], *rest) for index, *rest in PRESCRIPTIONS)
-    )
+    issued = await asyncio.gather(*(_issue(demo, demo.patients[one[0]], *one[1:]) for one in PRESCRIPTIONS))
     own = []
     for (index, medication, *_), status in zip(PRESCRIPTIONS, issued, strict=True):
         if index == 0:

@@ -26,6 +26,7 @@ REQUESTS: Final = SCHEMA.table(
     sa.Column("names_patients", sa.Boolean, nullable=False),
     sa.Column("is_erased", sa.Boolean, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Index("ix_routes_requests_erasable", "names_patients", "is_erased"),
     backed_up=False,
 )
 """A request is finished once its `seed` is null. `is_erased` means that its response must not be stored any more."""
@@ -53,7 +54,8 @@ def _delete_responses(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete every response that may be about the patient. The keys remain, so that a retry has no second effect."""
     ref = transaction.database.patient_ref(patient)
     naming = sa.select(MENTIONS.c.request).where(MENTIONS.c.patient == ref)
-    may_concern = sa.or_(~REQUESTS.c.names_patients, REQUESTS.c.id.in_(naming))
+    erase = REQUESTS.update().values(response=None, is_erased=True)
+    transaction.execute(erase.where(REQUESTS.c.id.in_(naming)))
     transaction.execute(
-        REQUESTS.update().where(~REQUESTS.c.is_erased, may_concern).values(response=None, is_erased=True)
+        erase.where(REQUESTS.c.names_patients == sa.false(), REQUESTS.c.is_erased == sa.false())
     )

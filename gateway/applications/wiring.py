@@ -134,11 +134,10 @@ class ApplicationRoutes:
     def _mount(self, application: str, declared: Routes) -> None:
         for route in declared.routes:
             handle = RouteHandler(self._shared, application, declared, route).handle
-            is_operation = isinstance(route, FhirOperation)
             self.options[handle] = RouteOptions(
                 timeout_s=route.timeout_s + TIMEOUT_MARGIN_S,
                 allows_any_origin=route.permission == PUBLIC,
-                allows_patient_apps=is_operation and route.patient_tokens,
+                allows_patient_apps=isinstance(route, FhirOperation) and route.patient_tokens,
             )
             if isinstance(route, FhirOperation):
                 path = f"{ROOT}/{route.path.replace('{id}', ID)}"

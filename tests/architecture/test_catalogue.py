@@ -195,5 +195,5 @@ def test_what_an_application_s_clients_refuse_is_declared_and_raised(name: str) 
         if ("applications", name) == path.relative_to(PROJECT).parts[:2] and path.name != "errors.py"
     )
     # Or it is handed to a shared reader, which raises it: `Document(raw, BAD_DOCUMENT)`.
-    raised = r"raise {0}\(|\([^()]*, {0}\)"
+    raised = r"raise (?:RouteError\(\s*)?{0}\(|\([^()]*, {0}\)"
     assert [constant for constant in found if not re.search(raised.format(constant), own)] == []

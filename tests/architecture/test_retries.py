@@ -16,7 +16,7 @@ ATTEMPT_LIMIT = re.compile(r"(\b|_)(tries|retries|attempts|again)(\b|_)", re.IGN
 
 EXCEPTIONS = {
     "The wait blocks a thread, and `Retry` is asynchronous.": (
-        "cli/demo/doctor.py:open_endpoint",
+        "cli/demo/sidecar.py:start",
         "testkit/cluster/processes.py:wait",
     ),
     "Progress resets the count of failures, so no fixed series of attempts describes the loop.": (

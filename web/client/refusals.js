@@ -353,6 +353,7 @@ export default {
   "devices.not_your_turn": ["The alert has not yet escalated to this responder.", "Wait for your turn, which `consilium devices looks` shows, or ask the current responder to acknowledge it."],
   "devices.not_yours": ["The monitoring plan belongs to another institution, or the signer may not manage plans.", "Ask that institution's staff to do it, or create your own plan."],
   "devices.other_history": ["The gateway's local history does not match the history that it anchored on the ledger.", "Its local database is incomplete or outdated. Restore the latest copy, or enrol a new gateway to replace this one."],
+  "devices.other_patient": ["A reading names one patient, but its device was assigned to another. Nothing in the request was stored.", "Correct the device's assignment, or the patient in the sending system."],
   "devices.revoked_device": ["The device was reported stolen, lost or broken, so its readings are rejected.", "If it was found and works correctly, assign it again with `consilium devices bind`."],
   "devices.too_many": ["The file contains more readings than can be read in one import.", "Split the file, for example by day. The message gives the limit."],
   "devices.unknown_device": ["No device has this serial number or identifier.", "List the devices with `consilium devices list`. Use the printed serial number or the identifier that the device sends."],

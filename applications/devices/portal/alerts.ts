@@ -56,7 +56,7 @@ class AlertsPage extends WorkPage {
 
   #patient(alert: Alert): string {
     if (alert.patient) return alert.patient_name || t("monitoring.unnamed");
-    return t("alerts.anonymous", { institution: this.#names.get(alert.institution) });
+    return t("alerts.anonymous", { institution: this.#names.get(alert.institution) ?? "" });
   }
 
   #list(): unknown {

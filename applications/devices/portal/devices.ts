@@ -124,7 +124,7 @@ class DevicesPage extends WorkPage {
       button: t("devices.assign.button"),
       fields: [
         { name: "serial", type: "scan", label: t("devices.serial"), hint: t("devices.serial.hint") },
-        { name: "patient", type: "scan", label: t("devices.record") },
+        { name: "patient", type: "scan", label: t("devices.record"), hint: t("devices.record.hint") },
         { name: "plan", type: "select", label: t("monitoring.plan"), optional: true, choices: this.#all.plans.map((plan) => ({ value: plan, label: plan })) },
         { name: "category", type: "select", label: t("devices.category"), value: "general", choices: CLASSES.map((value) => ({ value, label: t(`classes.${value}`) })) },
         { name: "cleared", type: "checkbox", label: t("devices.cleared"), optional: true },

@@ -19,7 +19,6 @@ async def test_the_nurse_closes_an_alert_and_replaces_a_silent_device(visitor, t
     async with demo_of(tmp_path, "devices") as demo:
         await demo.log_in(visitor, "monitoring-nurse")
         page, (_, hypertensive, _, silent, *_) = visitor.page, demo.network.patients
-        page.set_default_timeout(20000)
         await expect(page.locator("tbody tr")).to_have_count(3)
         await visitor.look("alerts")
         await page.get_by_role("button", name=f"Acknowledge: {hypertensive.name}").click()
@@ -40,7 +39,9 @@ async def test_the_nurse_closes_an_alert_and_replaces_a_silent_device(visitor, t
         await page.get_by_role("button", name="End the assignment").click()
         await page.get_by_role("link", name="Assign a device").click()
         await page.get_by_label("Serial number").fill("BP-20500")
-        await page.get_by_label("Patient's record number").fill(silent.identifier["value"])
+        await page.get_by_label("Patient's record number").fill(
+            "{system}|{value}".format(**silent.identifier)
+        )
         await visitor.look("assign-device")
         await page.get_by_role("button", name="Assign the device").click()
         await expect(page.get_by_text(f"The device BP-20500 is assigned to {silent.name}.")).to_be_visible()

@@ -15,7 +15,8 @@ from consilium.ledger.api import Refused
 
 LOCKS: Final = 64
 LOCK_TIMEOUT_S: Final = 30.0
-_TRANSIENT: Final = ("database.", "rpc.", "gateway.unreachable", "receiving.full")
+_TRANSIENT: Final = frozenset({"database", "rpc", "gateway.unreachable", "receiving.full"})
+"""Error codes, and areas of them, after which a retry can succeed."""
 
 Handler = Callable[[Context, Request], Awaitable[Any]]
 
@@ -58,7 +59,7 @@ async def file_in_chart(context: Context, resources: Sequence[Mapping[str, Any]]
     try:
         await context.file(*resources)
     except Refused as refusal:
-        if refusal.code.startswith(_TRANSIENT):
+        if not _TRANSIENT.isdisjoint((refusal.code, refusal.code.partition(".")[0])):
             raise
         strict.note(
             f"The operation succeeded, but the chart rejected its entry: {refusal.code}: {refusal.words}"

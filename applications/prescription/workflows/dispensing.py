@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
@@ -24,6 +24,9 @@ from consilium.applications.prescription.workflows.dispensing_point import Dispe
 from consilium.client import Session, as_one, read_given, reading_private_data
 from consilium.formats import DOCUMENT_BYTES_MAX, recognition, strict, terminology
 from consilium.ledger.api import Refused
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 _TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}[T ]\d", re.ASCII)
 
@@ -90,7 +93,12 @@ class DispenseInput(NamedTuple):
         return await act(here.session, found, dispenses, tables=self.tables, keep=keep)
 
     async def from_packs(
-        self, here: DispensingPoint, chosen: Node, codes: Sequence[str], found: SlipStatus, keep: Keep
+        self,
+        here: DispensingPoint,
+        chosen: Node | Database,
+        codes: Sequence[str],
+        found: SlipStatus,
+        keep: Keep,
     ) -> SlipStatus:
         """Fill the prescription and sell these packs atomically.
 

@@ -28,7 +28,7 @@ CONCURRENT_CHARTS_MAX: Final = 4
 CHANGED_CHARTS_MAX: Final = 500
 SETTLED_MS: Final = 15_000
 """The time after which every gateway's copy of a chart includes a change. Until then, the chart is read again."""
-UNREADABLE: Final = ("gateway.denied", "gateway.out_of_scope", "erasure.erased")
+UNREADABLE: Final = frozenset({"gateway.denied", "gateway.out_of_scope", "erasure.erased"})
 
 
 async def read_changed(registry: DoseRegistry) -> int:

@@ -12,6 +12,7 @@ import aiohttp
 import msgspec
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
+from consilium.appkit import errors  # noqa: F401 (declares `demo.failed`)
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import stopwatch_s

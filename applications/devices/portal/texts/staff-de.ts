@@ -82,6 +82,7 @@ export default {
   "devices.assign.clear": "Es war zuvor einer anderen Person zugewiesen. Löschen Sie den Speicher und weisen Sie es dann als gelöscht erneut zu.",
   "devices.assign.unconfirmed": "Die Einträge gelten als unbestätigt, bis die Patientin oder der Patient sie bestätigt.",
   "devices.record": "Patientennummer",
+  "devices.record.hint": "Wird die Nummer allein nicht gefunden, stellen Sie ihr das System und einen senkrechten Strich voran.",
   "devices.category": "Kategorie der Messwerte",
   "devices.cleared": "Ich habe den Gerätespeicher gelöscht",
   "devices.return": "Rückgabe",

@@ -82,6 +82,7 @@ export default {
   "devices.assign.clear": "Another patient had it before. Clear its memory, and then assign it again as cleared.",
   "devices.assign.unconfirmed": "Its records appear as unconfirmed until the patient confirms them.",
   "devices.record": "Patient's record number",
+  "devices.record.hint": "If the number alone is not found, put its system and a vertical bar before it.",
   "devices.category": "Category of the readings",
   "devices.cleared": "I have cleared the device's memory",
   "devices.return": "Returned device",
