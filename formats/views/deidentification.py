@@ -6,7 +6,7 @@ cannot select an identifier, or filter by one, whatever its expressions do.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
@@ -29,6 +29,8 @@ RESOURCE_TYPES: Final = (
 _PRIMITIVES: Final = frozenset({"boolean", "code", "decimal", "integer", "positiveInt", "unsignedInt"})
 _DATES: Final = frozenset({"date", "dateTime", "instant"})
 _QUANTITIES: Final = ("Quantity", "Age", "Count", "Distance", "Duration")
+_UNITS_PER_YEAR: Final = {"mo": 12, "wk": 52, "d": 365, "h": 8_760, "min": 525_600}
+_AGE_RANGES: Final = ("abatementRange", "ageRange", "deceasedRange", "onsetRange", "performedRange")
 _COMPLEX: Final = frozenset(
     {"Coding", "CodeableConcept", "Dosage", "Period", "Range", "Ratio", "Timing", *_QUANTITIES}
 )
@@ -80,6 +82,30 @@ def _member_names(node: Node) -> Iterator[str]:
         yield from _member_names(child)
 
 
+def _medication_code(resource: Mapping[str, Any], medications: Sequence[Mapping[str, Any]]) -> Any:
+    """Return the code of the Medication that a resource refers to, or None if it is unknown or ambiguous."""
+    reference = resource.get("medicationReference")
+    if not isinstance(reference, dict):
+        return None
+    text, contained = str(reference.get("reference")), resource.get("contained")
+    if text.startswith("#"):
+        key, medications = text[1:], contained if isinstance(contained, list) else []
+    else:
+        _, key = target_of(reference, {})
+    codes = [
+        one.get("code")
+        for one in medications
+        if isinstance(one, Mapping) and (one.get("resourceType"), one.get("id")) == ("Medication", key)
+    ]
+    return codes[0] if codes and all(code == codes[0] for code in codes) else None
+
+
+def _cap_age(age: dict[str, Any]) -> None:
+    """Reduce an age to AGE_YEARS_MAX. An age with an unknown unit counts as years."""
+    if isinstance(age.get("value"), int | float | Decimal):
+        age["value"] = min(age["value"], AGE_YEARS_MAX * _UNITS_PER_YEAR.get(str(age.get("code")), 1))
+
+
 class Deidentifier:
     """Copies the permitted elements of resources.
 
@@ -91,9 +117,18 @@ class Deidentifier:
     def __init__(self, year: int, pseudonym: Callable[[str], str]) -> None:
         self._first_year, self._pseudonym = year - AGE_YEARS_MAX, pseudonym
 
-    def resource(self, resource: Mapping[str, Any]) -> dict[str, Any]:
-        """Return a de-identified copy of a resource whose type is one of RESOURCE_TYPES."""
+    def resource(
+        self, resource: Mapping[str, Any], medications: Sequence[Mapping[str, Any]] = ()
+    ) -> dict[str, Any]:
+        """Return a de-identified copy of a resource whose type is one of RESOURCE_TYPES.
+
+        A view cannot follow a reference. The copy therefore has the code of the Medication that the resource refers
+        to, if that is contained or is one of the chart's `medications`.
+        """
         kind = resource["resourceType"]
+        if code := _medication_code(resource, medications):
+            resource = {key: one for key, one in resource.items() if key != "medicationReference"}
+            resource = {**resource, "medicationCodeableConcept": code}
         key = {"id": self._pseudonym(str(resource["id"]))} if "id" in resource else {}
         return {**self._object(resource, kind), "resourceType": kind, **key}
 
@@ -109,12 +144,10 @@ class Deidentifier:
             ]
             if copies := [one for one in copies if one is not None]:
                 kept[key] = copies if is_list else copies[0]
-        if (
-            kind == "Age"
-            and kept.get("code", "a") == "a"
-            and isinstance(kept.get("value"), int | float | Decimal)
-        ):
-            kept["value"] = min(kept["value"], AGE_YEARS_MAX)
+        ranges = [kept[key] for key in _AGE_RANGES if isinstance(kept.get(key), dict)]
+        for age in [kept] if kind == "Age" else [bound for one in ranges for bound in one.values()]:
+            if isinstance(age, dict):
+                _cap_age(age)
         return kept
 
     def _value(self, value: Any, kind: str) -> Any:

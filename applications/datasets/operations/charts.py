@@ -53,7 +53,10 @@ def rows_in(view: views.View, patient: bytes, chart: Sequence[Resource], year: i
         return hmac.digest(key, patient + identifier.encode(), "sha256")[:NAME_BYTES].hex()
 
     deidentifier = views.Deidentifier(year, pseudonym)
-    resources = (deidentifier.resource(one) for one in chart if one.get("resourceType") == view.resource)
+    medications = [one for one in chart if one.get("resourceType") == "Medication"]
+    resources = (
+        deidentifier.resource(one, medications) for one in chart if one.get("resourceType") == view.resource
+    )
     return [
         Row(patient, dict(zip(view.names, map(views.cell_text, row), strict=True)))
         for row in views.run(view, resources, views.Budget(CHART_STEPS_MAX))

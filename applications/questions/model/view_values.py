@@ -69,10 +69,11 @@ class ViewValues:
 
     def _run(self, view: views.View) -> list[tuple[int, views.Row]] | None:
         budget, rows = views.Budget(), list[tuple[int, views.Row]]()
+        medications = [one for one in self._chart if one.get("resourceType") == "Medication"]
         try:
             for resource in self._chart:
                 if resource.get("resourceType") == view.resource:
-                    time_ms, copy = _time_ms(resource), self._deidentifier.resource(resource)
+                    time_ms, copy = _time_ms(resource), self._deidentifier.resource(resource, medications)
                     rows += [(time_ms, row) for row in views.rows_of(view, copy, budget)]
         except Refused:
             return None

@@ -74,3 +74,25 @@ def test_a_view_of_removed_elements_is_rejected(changes, message):
     view = {"resource": "Patient", "select": [{"column": [{"name": "sex", "path": "gender"}]}], **changes}
     with pytest.raises(Refused, match=message):
         views.require_deidentified(views.view_of(view))
+
+
+def test_a_medication_reference_becomes_the_code_of_the_medication():
+    coding = [{"code": "860975"}]
+    medication = {"resourceType": "Medication", "id": "m", "code": {"coding": coding, "text": "Ada's pills"}}
+    request = {"resourceType": "MedicationRequest", "medicationReference": {"reference": "Medication/m"}}
+    containing = request | {"contained": [medication], "medicationReference": {"reference": "#m"}}
+    expected = {"resourceType": "MedicationRequest", "medicationCodeableConcept": {"coding": coding}}
+    assert DEIDENTIFIER.resource(containing) == DEIDENTIFIER.resource(request, [medication]) == expected
+    ambiguous = DEIDENTIFIER.resource(request, [medication, medication | {"code": {"text": "Another"}}])
+    assert ambiguous["medicationReference"] == {"reference": "Medication/k1"}
+
+
+def test_a_great_age_is_capped_in_a_range_and_in_any_unit():
+    onset = {"low": {"value": 85, "code": "a"}, "high": {"value": 97, "code": "a"}}
+    condition = {
+        "resourceType": "Condition",
+        "onsetRange": onset,
+        "abatementAge": {"value": 1170, "code": "mo"},
+    }
+    copy = DEIDENTIFIER.resource(condition)
+    assert [one["value"] for one in (*copy["onsetRange"].values(), copy["abatementAge"])] == [85, 90, 1080]
