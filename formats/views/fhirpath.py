@@ -30,7 +30,8 @@ _URN: Final = "urn:uuid:"
 class Scope(NamedTuple):
     """What an expression can refer to besides its input.
 
-    `addresses` maps the `fullUrl` of each entry of the resource's bundle to its `Type/id`.
+    `addresses` maps the `fullUrl` of each entry of the resource's bundle to its `Type/id`. `key` is the resource's
+    key if it has no id.
     """
 
     resource: Item
@@ -38,6 +39,7 @@ class Scope(NamedTuple):
     row_index: int
     budget: Budget
     addresses: Mapping[str, str]
+    key: str = ""
 
 
 def prepare(text: str, constants: Mapping[str, Item]) -> Node:
@@ -130,6 +132,8 @@ def _members(node: Node, focus: list[Item], budget: Budget) -> list[Item]:
 def _call(node: Node, this: list[Item], scope: Scope, index: int) -> list[Item]:
     name, arguments = node.name, node.children[1:]
     focus = evaluate(node.children[0], this, scope, index)
+    if name == "getResourceKey" and scope.key and len(focus) == 1 and focus[0] is scope.resource:
+        return [Item(scope.key, "id")]
     if name in FUNCTIONS:
         values = [evaluate(one, this, scope, index) for one in arguments]
         return FUNCTIONS[name].run(Call(f"{name}()", focus, values, scope.budget))
@@ -156,7 +160,8 @@ def _typed_call(name: str, focus: list[Item], kind: str | None, scope: Scope) ->
     matching = [item for item in focus if items.has_type(item, str(kind))]
     if name == "is":
         return [] if items.single(focus, "is") is None else boolean(bool(matching))
-    return matching
+    # FHIR treats primitive types as independent here, so `value.ofType(string)` does not select a `valueCode`.
+    return [item for item in matching if item.type == kind] if kind in items.PRIMITIVE_BASES else matching
 
 
 def target_of(reference: Mapping[str, object], addresses: Mapping[str, str]) -> tuple[object, str]:

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX, Document
+from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX, Document, Found
 from consilium.formats.views.definition import View
 from consilium.formats.views.runner import Row, rows_of
 from consilium.ledger.catalogue import entry_of
@@ -17,6 +17,7 @@ from consilium.ledger.errors import Refusal, Refused
 
 SUFFIXES: Final = (".json", ".ndjson", ".jsonl", ".xml")
 
+_UUID: Final = "urn:uuid:"
 _BAD_INPUT: Final = Refusal("views.bad_input", *entry_of("views.bad_input")[:2])
 
 
@@ -42,12 +43,20 @@ def rows_in(view: View, path: Path) -> Iterator[Row]:
         except Refused as refused:
             raise Refused(refused.code, f"{place}: {refused.detail}") from None
         resources = [one for one in document.found if one.container is None]
-        addresses = {one.full_url: f"{one.kind}/{one.id}" for one in resources if one.full_url and one.id}
+        addresses = {
+            one.full_url: f"{one.kind}/{_key(one)}" for one in resources if one.full_url and _key(one)
+        }
         for one in resources:
             try:
-                yield from rows_of(view, one.value, addresses=addresses)
+                yield from rows_of(view, one.value, addresses=addresses, key=_key(one))
             except Refused as refused:
                 raise Refused(refused.code, f"{place}, {one.place or one.kind}: {refused.detail}") from None
+
+
+def _key(found: Found) -> str:
+    """Return a resource's id. An entry of a transaction often has none, and other entries refer to it by its UUID."""
+    address = found.full_url or ""
+    return found.id or (address.removeprefix(_UUID) if address.startswith(_UUID) else "")
 
 
 def _documents(path: Path) -> Iterator[tuple[str, bytes]]:

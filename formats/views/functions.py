@@ -11,12 +11,16 @@ from typing import Any, Final, NamedTuple
 from consilium.formats.views import temporal
 from consilium.formats.views.items import Item, boolean, children, is_number, item_of, single, truth
 from consilium.formats.views.limits import Budget, EvaluationError
-from consilium.formats.views.operators import distinct, number
+from consilium.formats.views.operators import distinct, equal, number
 
 DECIMAL_PLACES_MAX: Final = 28
 
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,18}")
 _DECIMAL: Final = re.compile(r"[+-]?[0-9]{1,28}(?:\.[0-9]{1,28})?")
+_BOOLEANS: Final = {
+    **dict.fromkeys(("true", "t", "yes", "y", "1", "1.0"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "0", "0.0"), False),
+}
 
 
 class Call(NamedTuple):
@@ -120,6 +124,34 @@ def _convert(kind: str, call: Call) -> list[Item]:
     return [Item(Decimal(text), kind)] if _DECIMAL.fullmatch(text) else []
 
 
+def _to_boolean(call: Call) -> list[Item]:
+    item = single(call.focus, call.name)
+    if item is None or isinstance(item.value, dict | list):
+        return []
+    call.budget.spend_text(len(text := text_of(item.value)))
+    return boolean(_BOOLEANS.get(text.lower()))
+
+
+def _to_moment(kind: str, call: Call) -> list[Item]:
+    item = single(call.focus, call.name)
+    if item is None or temporal.parse(item.value, "dateTime") is None:
+        return []
+    return [Item(item.value.partition("T")[0] if kind == "date" else item.value, kind)]
+
+
+def _filtered(is_shared: bool, call: Call) -> list[Item]:
+    """Return the distinct items that are also in the argument, or else all items that are not in it."""
+    others = call.arguments[0]
+    call.budget.spend(len(call.focus) * len(others))
+    kept = [one for one in call.focus if any(equal(one, other, call.budget) for other in others) == is_shared]
+    return distinct(kept, call.budget) if is_shared else kept
+
+
+def _only_item(call: Call) -> list[Item]:
+    single(call.focus, call.name)
+    return call.focus
+
+
 def _numeric(rounding: str | None, call: Call) -> list[Item]:
     """Round the input, or return its absolute value if `rounding` is None."""
     item = single(call.focus, call.name)
@@ -177,6 +209,14 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     "union": Function(lambda call: distinct(call.focus + call.arguments[0], call.budget), 1, 1),
     "allTrue": Function(lambda call: boolean(all(one.value is True for one in call.focus))),
     "anyTrue": Function(lambda call: boolean(any(one.value is True for one in call.focus))),
+    "allFalse": Function(lambda call: boolean(all(one.value is False for one in call.focus))),
+    "anyFalse": Function(lambda call: boolean(any(one.value is False for one in call.focus))),
+    "single": Function(_only_item),
+    "intersect": Function(partial(_filtered, True), 1, 1),
+    "exclude": Function(partial(_filtered, False), 1, 1),
+    "toBoolean": Function(_to_boolean),
+    "toDate": Function(partial(_to_moment, "date")),
+    "toDateTime": Function(partial(_to_moment, "dateTime")),
     "hasValue": Function(
         lambda call: boolean(len(call.focus) == 1 and not isinstance(call.focus[0].value, dict | None))
     ),

@@ -29,8 +29,11 @@ def rows_of(
     resource: Mapping[str, Any],
     budget: Budget | None = None,
     addresses: Mapping[str, str] | None = None,
+    key: str = "",
 ) -> list[Row]:
     """Return the rows of one resource. `addresses` maps the `fullUrl`s of its bundle to `Type/id`.
+
+    If the resource has no id, `getResourceKey()` returns `key`.
 
     Raises:
         Refused: `views.failed` with the element that cannot be evaluated, or `views.over_limit`.
@@ -38,7 +41,7 @@ def rows_of(
     if resource.get("resourceType") != view.resource:
         return []
     root = item_of(dict(resource))
-    scope = Scope(root, root, 0, budget or Budget(), addresses or {})
+    scope = Scope(root, root, 0, budget or Budget(), addresses or {}, key)
     for condition in view.where:
         values = [item.value for item in _evaluate(condition, scope) if item.value is not None]
         if len(values) > 1 or (values and not isinstance(values[0], bool)):

@@ -53,3 +53,11 @@ def test_a_bad_line_is_named_and_no_row_is_printed(run, tmp_path):
     assert (done.exit_code, done.stdout) == (2, "")
     assert "a.ndjson, line 2" in done.stderr
     assert run("missing.json").exit_code == 2
+
+
+def test_entries_without_ids_can_be_joined_by_their_uuids(run, tmp_path):
+    (tmp_path / "a.json").write_text(BUNDLE.replace(',"id":"ada"', ""))
+    assert json.loads(run("a.json", "--json").stdout)[0]["patient"] == "1"
+    columns = [{"name": "key", "path": "getResourceKey()"}, {"name": "id", "path": "id"}]
+    (tmp_path / "view.json").write_text(json.dumps({"resource": "Patient", "select": [{"column": columns}]}))
+    assert json.loads(run("a.json", "--json").stdout) == [{"key": "1", "id": None}]
