@@ -14,7 +14,9 @@ from consilium.appkit.cli import inputs, signing
 from consilium.applications.datasets import client
 from consilium.applications.datasets.cli.commands import app as commands
 from consilium.applications.datasets.tests.market import ASKED, OFFERED, Market, fund
+from consilium.applications.datasets.tests.test_views import VIEW, result
 from consilium.applications.datasets.tests.test_visas import ISSUER, PUBLIC, token
+from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.memory.chain import START_MS, wallet_of
@@ -185,3 +187,16 @@ def test_the_buyer_disputes_rates_and_has_money_back() -> None:
 def test_diseases_are_placed() -> None:
     Path("diseases.csv").write_text("id,parent\nMONDO:0005105,MONDO:0004992\nMONDO:0004992,\n")
     assert after().typed("place", "diseases.csv", "--below", "MONDO:0005105")["diseases"] == 1
+
+
+@pytest.mark.integration
+def test_a_delivery_without_a_file_needs_a_view() -> None:
+    async def ordered_with_view(there: Market) -> None:
+        for value in (7.1, 7.2, 7.3, 5.0):
+            await records.import_records(there.hospital, (await there.person()).identity, [result(value)])
+        await there.order(await there.offer(view=VIEW, fields=[]), identifier=ORDER)
+
+    command = ("deliver", ORDER.hex(), "--out", "delivery.sealed")
+    assert after(ordered).typed(*command, status=1)["error"]["code"] == "datasets.bad_data"
+    assert after(ordered_with_view).typed(*command)["people"] == 3
+    assert Path("delivery.sealed").stat().st_size > 0

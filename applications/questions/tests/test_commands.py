@@ -98,3 +98,23 @@ def test_a_cost_is_told_as_people_know_it() -> None:
     assert json.loads(json.dumps(MemoryNode().run(app, "cost", "5000")))["epsilon"] == pytest.approx(
         0.397, abs=1e-3
     )
+
+
+def test_all_charts_reads_every_consenting_patient() -> None:
+    hospital = Hospital({"columns": {"sex": {}}, "smallest": 3, "questions": [{"count": {}}]})
+    found = hospital.run("check", hospital.document, "--all-charts")
+    assert [one["count"] for one in found["counts"]] == [7]
+
+
+def test_an_institution_refuses_an_inquiry() -> None:
+    inquiry = bytes(range(16))
+
+    async def prepare(care: MemoryNetwork) -> None:
+        study = Study(care, Path("study"))
+        await study.patients(care.north, asthma(4, 3))
+        table = await study.open(care.north)
+        await client.ask(care.west, [table.id], identifier=inquiry)
+
+    assert MemoryNode(prepare).run(app, "refuse", inquiry.hex(), "--shelf", "shelf") == {
+        "inquiry": inquiry.hex()
+    }
