@@ -34,6 +34,7 @@ SANDBOX_SETTINGS: Final = (
 """The settings that stop DuckDB from accessing files or loading extensions."""
 SMALL: Final = "too small"
 SINCE: Final = "with an earlier answer it gives away a small group"
+WITH_TOTAL: Final = "together with the number of patients in the table, it reveals a small group"
 ELSEWHERE: Final = "with another table's answers it gives away a small group"
 BROKEN: Final = "the table is not anonymous enough now"
 TYPES: Final = {"word": "VARCHAR", "number": "BIGINT", "words": "VARCHAR[]"}
@@ -196,7 +197,7 @@ def exact(
     """
     cells = _cells(design)
     others = sum(len(one.cells) for one in design.questions[:before])
-    audit = Audit(atoms_of(cells, design.columns, counter.atoms(cells)), design.smallest)
+    audit = _audit(design, counter, cells)
     earlier: dict[frozenset[Filter], set[int]] = {}
     for counts in told:
         for cell, old in zip(reversed(cells), reversed(counts), strict=False):
@@ -267,6 +268,20 @@ def _cells(design: Design) -> list[Group]:
     return [counted_group(question, cell) for question in design.questions for cell in question.cells]
 
 
+def _audit(design: Design, counter: Counter, cells: Sequence[Group]) -> Audit:
+    """Start the audit of these cells.
+
+    A view runs on charts, so the public access log shows how many patients its table has. That total then counts as
+    known, and has the index after the last cell.
+    """
+    is_total_public = any(column.view for column in design.columns)
+    audited = [*cells, ()] if is_total_public else cells
+    audit = Audit(atoms_of(audited, design.columns, counter.atoms(audited)), design.smallest)
+    if is_total_public:
+        audit.admit(len(cells), is_known=True)
+    return audit
+
+
 def _sums(design: Design, counter: Counter, cells: Sequence[Cell]) -> list[int | None]:
     """Return the sum for each mean whose count is released, and None for other questions."""
     sums: list[int | None] = []
@@ -282,6 +297,8 @@ def _why(withheld: Withheld, design: Design, before: int) -> str:
     if not withheld.given:
         return SMALL
     numbers = [number for number, one in enumerate(design.questions, 1 - before) for _ in one.cells]
+    if len(numbers) in withheld.given:
+        return WITH_TOTAL
     if any(numbers[place] < 1 for place in withheld.given):
         return ELSEWHERE
     given = list(dict.fromkeys(str(numbers[place]) for place in withheld.given))
@@ -298,7 +315,7 @@ def _instead(
     kept = [cells[one] for one, cell in enumerate(found) if cell.count is not None]
     for one in cells[place]:
         wider = [*kept, tuple(other for other in cells[place] if other is not one)]
-        audit = Audit(atoms_of(wider, design.columns, counter.atoms(wider)), design.smallest)
+        audit = _audit(design, counter, wider)
         refused = [audit.admit(number) for number in range(len(wider))]
         if refused[-1] is None:
             return f"without {design.columns[one.column].name}"

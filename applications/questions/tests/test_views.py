@@ -5,7 +5,7 @@ from datetime import date
 
 import pytest
 
-from consilium.applications.questions import client
+from consilium.applications.questions import client, demo_data
 from consilium.applications.questions.model import design, disclosure_audit, matching, rows
 from consilium.applications.questions.operations import counting_process, queries, results
 from consilium.applications.questions.operations.charts import ChartReader
@@ -15,6 +15,7 @@ from consilium.client.operations.records.records import Payload
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import HEADER, code_of
+from consilium.testkit.synthetic.patients import generate_bundle
 
 WEIGHT = "value.ofType(Quantity).value"
 
@@ -79,10 +80,11 @@ def test_a_failing_view_and_a_sensitive_term_are_unknown():
     asked = design.design_of(
         {"view": view("Condition", code="code.coding.code"), "smallest": 2, "questions": questions}
     )
-    found = read(asked, [diagnosis("E11.9"), diagnosis("I10")], [diagnosis("E11")], [diagnosis("E11", "I10")])
+    charts = [diagnosis("E11.9"), diagnosis("I10")], [diagnosis("E11")], [diagnosis("E11", "I10")]
+    found = read(asked, *charts, [diagnosis("I10")])
     counted = counting_process.exact(asked, counting_process.Counter(asked, rows.columns(asked, found)))
     assert [cell.count for cell in counted.cells] == [2, 0, 0]
-    assert matching.unknown_counts(asked, found) == [1, 3, 1]
+    assert matching.unknown_counts(asked, found) == [1, 4, 1]
 
 
 def test_any_code_of_a_view_can_be_counted():
@@ -102,6 +104,30 @@ def test_two_columns_that_differ_in_one_patient_do_not_reveal_that_patient():
     counter = counting_process.Counter(asked, rows.columns(asked, found))
     assert [cell.count for cell in counting_process.exact(asked, counter).cells] == [5, None]
     assert 0 not in disclosure_audit.atoms_of(asked.cells, asked.columns, counter.atoms(asked.cells)).values()
+
+
+def test_a_count_of_all_patients_but_one_is_withheld():
+    questions = [{"count": {"heavy": "true"}}]
+    columns = view("Observation", heavy=f"{WEIGHT} > 61")
+    asked = design.design_of(
+        {"view": columns, "columns": {"heavy": {}}, "smallest": 3, "questions": questions}
+    )
+
+    def answer(*kilograms):
+        found = read(asked, *([weighed(one)] for one in kilograms))
+        return counting_process.exact(
+            asked, counting_process.Counter(asked, rows.columns(asked, found))
+        ).cells
+
+    (withheld,) = answer(61, 70, 71, 72, 73)
+    assert (withheld.count, withheld.why) == (None, counting_process.WITH_TOTAL)
+    assert [cell.count for cell in answer(59, 60, 61, 70, 71, 72, 73)] == [4]
+
+
+def test_the_medication_study_of_the_demo_finds_prescriptions():
+    chart = [entry["resource"] for entry in json.loads(generate_bundle(100, 60))["entry"]]
+    (row,) = read(design.read(raw(demo_data.MEDICATIONS)), chart)
+    assert row.values[0]
 
 
 def test_a_column_of_another_view_is_another_column():
