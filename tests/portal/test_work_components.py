@@ -134,6 +134,17 @@ async def test_the_export_has_all_matching_rows_and_text_stays_text(clerk: Visit
     ]
 
 
+async def test_a_negative_number_in_a_text_column_is_exported_unchanged(
+    clerk: Visitor, gateway: FakeGateway
+) -> None:
+    codes = ("-3.2", "-1+1", "-007")
+    gateway.items = [PLAIN_ITEMS[0] | {"code": code} for code in codes]
+    await clerk.page.reload()
+    await expect(clerk.page.get_by_role("rowheader")).to_have_count(len(codes))
+    rows = csv.DictReader(io.StringIO((await exported(clerk.page)).decode("utf-8-sig"), newline=""))
+    assert [row["Code"] for row in rows] == ["-3.2", "'-1+1", "'-007"]
+
+
 async def test_a_row_action_works_by_keyboard_and_keeps_the_filter(
     clerk: Visitor, gateway: FakeGateway
 ) -> None:
