@@ -16,7 +16,11 @@ from consilium.applications.claims.edi.claim_status import answer_status
 from consilium.applications.claims.edi.claims_in import IMMEDIATE_MAX, accept_claims
 from consilium.applications.claims.edi.eligibility import answer_eligibility
 from consilium.applications.claims.edi.exchange import Exchange
-from consilium.applications.claims.edi.remittances_in import check_remittance, record_remittance
+from consilium.applications.claims.edi.remittances_in import (
+    check_remittance,
+    record_remittance,
+    require_separate,
+)
 from consilium.applications.claims.edi.reviews import answer_review
 from consilium.applications.claims.errors import NOT_BILLABLE
 from consilium.applications.claims.formats import x12
@@ -43,7 +47,9 @@ async def answer_file(exchange: Exchange, interchanges: Sequence[x12.Interchange
 
 async def _record(exchange: Exchange, advices: Sequence[tuple[x12.Interchange, x12.Remittance]]) -> None:
     async with exchange.service.lock("payments"):
-        checked = [await check_remittance(exchange.office, advice) for _, advice in advices]
+        distinct = {msgspec.json.encode(advice): advice for _, advice in advices}
+        checked = [await check_remittance(exchange.office, advice) for advice in distinct.values()]
+        require_separate(checked)
         if any(outer.envelope.is_test for outer, _ in advices):
             raise NOT_BILLABLE("ISA15: the 835 passed the checks, but test data is not recorded")
         for one in checked:

@@ -25,9 +25,10 @@ from consilium.applications.claims.errors import NOT_BILLABLE, SUMS_DIFFER, SUSP
 from consilium.applications.claims.formats import x12, x12_names
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.documents import Bill, Decided, Line, Paid, Remittance, Reply
-from consilium.applications.claims.store import KnownClaim
+from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.applications.claims.workflows import duplicates
 from consilium.applications.claims.workflows.intake import claims_numbered
+from consilium.applications.claims.workflows.payer import TOGETHER_MAX
 from consilium.client import in_parts
 from consilium.formats import bounded
 from consilium.ledger.api import Refused
@@ -70,11 +71,14 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
         )
     currency, entries = advice.currency or "USD", list(advice.claims())
     name = f"{x12_names.PAYMENT}:{advice.trace.originator}|{advice.trace.number}"
-    settled = {one for paid in await office.book.payments_called((name,)) for one in paid.claims}
+    own = office.session.identity
+    recorded = [one for one in await office.book.payments_called((name,)) if one.payer == own]
+    settled = {one for paid in recorded for one in paid.claims}
     header = replace(advice, groups=(), banking=())  # Account numbers are not stored with a patient's claim.
     decisions, parts, claims = [], [], []
-    for entry, seen in zip(entries, await _claims_of(office, entries), strict=True):
+    for entry, seen in zip(entries, await _claims_of(office, entries, advice.payee), strict=True):
         with _in_claim(entry):
+            _require_balanced(entry)
             amount, claim = values.minor(entry.paid, currency, "CLP04"), seen.claim
             if entry.status == REVERSED:
                 await _require_owed(office, seen, amount, is_settled=claim.id in settled)
@@ -91,6 +95,7 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
         raise SUMS_DIFFER(
             f"BPR02: {advice.payment}, but the claims add up to {values.major(total, currency)}"
         )
+    _require_same_payment(advice.trace.number, recorded, claims, parts)
     payer = claims[0].text.bill.payer if claims else ()
     payment = Remittance(
         document=b"",
@@ -102,6 +107,22 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
         parts=(*parts,),
     )
     return CheckedRemittance(decisions, payment, claims)
+
+
+def require_separate(remittances: Sequence[CheckedRemittance]) -> None:
+    """Raise Refused if two 835s of one file share a payment number or a claim, because each was checked alone."""
+    numbers = [one.payment.names for one in remittances if one.claims]
+    if len(set(numbers)) < len(numbers):
+        raise NOT_BILLABLE("TRN02: two different 835s in the file have the same payment number")
+    seen: set[tuple[bytes, bool]] = set()
+    for one in remittances:
+        entries = {(claim.id, False) for claim, _ in one.decisions}
+        entries |= {
+            (claim.id, part.amount < 0) for claim, part in zip(one.claims, one.payment.parts, strict=True)
+        }
+        if not seen.isdisjoint(entries):
+            raise NOT_BILLABLE("CLP: a claim occurs in two 835s of the file; send them separately")
+        seen |= entries
 
 
 async def record_remittance(office: ClaimsContext, checked: CheckedRemittance) -> None:
@@ -119,8 +140,34 @@ def _in_claim(entry: x12.PaidClaim) -> Iterator[None]:
         raise Refused(refusal.code, f"CLP {entry.id}: {refusal.words}", refusal.entry) from None
 
 
-async def _claims_of(office: ClaimsContext, entries: Sequence[x12.PaidClaim]) -> list[ClaimStatus]:
-    """Find each entry's claim by the control number in CLP07, or else by CLP01, the status and the charge."""
+def _require_balanced(entry: x12.PaidClaim) -> None:
+    """Check that each line's charge, and the claim's, equals its payment plus its adjustments."""
+    every = (*entry.adjustments, *(one for line in entry.lines for one in line.adjustments))
+    sums = [("SVC03", line.charge, line.adjustments, line.paid) for line in entry.lines]
+    for element, charge, adjustments, paid in (*sums, ("CLP04", entry.charge, every, entry.paid)):
+        left = charge - sum(one.amount for one in adjustments)
+        if left != paid:
+            raise SUMS_DIFFER(f"{element}: {paid}, but the charge less the adjustments (CAS) is {left}")
+
+
+def _require_same_payment(
+    number: str, recorded: Sequence[KnownPayment], claims: Sequence[KnownClaim], parts: Sequence[Paid]
+) -> None:
+    """Check that an 835 with a recorded payment's number repeats that payment, or completes its batches."""
+    before = Counter(
+        (claim, part.amount)
+        for one in recorded
+        for claim, part in zip(one.claims, one.text.remittance.parts, strict=True)
+    )
+    stated = Counter((claim.id, part.amount) for claim, part in zip(claims, parts, strict=True))
+    if before and before != stated and not (before < stated and len(parts) > TOGETHER_MAX):
+        raise PAID_BEFORE(f"TRN02: the payment {number} is already recorded with other claims or amounts")
+
+
+async def _claims_of(
+    office: ClaimsContext, entries: Sequence[x12.PaidClaim], payee: x12.Organisation
+) -> list[ClaimStatus]:
+    """Find each entry's claim by the control number in CLP07, or else by CLP01, the payee, status and charge."""
     own = office.session.identity
     candidates = await office.book.query(
         lambda tables: [
@@ -140,6 +187,8 @@ async def _claims_of(office: ClaimsContext, entries: Sequence[x12.PaidClaim]) ->
     found = []
     for entry, some in zip(entries, candidates, strict=True):
         seen = [ClaimStatus(one, states[one.id]) for one in {one.id: one for one in some}.values()]
+        if seen and not (seen := [one for one in seen if _has_number(one, entry) or _may_pay(one, payee)]):
+            raise UNKNOWN_CLAIM(f"N104: the claim {entry.id} was not billed by the payee {payee.id}")
         for prefer in (_has_status, _has_number, _has_charge):
             seen = [one for one in seen if prefer(one, entry)] or seen
         if len(seen) != 1:
@@ -155,6 +204,13 @@ async def _claims_of(office: ClaimsContext, entries: Sequence[x12.PaidClaim]) ->
 
 def _is_named(claim: KnownClaim, entry: x12.PaidClaim) -> bool:
     return entry.id in (*values.bare(claim.text.bill.numbers), claim.id.hex())
+
+
+def _may_pay(seen: ClaimStatus, payee: x12.Organisation) -> bool:
+    """Return False if a claim's billing provider has another NPI than the payee. Providers' claim numbers overlap."""
+    kept = kept_in(seen.claim.text.bill)
+    provider = None if kept is None else kept.party("85")
+    return provider is None or (provider.id_type, payee.id_type) != ("XX", "XX") or provider.id == payee.id
 
 
 def _has_number(seen: ClaimStatus, entry: x12.PaidClaim) -> bool:
