@@ -13,6 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from consilium.applications.claims import client
 from consilium.applications.claims.edi import values
 from consilium.applications.claims.edi.claim_documents import (
     KeptClaim,
@@ -22,7 +23,7 @@ from consilium.applications.claims.edi.claim_documents import (
 )
 from consilium.applications.claims.edi.exchange import Exchange
 from consilium.applications.claims.edi.statuses import acknowledgment_of
-from consilium.applications.claims.errors import NOT_BILLABLE
+from consilium.applications.claims.errors import NOT_BILLABLE, NUMBER_TAKEN
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.model import totals
@@ -130,11 +131,21 @@ async def _check(
     """Return each claim's queue entry, or its error, or None if the ledger already has it."""
     own = checker.session.identity
     done = await checker.book.query(
-        lambda tables: {one.control for one in candidates if intake.submitted(tables, one.control, own)}
+        lambda tables: {
+            one.control: known.id
+            for one in candidates
+            if (known := intake.submitted(tables, one.control, own))
+        }
     )
+    states = await client.look(checker.session, list(done.values())) if done else []
+    voided = {
+        control for control, state in zip(done, states, strict=True) if state and state.state == "voided"
+    }
     cards = await exchange.cards([one.member for one in candidates if one.control not in done])
 
     def convert(one: _Candidate) -> tuple[QueuedClaim, Bill, KnownCover] | Refused | None:
+        if one.control in voided:
+            return NUMBER_TAKEN("this claim was voided; to bill it again, give it a new number")
         if one.control in done:
             return None
         found = cards[one.member]

@@ -123,9 +123,7 @@ async def _submit(billing: Billing, queued: QueuedClaim) -> None:
     (bill,) = read_bills(queued.document)
     namesakes = [one for one in namesakes if (one.text.bill.use == "claim") == (bill.use == "claim")]
     if queued.action == "void":
-        if len(namesakes) != 1:
-            raise _unknown_original(queued, len(namesakes))
-        await billing.void_once(namesakes[0])
+        await billing.void_once(await _to_void(billing, queued, namesakes))
         return
     bill = replace(
         bill,
@@ -134,6 +132,23 @@ async def _submit(billing: Billing, queued: QueuedClaim) -> None:
         insurance=(*await _earlier_payers(billing, card, bill), *bill.insurance),
     )
     await billing.submit(bill, card=card)
+
+
+async def _to_void(billing: Billing, queued: QueuedClaim, namesakes: Sequence[KnownClaim]) -> KnownClaim:
+    """Return the latest version of the claim that a void names.
+
+    A voided claim still counts, so that a repeated void cannot cancel a later claim with the same number.
+    """
+    if len(namesakes) > 1:
+        states = await client.look(billing.session, [one.id for one in namesakes])
+        namesakes = [
+            one
+            for one, state in zip(namesakes, states, strict=True)
+            if state is None or state.state not in ("replaced", "resent")
+        ]
+    if len(namesakes) != 1:
+        raise _unknown_original(queued, len(namesakes))
+    return namesakes[0]
 
 
 async def _corrected(
