@@ -85,12 +85,14 @@ class DeliveriesPage extends WorkPage {
       this.requestUpdate();
     }}>${t("deliveries.dismiss")}</button>`;
     if (result.verdict === "needs_quantity" || (result.can_accept && !result.serial && !result.sscc)) {
+      // The label can show an expiry date that has passed although the lot's has not.
+      const quarantines = result.can_accept || isUnfit(line);
       return form({
-        button: t(isUnfit(line) ? "deliveries.quarantine" : "deliveries.receiveQuantity"),
+        button: t(quarantines ? "deliveries.quarantine" : "deliveries.receiveQuantity"),
         secondary: dismiss,
         fields: [{ name: "quantity", type: "number", label: line.unit ? t("deliveries.quantityIn", { unit: line.unit }) : t("deliveries.quantity"),
           min: line.unit ? 0.000001 : 1, max: Number(line.quantity), integer: !line.unit, value: Number(line.quantity) }],
-        submit: (values, key) => resend(key, { quantity: String(values.number("quantity")), accept: isUnfit(line) }),
+        submit: (values, key) => resend(key, { quantity: String(values.number("quantity")), accept: quarantines }),
       });
     }
     const label = t(result.verdict === "unverifiable" ? "deliveries.acceptUnverified" : "deliveries.quarantine");

@@ -222,3 +222,35 @@ async def test_a_pack_that_was_shipped_by_quantity_is_received_by_its_serial_num
     verdicts = [await scan(linden, packs[one]) for one in (0, 0, 1, 2)]
     assert verdicts == [("good", True), ("duplicate", False), ("good", True), ("not_expected", False)]
     assert (await shelf(linden))["S1"] == ("2", "0", "undated")
+
+
+async def test_a_suspect_pack_is_not_reported_as_released(there):
+    linden = there.linden
+    (lot,) = await linden.book.lots(GTIN)
+    await linden.record(events.Hold, code(1001), reason="suspect")
+    for pack in (gs1_keys.Pack(GTIN, "1001"), None):
+        with pytest.raises(Refused, match=r"supply\.suspect"):
+            await lot_actions.release(action(linden), lot, pack)
+    assert await shelf(linden) == {LOT: ("1", "1", "good")}
+
+
+async def test_a_pack_of_a_quarantined_lot_that_is_tracked_by_quantity_is_blocked(there):
+    linden, packs = there.linden, [f"(01){BANDAGES}(21){one}(10)S1" for one in (1, 2)]
+    await there.maker.record(events.Commissioning, *packs, by_count=True)
+    await ship(there, f"(01){BANDAGES}(10)S1", count=2)
+    await linden.receive()
+    assert await check(linden, packs[0]) == "good"
+    await lot_actions.quarantine(action(linden), *await linden.book.lots(BANDAGES))
+    assert await check(linden, packs[0]) == "blocked"
+
+
+async def test_goods_whose_label_has_expired_go_into_quarantine_although_their_lot_has_not(there):
+    linden, label, pack = there.linden, f"(01){BANDAGES}(10)Q1", f"(01){GTIN}(21)7(10)S1"
+    await there.maker.record(events.Commissioning, label, count=50)
+    await there.maker.record(events.Commissioning, pack, by_count=True)
+    await ship(there, label, count=20)
+    await ship(there, f"(01){GTIN}(10)S1", count=1)
+    assert await scan(linden, f"{label}(17)200131", quantity=Decimal(8), accept=True) == ("expired", True)
+    assert await scan(linden, f"{pack}(17)200131", accept=True) == ("expired", True)
+    lots = await shelf(linden)
+    assert (lots["Q1"][:2], lots["S1"][:2]) == (("0", "8"), ("0", "1"))

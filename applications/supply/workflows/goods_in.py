@@ -111,9 +111,10 @@ async def check(session: Session, book: InventoryDatabase, code: str) -> ScanRes
             and pack.state == "aside"
         ):
             raise contract.SUSPECT("it is in quarantine")
-        if found.place is None and not await book.ask(
-            lambda store: tally.quantities(store, found.lot, ("held",))
-        ):
+        held, aside = await book.ask(
+            lambda store: [tally.quantities(store, found.lot, (one,)) for one in ("held", "aside")]
+        )
+        if not held and (aside or found.place is None):
             raise contract.SUSPECT("all of this lot is in quarantine")
         result.is_outside = found.known is not None and found.known.outside
     except Refused as refusal:
@@ -132,7 +133,7 @@ async def receive_scan(action: Action, code: str, receipt: Receipt) -> ScanResul
             result.verdict = _fitness(result.lines, scan.expiry, dates.day_of(await action.session.tip_ms()))
         result.can_accept = result.verdict in (*_UNFIT, "unverifiable") and bool(goods)
         if result.verdict == "good" or (result.can_accept and receipt.accept):
-            await _receive(action, goods, result.lines, receipt.unpack)
+            await _receive(action, goods, result.lines, receipt.unpack, scan.expiry)
             result.is_received, result.can_accept = True, False
     except Refused as refusal:
         return _rejected(result, refusal)
@@ -274,16 +275,26 @@ def _fitness(lines: list[LotLine], printed_expiry: date | None, today: date) -> 
     return "expired" if "expired" in conditions or (printed_expiry or today) < today else "good"
 
 
-async def _receive(action: Action, goods: ScannedGoods, lines: list[LotLine], unpack: bool) -> None:
+async def _receive(
+    action: Action,
+    goods: ScannedGoods,
+    lines: list[LotLine],
+    unpack: bool,
+    printed_expiry: date | None = None,
+) -> None:
     book = action.book
     await action.record("receive", Receiving, goods)
     arrived = await book.ask(lambda store: _contents(store, goods))
     for name in arrived.cases if unpack else ():
         await action.record(f"unpack {name}", Unpacking, ScannedGoods((), ()), case=inventory.case_key(name))
     # Only these goods go into quarantine, because nobody has taken the rest of their lot off the shelf yet.
-    unfit = {bytes.fromhex(one.lot_id): Decimal(one.quantity) for one in lines if one.condition in _UNFIT}
-    printed_expiry = next((one.last_day for one in goods.labels), None)
-    if _fitness([], printed_expiry, dates.day_of(await action.session.tip_ms())) == "expired":
+    has_expired = _fitness([], printed_expiry, dates.day_of(await action.session.tip_ms())) == "expired"
+    unfit = {
+        bytes.fromhex(one.lot_id): Decimal(one.quantity)
+        for one in lines
+        if has_expired or one.condition in _UNFIT
+    }
+    if has_expired:
         unfit = dict.fromkeys((one.lot for one in arrived.packs.values()), Decimal(0)) | unfit
     for lot in await book.ask(lambda store: store.lots.get_many((one,) for one in unfit)):
         keys = tuple(gs1_keys.Pack(*name) for name, one in arrived.packs.items() if one.lot == lot.id)

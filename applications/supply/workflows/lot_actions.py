@@ -73,7 +73,7 @@ async def quarantine(action: Action, lot: Lot, goods: ScannedGoods | None = None
 async def release(action: Action, lot: Lot, pack: gs1_keys.Pack | None = None) -> None:
     """Put one quarantined pack of a lot, or else all, back on the shelf. This is idempotent.
 
-    Raises Refused `supply.recalled`, `supply.expired`.
+    Raises Refused `supply.recalled`, `supply.expired`, or `supply.suspect` if only suspect packs were selected.
     """
     (line,) = await worklists.lines_of(action.session, action.book, {lot.id: 0})
     if line.condition in ("recalled", "expired"):
@@ -83,6 +83,10 @@ async def release(action: Action, lot: Lot, pack: gs1_keys.Pack | None = None) -
         goods = ScannedGoods((pack,) if pack in goods.items else (), ())
     if goods:
         await action.record("release", Hold, goods, reason="non_sellable_other", is_lifted=True)
+    elif not await action.is_done("release"):
+        suspect = await action.book.ask(lambda store: _goods(store, lot, "suspect"))
+        if suspect and (pack is None or pack in suspect.items):
+            raise contract.SUSPECT("a release from quarantine does not lift the report of a suspect pack")
 
 
 async def report(action: Action, lot: Lot) -> None:
