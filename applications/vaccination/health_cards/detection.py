@@ -10,7 +10,7 @@ from consilium.formats import as_utf8
 HEAD_BYTES: Final = 4_096
 
 _TEXT_START: Final = re.compile(
-    rb"\s*(?:(?i:shc:)|eyJ[\w-]+\.|(?:https?://[^\s#]*#)?shlink:/|[\w:/]{0,12}5676[0-9]{100})"
+    rb"\s*(?:(?i:(?:\]Q[0-9]|QR-Code:)?shc:)|eyJ[\w-]+\.|(?:https?://[^\s#]*#)?shlink:/|[\w:/]{0,12}5676[0-9]{100})"
 )
 """The last alternative is a numerically encoded JWS with a wrong prefix, which deserves a precise error."""
 _CREDENTIAL: Final = re.compile(rb'"verifiableCredential"')

@@ -15,6 +15,7 @@ INPUT_BYTES_MAX: Final = links.FILE_BYTES_MAX
 CARDS_MAX: Final = 100
 FILE_SUFFIX: Final = ".smart-health-card"
 MEDIA_TYPE: Final = "application/smart-health-card"
+_PREFIX_BYTES_MAX: Final = len("QR-Code:shc:")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ def read_all(parts: Sequence[bytes], link_key: str | None = None) -> Presented:
     """Read several inputs as one. The chunks of a QR code can be in different inputs."""
     if len(parts) == 1:
         return read(parts[0], link_key)
-    scanned = [text for one in parts if (text := as_utf8(one).strip())[:4].lower() == b"shc:"]
+    scanned = [text for one in parts if b"shc:" in (text := as_utf8(one).strip())[:_PREFIX_BYTES_MAX].lower()]
     others = [one for one in parts if as_utf8(one).strip() not in scanned]
     found = [read(one, link_key) for one in (*others, *filter(None, [b"\n".join(scanned)]))]
     if not all(one.cards for one in found):

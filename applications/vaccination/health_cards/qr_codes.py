@@ -19,6 +19,8 @@ QUIET_ZONE_MODULES: Final = 4
 
 _OFFSET: Final = ord("-")
 _CODE: Final = re.compile(r"(?:([1-9][0-9]{0,2})/([1-9][0-9]{0,2})/)?((?:[0-9]{2})++)")
+_SCANNER_PREFIX: Final = re.compile(r"(?:\]q[0-9]|qr-code:)(?=shc:/)")
+"""The symbology identifier that a scanner sends if it is set up for GS1 codes, and the label that ZBar prints."""
 _MALFORMED: Final = "the QR text is not shc:/ followed by pairs of digits"
 
 
@@ -38,7 +40,7 @@ def read(text: str) -> list[str]:
     Raises:
         Refused: `vaccination.bad_card`, which names any missing chunks.
     """
-    before, *codes = "".join(text.split()).lower().split(PREFIX)
+    before, *codes = _SCANNER_PREFIX.sub("", "".join(text.split()).lower()).split(PREFIX)
     if before or not codes:
         raise BAD_CARD(_MALFORMED)
     cards: list[str] = []

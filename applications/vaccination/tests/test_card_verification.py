@@ -102,8 +102,10 @@ def test_each_public_file_gives_the_expected_result(name: str) -> None:
         ),
         f"SHC:/{numeric(CARD)}\n",
         f"shc:/2/2/{numeric(CARD[300:])}\r\nshc:/1/2/{numeric(CARD[:300])}shc:/2/2/{numeric(CARD[300:])}",
+        f"]Q1shc:/{numeric(CARD)}",
+        f"QR-Code:shc:/1/2/{numeric(CARD[:300])}\nQR-Code:shc:/2/2/{numeric(CARD[300:])}\n",
     ],
-    ids=["jws", "wrapped", "file", "parameters", "qr", "chunks"],
+    ids=["jws", "wrapped", "file", "parameters", "qr", "chunks", "symbology identifier", "zbar"],
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_every_form_and_encoding_gives_the_same_card(text: str, encoding: str) -> None:
@@ -174,7 +176,7 @@ def test_an_unusable_key_set_is_refused(change: dict[str, str], reason: str, tmp
 
 def test_the_command_verifies_scanned_chunks_and_fails_for_a_revoked_card(tmp_path: Path) -> None:
     trusted = ISSUER.write_trust_list(tmp_path / "list", "gone")
-    chunks = f"shc:/2/2/{numeric(CARD[300:])}", f"shc:/1/2/{numeric(CARD[:300])}"
+    chunks = f"]Q1shc:/2/2/{numeric(CARD[300:])}", f"shc:/1/2/{numeric(CARD[:300])}"
     (card,) = verify(*chunks, "--trust", trusted, status=0)["cards"]
     assert (card["issuer"], card["patient"]["name"]) == ("Lakeside Pharmacy", "Chidi Okafor")
     cards = verify(CARD, ISSUER.sign(claims("gone")), "--trust", trusted, status=1)["cards"]

@@ -37,7 +37,8 @@ class CardCheckPage extends WorkPage {
         submit: (values) => this.#verify(values.file("file") as File) })}`;
   }
 
-  async #scan(code: string): Promise<string> {
+  async #scan(scanned: string): Promise<string> {
+    const code = scanned.replace(/^\]Q\d/, ""); // A scanner that is set up for GS1 codes sends this symbology identifier.
     const [prefix, , count] = /^shc:\/(\d+)\/(\d+)\//i.exec(code) ?? [];
     if (!prefix) return this.#verify(new Blob([code], { type: "text/plain" }));
     const isOtherCard = [...this.#chunks].some(([known, text]) => !known.endsWith(`/${count}/`) || (known === prefix && text !== code));
