@@ -238,6 +238,31 @@ async def test_a_deletion_without_the_permission_to_revoke_goes_to_the_vaccinato
     assert await patient.send(patient.vxu(rxa("B1")), sender) == ("AA", [])
     assert await patient.send(patient.vxu(rxa("B1", f21="D")), sender) == ("AE", [("W", "RXA^1^21")])
     assert ([one["state"] for one in await patient.rows()], await patient.cards()) == (["outdated"], [])
+    assert await patient.send(patient.vxu(rxa("B1")), sender) == ("AE", [("E", "RXA^1^21")])
+    assert await patient.send(patient.vxu(rxa("B1", f21="U")), sender) == ("AA", [])
+    assert await patient.attested() == [[("208", "2024-03-01", "FF8871")]]
+
+
+async def test_a_replacement_keeps_its_card_if_it_is_repeated_and_undoes_no_revocation(
+    clinic: Clinic,
+) -> None:
+    patient = await clinic.patient()
+    await patient.send(patient.vxu(rxa("D1")))
+    replacement = rxa("D1", f21="D"), rxa("D2", f15="NEW")
+    assert await patient.send(patient.vxu(*replacement)) == ("AA", [])
+    assert await patient.attested() == [[("208", "2024-03-01", "NEW")]]
+    cards = await patient.cards()
+    assert await patient.send(patient.vxu(*replacement)) == ("AA", [])
+    records = (
+        patient.immunization(id="b", lotNumber="NEW"),
+        patient.immunization(id="a", status="entered-in-error"),
+    )
+    bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in records]}
+    assert (await clinic.ehr.post("/fhir/Immunization/$certify", bundle)).status == 200
+    assert await patient.cards() == cards
+    (row,) = await patient.rows()
+    assert (await clinic.nurse.post(f"{APP}/doses/{row['id']}/revocation")).status == 200
+    assert ((await patient.send(patient.vxu(*replacement)))[0], await patient.cards()) == ("AE", [])
 
 
 async def test_each_parameter_of_the_issue_operation_is_honoured_or_rejected(clinic: Clinic) -> None:

@@ -124,6 +124,8 @@ class DoseRegistry:
             raise contract.CERTIFIED_ALREADY("the certificate has other details, so send a correction")
         if stored.state == "revoked" and is_same and action != "reinstate":
             raise contract.WITHDRAWN("this dose was revoked, and only a vaccinator can reinstate it")
+        if stored.state == "certified" and _is_flagged(stored) and action == "add":
+            raise contract.WITHDRAWN("this dose was retracted, so send a correction to restore it")
         return stored
 
     async def certify(self, dose: Dose, action: Action = "add") -> tuple[Dose, bool]:
@@ -133,6 +135,8 @@ class DoseRegistry:
         if stored is not None and is_certified:
             adds_facts = action != "add" and _facts(stored) != _facts(dose)
             if has_same_facts(stored.vaccination, dose.vaccination) and not adds_facts:
+                if _is_flagged(stored):
+                    return await self.put(replace(stored, is_outdated=False)), True
                 return stored, False
         performer = await self.require_permit()
         if stored is not None and stored.certificate is not None and is_certified:
@@ -219,6 +223,11 @@ def _attachments(issued: Sequence[IssuedCard]) -> list[dict[str, Any]]:
         {"attachment": {"contentType": kind, "title": title, "data": b64encode(content).decode()}}
         for kind, title, content in files
     ]
+
+
+def _is_flagged(dose: Dose) -> bool:
+    """Return whether a sender without the permission to revoke has retracted a dose."""
+    return dose.is_outdated and not dose.source
 
 
 def _facts(dose: Dose) -> tuple[object, ...]:

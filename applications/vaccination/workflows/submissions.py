@@ -103,8 +103,8 @@ async def _check(registry: DoseRegistry, items: Sequence[Item], index: int) -> R
 async def _apply(registry: DoseRegistry, items: Sequence[Item], index: int) -> Result:
     item = items[index]
     if item.problem or item.dose is None:
-        return await _exclude(registry, item, index)
-    if any(one.retracts and _is_same_dose(registry, one, item) for one in items[index + 1 :]):
+        return await _exclude(registry, items, index)
+    if _is_retracted(registry, items, index):
         return Result(index, "skipped", "a later entry retracts this dose", BAD_ENTRY.code)
     try:
         dose, is_new = await registry.certify(item.dose, _action(registry, items, index))
@@ -118,10 +118,17 @@ async def _apply(registry: DoseRegistry, items: Sequence[Item], index: int) -> R
     return Result(index, "unchanged", f"The dose against {text} was already certified.")
 
 
-async def _exclude(registry: DoseRegistry, item: Item, index: int) -> Result:
-    """Skip a dose. If its sender retracts it and it is certified, revoke the certificate."""
+async def _exclude(registry: DoseRegistry, items: Sequence[Item], index: int) -> Result:
+    """Skip a dose. If its sender retracts it without a replacement and it is certified, revoke the certificate."""
+    item = items[index]
     dose = item.dose if item.retracts and item.dose and item.dose.vaccination.codes else None
     stored = None if dose is None else await registry.find(dose, by_order=True)
+    retracted = Item(stored or dose)
+    if any(
+        not one.problem and _is_same_dose(registry, one, retracted) and not _is_retracted(registry, items, at)
+        for at, one in enumerate(items)
+    ):
+        return Result(index, "unchanged", "Another entry replaces this record.")
     if stored is None or stored.state == "revoked":
         return Result(index, "skipped", item.problem, BAD_ENTRY.code)
     if stored.state == "awaiting":
@@ -138,8 +145,16 @@ async def _exclude(registry: DoseRegistry, item: Item, index: int) -> Result:
 def _action(registry: DoseRegistry, items: Sequence[Item], index: int) -> Action:
     """Return an item's action. To delete a dose and add it again in one submission is to correct it."""
     item = items[index]
-    is_readded = any(one.retracts and _is_same_dose(registry, one, item) for one in items[:index])
-    return "reinstate" if is_readded else item.action
+    is_replacement = any(one.retracts and _is_same_dose(registry, one, item) for one in items)
+    return "correct" if is_replacement and not _is_retracted(registry, items, index) else item.action
+
+
+def _is_retracted(registry: DoseRegistry, items: Sequence[Item], index: int) -> bool:
+    """Return whether a later item retracts this one. A retraction with another number concerns another record."""
+    item = items[index]
+    later = (one.dose for one in items[index + 1 :] if one.retracts and _is_same_dose(registry, one, item))
+    order = item.dose.order if item.dose else ""
+    return any(not order or dose.order in ("", order) for dose in later if dose)
 
 
 def _is_same_dose(registry: DoseRegistry, one: Item, other: Item) -> bool:
