@@ -278,10 +278,12 @@ def _reply(claim: KnownClaim, kept: KeptPayment, currency: str, day: date) -> Re
         raise SUMS_DIFFER(f"CLP04: {entry.paid} cannot be paid with the status {entry.status}")
     numbers = _line_numbers(bill, entry.lines)
     lines = [_decided(number, one, currency) for number, one in zip(numbers, entry.lines, strict=True)]
+    share = _patient_share(entry.adjustments, currency)
+    lines = list(_with_claim_share(lines, share))
     paid = sum(one.paid or 0 for one in lines) if lines else payment
     is_denied = not payment and (entry.status == DENIED or (bool(lines) and all(one.denied for one in lines)))
     if not lines and not is_denied:
-        share = values.minor(entry.patient_pays, currency, "CLP05") if entry.patient_pays else 0
+        share = values.minor(entry.patient_pays, currency, "CLP05") if entry.patient_pays else share
         number = bill.lines[0].number if len(bill.lines) == 1 else 0
         lines = [Decided(number=number, allowed=payment + share, paid=payment, patient_pays=share)]
     allowed = [one.allowed for one in lines if one.allowed is not None]
@@ -303,6 +305,21 @@ def _reply(claim: KnownClaim, kept: KeptPayment, currency: str, day: date) -> Re
         adjustment=paid - payment,
         reasons=bounded(_reasons(entry.adjustments)),
     )
+
+
+def _patient_share(adjustments: Iterable[x12.Adjustment], currency: str) -> int:
+    return sum(values.minor(one.amount, currency, "CAS03") for one in adjustments if one.group == "PR")
+
+
+def _with_claim_share(lines: Sequence[Decided], share: int) -> Iterator[Decided]:
+    """Move the patient's claim-level share from the lines' payments to their shares, starting with the first line.
+
+    A patient's bill adds up the lines, so it would otherwise omit a deductible that applies to the whole claim.
+    """
+    for line in lines:
+        part = max(min(share, line.paid or 0), 0)
+        share -= part
+        yield replace(line, paid=(line.paid or 0) - part, patient_pays=(line.patient_pays or 0) + part)
 
 
 def _line_numbers(bill: Bill, entries: Sequence[x12.PaidLine]) -> list[int]:
@@ -332,7 +349,7 @@ def _differences(bill: Bill, line: Line, entry: x12.PaidLine) -> int:
 
 def _decided(number: int, entry: x12.PaidLine, currency: str) -> Decided:
     paid = values.minor(entry.paid, currency, "SVC03")
-    share = sum(values.minor(one.amount, currency, "CAS03") for one in entry.adjustments if one.group == "PR")
+    share = _patient_share(entry.adjustments, currency)
     is_denied = (
         not paid and bool(entry.charge) and _SHARED_COSTS.isdisjoint(one.reason for one in entry.adjustments)
     )

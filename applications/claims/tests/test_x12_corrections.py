@@ -104,3 +104,20 @@ async def test_a_control_number_identifies_a_claim_for_another_payee(town):
     file = remittance("K1", "80", paid("C-1", control=control))
     await post(town, towns.PLAN, file.replace(b"1234567893", b"1999999984"))
     assert await states(town) == ["paid"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        ([], [(20_00, 130_00)]),
+        (["SVC*HC:99213*100*100", "SVC*HC:36415*50*50"], [(0, 100_00), (20_00, 30_00)]),
+    ],
+)
+async def test_a_deductible_on_the_whole_claim_is_the_patients_share(town, lines, expected):
+    await bill(town, VISIT._replace(lines=(("99213", "100"), ("36415", "50"))))
+    file = remittance("K1", "20", ["CLP*C-1*1*150*20**12*ICN", "CAS*PR*1*130", PATIENT, *lines])
+    await post(town, towns.PLAN, file)
+    (claim,) = await town.books[towns.PLAN].numbered("C-1")
+    reply = claim.reply.reply
+    assert (reply.paid, [(one.paid, one.patient_pays) for one in reply.lines]) == (20_00, expected)
+    assert await states(town) == ["paid"]
