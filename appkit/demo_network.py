@@ -41,7 +41,7 @@ class DemoRole:
         name: The role's unique name, such as `billing-clerk`.
         title: The job title, by language (`en` and `de`).
         description: One sentence about what to try, by language.
-        person: The staff member's name.
+        person: The staff member's name. It is also the login, so it must differ from every other role's.
         page: The portal page that opens after the login.
         staff_roles: The person's roles at the gateway, such as `claims.billing-clerk`.
         licensed: Whether the person has a clinical licence.

@@ -31,7 +31,7 @@ ROLES: Final = (
     ),
     DemoRole(
         name="researcher",
-        person="Dr. Omar Haddad",
+        person="Dr. Kenji Mori",
         site=DemoSite.UNIVERSITY,
         page="questions",
         staff_roles=("questions.researcher", "datasets.researcher"),

@@ -15,7 +15,7 @@ ROLE: Final = "vaccinator"
 ROLES: Final = (
     DemoRole(
         name=ROLE,
-        person="Noor Haddad",
+        person="Elena Rossi",
         site=DemoSite.HOSPITAL,
         page="doses",
         staff_roles=("vaccination.vaccinator",),

@@ -29,12 +29,21 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 READ = "Riverside read 16 records for treatment."
 SEEDING_MS = 400_000
+WORKLIST_ROW = "tbody th[scope=row]"
 FIRST_SCREENS = {
-    "patient": ".name-of",
-    "doctor": ".people li",
-    "pharmacist": ".rows li",
+    "patient": ("home", ".name-of"),
+    "doctor": ("patients", ".people li"),
+    "pharmacist": ("fill", ".rows li"),
+    "billing-clerk": ("claims", WORKLIST_ROW),
+    "claims-reviewer": ("adjudication", WORKLIST_ROW),
+    "monitoring-nurse": ("alerts", WORKLIST_ROW),
+    "goods-in": ("deliveries", WORKLIST_ROW),
+    "vaccinator": ("doses", WORKLIST_ROW),
+    "trial-coordinator": ("participants", WORKLIST_ROW),
+    "data-steward": ("inquiries", WORKLIST_ROW),
+    "researcher": ("questions", WORKLIST_ROW),
 }
-"""For each role, an element that its first screen has only if the sample data is there."""
+"""For each role, its first page and an element that the page has only if the sample data is there."""
 
 
 def consilium(*arguments: str) -> str:
@@ -83,10 +92,13 @@ async def test_one_click_logs_in_as_every_role(
         "(cards) => cards.map((one) => one.dataset.role)"
     )
     assert sorted(offered) == sorted(FIRST_SCREENS)
-    for role, content in FIRST_SCREENS.items():
+    people = await visitor.page.locator("[data-role] a.button").all_inner_texts()
+    assert len(set(people)) == len(offered), "a gateway finds a login by its name, so names must differ"
+    for role, (first_page, content) in FIRST_SCREENS.items():
         person = await visitor.page.locator(f"[data-role='{role}'] a.button").inner_text()
         tab = await log_in_as(visitor, role, tmp_path)
         await expect(tab.page.locator(".who > span")).to_have_text(person.removeprefix("Log in as "))
+        await expect(tab.page.locator(".page[data-shown]")).to_have_attribute("data-shown", first_page)
         await tab.page.locator(f"main {content}").first.wait_for()
         assert await tab.page.locator(".refusal").all_inner_texts() == [], role
         assert not re.search(r"\b[0-9a-f]{32}\b", await tab.page.locator("main").inner_text()), role
