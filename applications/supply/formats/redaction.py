@@ -53,9 +53,15 @@ def redacted(event: Json) -> Json:
             body[name] = kept
             if not kept:
                 del body[name]
-    if isinstance(body.get("epcList"), list) and any(map(_is_patient, body["epcList"])):
-        strict.note("Not stored: an entry of epcList that identifies a patient.")
-        body["epcList"] = [one for one in body["epcList"] if not _is_patient(one)]
+    for name in ("epcList", "childEPCs"):
+        if isinstance(body.get(name), list) and any(map(_is_patient, body[name])):
+            strict.note(f"Not stored: an entry of {name} that identifies a patient.")
+            body[name] = [one for one in body[name] if not _is_patient(one)]
+            if name == "childEPCs" and not body[name]:  # An event that adds no children is invalid.
+                body[name] = [WITHHELD]
+    if _is_patient(body.get("parentID")):
+        strict.note("Not stored: a parentID that identifies a patient.")
+        body["parentID"] = WITHHELD
     return body
 
 

@@ -174,6 +174,23 @@ async def test_patient_data_is_neither_stored_nor_exported(tmp_path):
         assert (await client.export_epcis(book)).events == 2
 
 
+async def test_a_patient_who_is_associated_with_an_implant_is_not_exported(tmp_path):
+    patient, implant = "urn:epc:id:gsrn:9521005.0000777777", "urn:epc:id:giai:9521005.1"
+    associations = [
+        market.event(minute, MAKER, "installing", [], type="AssociationEvent", action="ADD")
+        | {"parentID": parent, "childEPCs": [child]}
+        for minute, (parent, child) in enumerate(((patient, implant), (implant, patient)), start=1)
+    ]
+    for one in associations:
+        one.pop("epcList", None)
+    async with market.trade(tmp_path) as there:
+        assert await there.record(MAKER, *associations) == ["ok", "ok"]
+        exported = (await client.export_epcis(there.books[MAKER])).document
+        assert b"777777" not in exported
+        again = await capture.capture(there.sessions[MAKER], there.books[MAKER], exported)
+        assert [(one.refusal, one.is_known) for one in again] == [(None, True)] * 2
+
+
 async def test_the_log_has_accepted_events_declarations_and_other_members_events_once(tmp_path):
     async with market.trade(tmp_path) as there:
         made, destroyed = market.made(1, packs(1, 2)), market.event(2, MAKER, "destroying", packs(1, 1))
