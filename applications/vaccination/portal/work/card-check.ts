@@ -68,6 +68,7 @@ class CardCheckPage extends WorkPage {
     const isValid = status === "valid";
     return html`<section><h2>${tag(t(isValid ? "cardcheck.isValid" : "cardcheck.isNotValid"), isValid ? "good" : "bad")} ${patient?.name}</h2>
       <p>${t(`cardcheck.${status}`)} ${isValid ? t("cardcheck.identity") : nothing}</p>
+      ${isValid && !doses.length ? html`<p><strong>${t("cardcheck.noDoses")}</strong></p>` : nothing}
       ${summaryList([
         [t("doses.born"), day(patient?.born ?? "")],
         [t("cardcheck.issuer"), issuer ? `${issuer} (${iss})` : iss],

@@ -97,6 +97,7 @@ export default {
   "cardcheck.identity": "Vergleichen Sie Name und Geburtsdatum mit einem Ausweis.",
   "cardcheck.issuer": "Aussteller",
   "cardcheck.notGiven": "Nicht vollständig verabreicht",
+  "cardcheck.noDoses": "Dieser Nachweis bescheinigt keine Impfung. Er kann ein Testergebnis enthalten, das diese Seite nicht anzeigt.",
   "cardcheck.valid": "Ein vertrauenswürdiger Aussteller hat diesen Nachweis signiert.",
   "cardcheck.malformed": "Der Nachweis ist beschädigt oder keine SMART Health Card.",
   "cardcheck.untrusted": "Der Aussteller oder sein Schlüssel steht nicht auf der Vertrauensliste Ihrer Einrichtung.",

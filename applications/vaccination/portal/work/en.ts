@@ -97,6 +97,7 @@ export default {
   "cardcheck.identity": "Compare the name and date of birth with an identity document.",
   "cardcheck.issuer": "Issuer",
   "cardcheck.notGiven": "Not given in full",
+  "cardcheck.noDoses": "This card attests no vaccination. It may hold a test result, which this page does not show.",
   "cardcheck.valid": "A trusted issuer signed this card.",
   "cardcheck.malformed": "The card is damaged, or it is not a SMART Health Card.",
   "cardcheck.untrusted": "The issuer or its key is not on your institution's trust list.",
