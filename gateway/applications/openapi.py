@@ -37,6 +37,7 @@ def describe(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
         found, components = msgspec.json.schema_components(
             types, ref_template=f"{_SCHEMAS}{application}.{{name}}"
         )
+        found, components = _with_ecma_patterns(found), _with_ecma_patterns(components)
         schemas |= {f"{application}.{name}": schema for name, schema in components.items()}
         for index, route in enumerate(routes):
             body, query, returns = found[3 * index : 3 * index + 3]
@@ -50,6 +51,18 @@ def describe(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
         "paths": paths,
         "components": {"schemas": schemas, "securitySchemes": {"smart": _security(applications, origin)}},
     }
+
+
+def _with_ecma_patterns(schema: Any) -> Any:
+    """Replace Python's end anchor with `$`, because JSON Schema's ECMA-262 patterns read it as the letter Z."""
+    if isinstance(schema, list | tuple):
+        return [_with_ecma_patterns(one) for one in schema]
+    if not isinstance(schema, dict):
+        return schema
+    found = {name: _with_ecma_patterns(value) for name, value in schema.items()}
+    if isinstance(pattern := found.get("pattern"), str):
+        found["pattern"] = re.sub(r"\\Z$", "$", pattern)
+    return found
 
 
 def _operation(
