@@ -143,7 +143,9 @@ class SubscriptionHandler:
         if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
             wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
         status = _initial_status(resource, wanted)
-        since = str(await self._hearing.position(wanted.topic)) if known.status == OFF else known.since
+        # Tasks are not scanned while nobody subscribes to them, so a new subscriber must first skip the old ones.
+        is_new = known.status == OFF or (wanted.topic == TASK.url and known.asked.topic != TASK.url)
+        since = str(await self._hearing.position(wanted.topic)) if is_new else known.since
         made = await self._database.run(self._store.change, known.id, wanted, status, since, who.scope)
         if made is None:
             raise _unknown()

@@ -22,6 +22,8 @@ def serial_in(code: str) -> str:
         Refused: `devices.unknown_device` if the identifier is invalid or names only a product.
     """
     text = _SYMBOLOGY.sub("", code.strip())
+    if not text.strip():
+        raise UNKNOWN_DEVICE("the label has no serial number")
     if not _UDI.match(text):
         return " ".join(text.split())
     try:

@@ -25,7 +25,7 @@ from consilium.applications.devices.store import alerts, assignments, device_nam
 from consilium.applications.devices.store.days import ReadingFlag, StoredReading, readings
 from consilium.applications.devices.workflows import assignment
 from consilium.client import lacks_reason
-from consilium.contracts.api import DAY_MS
+from consilium.contracts.api import DAY_MS, GENERAL
 from consilium.ledger.api import codec
 
 if TYPE_CHECKING:
@@ -208,6 +208,12 @@ async def assign(context: Context, request: Request) -> Response:
     serial, now_ms = serial_in(wanted.serial), session.clock_ms
     current = await book.ask(partial(_current, serial=serial, now_ms=now_ms))
     binding = Binding(patient, now_ms, is_cleared=wanted.is_cleared, sensitivity=category)
+    if current is not None and current.person == patient:
+        # A request that only adds a plan or confirms the clearing must not reset the rest of the assignment.
+        binding = binding._replace(
+            is_cleared=wanted.is_cleared or current.is_cleared,
+            sensitivity=current.sensitivity if category == GENERAL else category,
+        )
     needs_clearing = False
     if current is None or binding != current._replace(since_ms=now_ms):
         assigned = await assignment.assign(book, serial, binding, now_ms)
@@ -231,8 +237,9 @@ def _current(transaction: DatabaseTransaction, serial: str, now_ms: int) -> Bind
 async def release(context: Context, request: Request) -> None:
     """End a device's assignment now."""
     (book, _), now_ms = await opened(context), context.session.clock_ms
+    serial = serial_in(request.value.serial)
     await book.change(
         lambda transaction: assignments.release(
-            transaction, device_names.require_device(transaction, request.value.serial), now_ms, now_ms
+            transaction, device_names.require_device(transaction, serial), now_ms, now_ms
         )
     )

@@ -19,7 +19,7 @@ def test_a_label_gives_its_serial_number(code, serial):
     assert serial_in(code) == serial
 
 
-@pytest.mark.parametrize("code", ["(01)04012345123456(10)LOT1", "(01)04012345123456(99"])
+@pytest.mark.parametrize("code", ["(01)04012345123456(10)LOT1", "(01)04012345123456(99", "]d2"])
 def test_a_label_without_a_serial_number_is_refused(code):
     with pytest.raises(Refused, match=r"devices\.unknown_device"):
         serial_in(code)

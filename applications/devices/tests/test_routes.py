@@ -10,10 +10,11 @@ import pytest
 import pytest_asyncio
 
 from consilium.applications.devices import client, contract
-from consilium.applications.devices.store import alerts
+from consilium.applications.devices.store import alerts, assignments, device_names
 from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.cli.gateway.database import database_of
 from consilium.client import new_id
+from consilium.contracts.api import GENERAL, classes
 from consilium.gateway.subscriptions import requests, topics
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
@@ -89,7 +90,8 @@ async def test_a_low_reading_reaches_the_subscriber_and_the_nurse(ward):
         )
         for caller in (ward.hub, ward.nurse):
             assert (await caller.post("/fhir/Subscription", wanted)).status == 403
-        assert (await pager.post("/fhir/Subscription", wanted)).status == 201
+        created = await pager.post("/fhir/Subscription", wanted)
+        assert created.status == 201
         await received.next("handshake")
         reading = oxygen(serial, 86)
         first, again = [await ward.hub.post(SUBMIT, reading) for _ in range(2)]
@@ -97,6 +99,7 @@ async def test_a_low_reading_reaches_the_subscriber_and_the_nurse(ward):
         assert "1 new" in first.text
         assert "0 new, 1 already stored" in again.text
         task = (await received.next())["bundle"]["entry"][1]["resource"]
+        await pager.delete(f"/fhir/Subscription/{created.json['id']}")
     assert (task["status"], task["description"]) == ("requested", RULE)
     assert task["for"] == {"reference": f"Patient/{patient.hex()}"}
     assert (await ward.hub.get(f"/fhir/Task/{task['id']}")).status == 404
@@ -141,9 +144,47 @@ async def test_bad_readings_are_named_and_change_nothing(ward):
 
 async def test_a_returned_device_no_longer_records(ward):
     patient, serial = await ward.admit("Joan")
-    assert (await ward.nurse.post(f"{APP}/releases", {"serial": serial})).status == 204
+    label = f"(01)04012345123456(21){serial}"
+    assert (await ward.nurse.post(f"{APP}/releases", {"serial": label})).status == 204
     reply = await ward.hub.post(SUBMIT, oxygen(serial, 97))
     assert reply.status == 422
     assert "devices.bound_to_nobody" in reply.text
     assert await ward.values(patient) == []
     assert (await ward.nurse.post(SUBMIT, oxygen(serial, 97))).status == 403
+
+
+async def test_a_later_assignment_to_the_same_patient_keeps_the_category(ward, cluster):
+    patient, serial = await ward.gateway.patient("Rosalind", "Lovelace"), f"OX-{token_hex(4)}"
+    code, category = next(one for one in classes.NAMES.items() if one[0] != GENERAL)
+    for more in ({"category": category}, {"is_cleared": True}, {"plan": "lungs"}):
+        reply = await ward.nurse.post(
+            f"{APP}/assignments", {"serial": serial, "patient": patient.hex(), **more}
+        )
+        assert reply.status == 200, reply.text
+
+    def stored(transaction):
+        return assignments.bindings_of(transaction, device_names.require_device(transaction, serial))
+
+    with database_of(cluster.nodes[0].path) as database:
+        async with DeviceDatabase(database) as book:
+            found = await book.ask(stored)
+    assert [(one.sensitivity, one.is_cleared) for one in found] == [(code, False), (code, True)]
+
+
+async def test_a_subscription_that_changes_to_tasks_receives_only_new_alerts(ward):
+    (_, old_serial), (patient, serial) = await ward.admit("Hertha"), await ward.admit("Lise")
+    pager = await ward.gateway.service("devices.monitor", scope="system/*.rs")
+    async with hook() as (received, address):
+        before, after = (
+            requests.written(requests.Asked(topic.url, address, requests.FULL), "x", "requested", "")
+            for topic in (topics.RECORD, topics.TASK)
+        )
+        identifier = (await pager.post("/fhir/Subscription", before)).json["id"]
+        await received.next("handshake")
+        assert (await ward.hub.post(SUBMIT, oxygen(old_serial, 85))).status == 200
+        reply = await pager.put(f"/fhir/Subscription/{identifier}", after | {"id": identifier})
+        assert reply.status == 200, reply.text
+        await received.next("handshake")
+        assert (await ward.hub.post(SUBMIT, oxygen(serial, 85))).status == 200
+        entries = (await received.next())["bundle"]["entry"][1:]
+    assert [one["resource"]["for"]["reference"] for one in entries] == [f"Patient/{patient.hex()}"]
