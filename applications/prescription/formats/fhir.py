@@ -63,6 +63,8 @@ ORDER_INTENTS: Final = frozenset(
     {"order", "original-order", "reflex-order", "filler-order", "instance-order"}
 )
 INTENTS: Final = ORDER_INTENTS | {"proposal", "plan", "option"}
+DEFAULT_REQUEST_ID: Final = "prescription"
+"""The id of an order that has neither an id nor an identifier."""
 REFILL_PERCENT: Final = 75
 """A refill is due once this share of the previous fill's expected supply duration has passed."""
 
@@ -222,7 +224,7 @@ def _modifier_extensions(element: Any) -> Iterator[str]:
 
 
 def _request_id(request: Member) -> str:
-    return request["id"].text() or request["identifier"]["value"].text() or "prescription"
+    return request["id"].text() or request["identifier"]["value"].text() or DEFAULT_REQUEST_ID
 
 
 def read_orders(

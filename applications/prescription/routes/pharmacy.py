@@ -17,7 +17,7 @@ from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import typed_orders
 from consilium.applications.prescription.model.document import Dispense, Note, Text, account_of
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.routes import messages
+from consilium.applications.prescription.routes import messages, prescriber
 from consilium.applications.prescription.routes.shared import exclusive, file_in_chart, find_account
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing import DispenseInput
@@ -69,11 +69,13 @@ async def cancel(context: Context, request: Request) -> Response:
     here = DispensingPoint.at(context.desk)
     async with _current(context, here, messages.Parameters(request, _TOKEN).slip()) as found:
         needed = "prescribe" if found.state.pharmacy is None else "dispense"
-        if found.state.state == "cancelled":
-            return await _respond(here, found)
-        if needed not in context.caller.permissions:
-            raise contract.NOT_THE_PRESCRIBER() if needed == "prescribe" else contract.WITH_A_PHARMACY()
-        return await _respond(here, await client.cancel(here.session, found))
+        current = found
+        if found.state.state != "cancelled":
+            if needed not in context.caller.permissions:
+                raise contract.NOT_THE_PRESCRIBER() if needed == "prescribe" else contract.WITH_A_PHARMACY()
+            current = await here.opened(await client.cancel(here.session, found))
+        await prescriber.update_chart(context, here, current)
+        return await _respond(here, current)
 
 
 async def dispense(context: Context, request: Request) -> Response:
@@ -81,7 +83,8 @@ async def dispense(context: Context, request: Request) -> Response:
     given = messages.Parameters(request, _DISPENSE_PARAMETERS, repeating="pack")
     slip, resource, packs = given.slip(), given.get("dispense"), given.all("pack")
     amount = _amount(given.get("quantity"))
-    if amount is not None and resource is None and not packs and "idempotency-key" not in request.headers:
+    is_unidentified = resource is None and not packs and "idempotency-key" not in request.headers
+    if amount is not None and is_unidentified:
         raise messages.invalid(
             "quantity", "needs an Idempotency-Key or a `dispense`, so that a retry dispenses once"
         )
@@ -92,6 +95,13 @@ async def dispense(context: Context, request: Request) -> Response:
     async with _current(context, here, slip) as before:
         if (text := before.text) is None:
             raise contract.NOT_THE_HOLDER()
+        if is_unidentified and _is_refill(text, before.note or Note(), here.session.identity):
+            raise messages.invalid(
+                "dispense",
+                "is missing: this pharmacy has dispensed the prescription before, so a refill needs a "
+                "`dispense`, a `pack` or an Idempotency-Key",
+                409,
+            )
         dispenses = wanted.dispenses(
             text.prescription, datetime.fromtimestamp(here.session.clock_ms / 1_000, UTC)
         )
@@ -133,6 +143,12 @@ async def _respond(here: DispensingPoint, found: SlipStatus) -> Response:
         return Response(messages.bundle([messages.bare_task(found, time_ms)]))
     account = account_of(found.text.prescription.patient)
     return Response(messages.whole_prescription(found, time_ms), patients=[account] if account else [])
+
+
+def _is_refill(text: Text, note: Note, pharmacy: bytes) -> bool:
+    """Return whether a prescription has refills left, and this pharmacy has dispensed it before."""
+    has_refills = text.limits.portion < text.limits.total and note.given() < text.limits.total
+    return has_refills and any(one.pharmacy == pharmacy for one in note.entries)
 
 
 def _is_recorded(note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool) -> bool:

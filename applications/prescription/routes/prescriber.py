@@ -19,9 +19,9 @@ from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database import drafts
 from consilium.applications.prescription.errors import NOT_SIGNED, TOO_MANY_DRAFTS, UNKNOWN_DRAFT
-from consilium.applications.prescription.formats import display, orders
+from consilium.applications.prescription.formats import display, fhir, orders
 from consilium.applications.prescription.model import document, slip as slips
-from consilium.applications.prescription.model.document import Text
+from consilium.applications.prescription.model.document import Limits, Prescription, Text
 from consilium.applications.prescription.model.draft import Draft
 from consilium.applications.prescription.operations import order_marks
 from consilium.applications.prescription.routes import messages
@@ -75,15 +75,13 @@ async def create(context: Context, request: Request) -> Response:
 
     found, new = list[Draft](), list[Draft]()
     for order in await orders.ordered(session, raw, "", None, given.get("country"), skipped, tables):
-        content = (prescriber, codec.encode(order.prescription), review.reason or "", int(is_for_chart))
-        identifier = context.database.lookup("prescription.task", *content).hex()
+        limits = review.recorded_in(order.limits)
+        identifier = _task_id(context, prescriber, order.prescription, limits, is_for_chart=is_for_chart)
         known = await _load(context, identifier)
         if known is None or known.state == "cancelled":
             slip = slips.new()
             await order_marks.reserve(session, order.prescription, slip.signing.public, None, review, time_ms)
-            text = prescribing.unsigned(
-                slip, session, prescriber, time_ms, order.prescription, review.recorded_in(order.limits)
-            )
+            text = prescribing.unsigned(slip, session, prescriber, time_ms, order.prescription, limits)
             document.seal_text(slip.document_key, text)  # Refuse a document that is too long to be issued.
             patient = await _patient(context, text, is_for_chart)
             until_ms = min(time_ms + DRAFT_KEPT_MS, order.limits.until_ms)
@@ -108,6 +106,7 @@ async def create(context: Context, request: Request) -> Response:
         return [drafts.get(transaction, one.id) or one for one in found]
 
     saved = await _store(context).run(save, write=True)
+    await _note_other_drafts(context, prescriber, saved, time_ms)
     tasks = [await _task(context, one, await _issued(context, one)) for one in saved]
     return Response(messages.bundle(tasks), 201 if new else 200, patients=_patients(*saved))
 
@@ -167,12 +166,12 @@ async def cancel(context: Context, request: Request) -> Response:
     return Response(messages.with_notes(await _task(context, draft, found)), patients=_patients(draft))
 
 
-async def waiting(context: Context, request: Request) -> list[WaitingDraft]:
+async def waiting(context: Context, request: Request) -> Response:
     """List the drafts that wait for the caller's signature."""
     person, time_ms = context.caller.person, await context.session.tip_ms()
     found = await _store(context).run(lambda transaction: drafts.waiting_for(transaction, person, time_ms))
-    shown = {None, *await context.visible(_patients(*found))}
-    return [
+    visible = await context.visible(_patients(*found))
+    rows = [
         WaitingDraft(
             one.id,
             display.patient_of(one.text.prescription),
@@ -181,14 +180,35 @@ async def waiting(context: Context, request: Request) -> list[WaitingDraft]:
             _to_sign(one, time_ms),
         )
         for one in found
-        if one.patient in shown
+        if one.patient is None or one.patient in visible
     ]
+    return Response(rows, patients=list(visible))
 
 
 async def sweep(context: JobContext) -> None:
     """Delete expired drafts, and the tokens of issued prescriptions."""
     now_ms = context.session.clock_ms
     await _store(context).run(lambda transaction: drafts.sweep(transaction, now_ms), write=True)
+
+
+async def update_chart(context: Context, here: DispensingPoint, found: SlipStatus) -> None:
+    """File a prescription's current status, if this institution drafted it for the patient's chart."""
+    if (text := found.text) is None:
+        return
+    draft = await _load(
+        context, _task_id(context, text.doctor, text.prescription, text.limits, is_for_chart=True)
+    )
+    if draft is not None and draft.text.key == text.key:
+        await _record(context, here, draft, found)
+
+
+def _task_id(
+    context: Context, prescriber: bytes, prescription: Prescription, limits: Limits, *, is_for_chart: bool
+) -> str:
+    """Derive a draft's id from its content, so that a repeated request finds the same draft."""
+    reason = order_marks.Review.signed_in(limits).reason or ""
+    content = (prescriber, codec.encode(prescription), reason, int(is_for_chart))
+    return context.database.lookup("prescription.task", *content).hex()
 
 
 def _store(context: JobContext) -> LazyStore:
@@ -202,6 +222,29 @@ async def _load(context: Context, identifier: str) -> Draft | None:
         draft is not None and draft.state != "issued" and draft.until_ms <= await context.session.tip_ms()
     )
     return None if is_expired else draft
+
+
+async def _note_other_drafts(context: Context, prescriber: bytes, saved: list[Draft], time_ms: int) -> None:
+    """Warn if another version of one of these orders still waits, because the prescriber could sign that one."""
+
+    def order_of(draft: Draft) -> tuple[str, bytes | str]:
+        prescription = draft.text.prescription
+        name = (
+            prescription.medicine if prescription.request == fhir.DEFAULT_REQUEST_ID else prescription.request
+        )
+        return name, draft.patient or display.patient_of(prescription)
+
+    ids, own_orders = {one.id for one in saved}, set(map(order_of, saved))
+
+    def others(transaction: DatabaseTransaction) -> list[str]:
+        found = drafts.waiting_for(transaction, prescriber, time_ms)
+        return [one.id for one in found if one.id not in ids and order_of(one) in own_orders]
+
+    for identifier in await _store(context).run(others):
+        strict.note(
+            f"Task/{identifier} is another draft of the same order, and can still be signed. "
+            "Cancel it if this one replaces it."
+        )
 
 
 async def _require(context: Context, request: Request) -> Draft:

@@ -178,6 +178,26 @@ async def test_a_pharmacy_dispenses_each_part_once(town: Any) -> None:
     assert await status(town, task) == "completed"
 
 
+async def test_a_repeated_request_does_not_dispense_a_refill(town: Any) -> None:
+    refills = {"quantity": {"value": 20, "unit": "capsule"}, "numberOfRepeatsAllowed": 2}
+    reply = await town.ehr.post(DRAFT, order(town.ada, town.session.clock_ms, dispenseRequest=refills))
+    body = parameters(token=await signed(town, of_type(reply.json, "Task")[0]))
+    first, again = [await town.counter.post(DISPENSE, body) for _ in range(2)]
+    assert (first.status, again.status, "Idempotency-Key" in again.text) == (200, 409, True), again.text
+    refill = await town.counter.post(DISPENSE, body, key="refill")
+    assert [one["valueQuantity"]["value"] for one in of_type(refill.json, "Task")[0]["output"]] == [40, 20]
+
+
+async def test_a_changed_order_names_the_draft_that_still_waits(town: Any) -> None:
+    request = order(town.ada, town.session.clock_ms)
+    first = await town.ehr.post(DRAFT, parameters(request=request, chart=True))
+    assert "another draft" not in first.text
+    earlier = f"Task/{of_type(first.json, 'Task')[0]['id']}"
+    assert f"{earlier} is another draft" in (await town.ehr.post(DRAFT, request)).text
+    await town.ehr.post(f"/fhir/{earlier}/$cancel")
+    assert "another draft" not in (await town.ehr.post(DRAFT, request)).text
+
+
 async def test_only_a_patient_who_agrees_gets_chart_entries(town: Any) -> None:
     grace = await town.practice.patient("Grace", "Hopper")
     own = SimpleNamespace(**vars(town) | {"ada": grace})
@@ -207,6 +227,19 @@ async def test_only_a_patient_who_agrees_gets_chart_entries(town: Any) -> None:
         lambda: chart(town.ehr, grace, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
     )
     assert [one["status"] for one in statuses] == ["stopped"]
+
+
+async def test_cancelling_by_token_updates_the_chart(town: Any) -> None:
+    mary = await town.practice.patient("Mary", "Somerville")
+    own = SimpleNamespace(**vars(town) | {"ada": mary})
+    token = await signed(own, await drafted(own, chart=True))
+    assert [one["status"] for one in await chart(town.ehr, mary, "MedicationRequest", 1)] == ["active"]
+    cancelled = await town.ehr.post("/fhir/MedicationRequest/$cancel", parameters(token=token))
+    assert (cancelled.status, "chart rejected" in cancelled.text) == (200, False), cancelled.text
+    entries = await LOCAL_POLL.poll(
+        lambda: chart(town.ehr, mary, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
+    )
+    assert [one["status"] for one in entries] == ["cancelled"]
 
 
 async def test_a_cancelled_draft_or_prescription_cannot_be_used(town: Any) -> None:
