@@ -86,7 +86,7 @@ class ReviewPage extends WorkPage {
       submit: async (values, key) => {
         const decision = { decision: values.text("decision"), reason: values.text("reason"), reviewed: true };
         const { state } = await this.api.post<{ state: string }>(`claims/${claim.id}/decision`, decision, key);
-        const outcome = decision.decision === "deny" || state === "denied" ? "denied" : state === "failed" ? "failed" : "granted";
+        const outcome = decision.decision === "deny" || state === "denied" ? "denied" : state === "failed" || state === "pended" ? state : "granted";
         await this.navigate(`#/${this.name}`, t(`adjudication.done.${outcome}`, { number: claim.number, name: claim.patient }));
       },
     });

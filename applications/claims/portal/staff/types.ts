@@ -61,7 +61,7 @@ export interface ClaimDetail {
   authorisation: string;
   appeal: string;
   is_suspected_duplicate: boolean;
-  proposal: { outcome: "granted" | "denied" | "failed"; paid: number | null; patient_share: number | null; reasons: string[] } | null;
+  proposal: { outcome: "granted" | "denied" | "failed" | "pended"; paid: number | null; patient_share: number | null; reasons: string[] } | null;
   similar: { claim: Claim; lines: Line[] }[];
 }
 
