@@ -14,6 +14,7 @@ import sqlalchemy as sa
 from consilium.database import direct
 from consilium.database.keys import Key, PatientRef, key_id_of
 from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -137,7 +138,7 @@ class DatabaseTransaction:
     def unpack(self, ciphertext: bytes, kind: type[_T]) -> _T:
         """Decrypt and decode the result of `pack`. Raises Refused `database.erased` or `database.damaged`."""
         try:
-            return msgspec.msgpack.decode(self.decrypt(ciphertext), type=kind)
+            return codec.decode_trusted(self.decrypt(ciphertext), kind)
         except msgspec.DecodeError as error:
             raise Refused("database.damaged", f"a stored value has the wrong type: {error}") from None
 

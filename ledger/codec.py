@@ -54,6 +54,12 @@ def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
         return _decoders.setdefault(kind, msgspec.msgpack.Decoder(kind, strict=True))
 
 
+def decode_trusted(raw: bytes, kind: type[_T]) -> _T:
+    """Decode MessagePack that need not be canonical or bounded, on any thread. Raises msgspec.DecodeError."""
+    value: _T = (_decoders.get(kind) or _decoder(kind)).decode(raw)
+    return value
+
+
 def fits(raw: bytes, kind: Any) -> bool:
     """Return whether encoded bytes satisfy the type's bounds. Constructing a Struct does not check them."""
     decoder = _decoders.get(kind) or _decoder(kind)

@@ -15,6 +15,7 @@ from aiohttp import hdrs, web
 from consilium.appkit.routes import FhirOperation, Request, Response, Route, RouteError
 from consilium.gateway.applications.idempotency import Reply
 from consilium.gateway.rest import responses
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 _CREDENTIALS: Final = frozenset({"authorization", "cookie", "proxy-authorization"})
@@ -34,9 +35,7 @@ async def parse(request: web.Request, route: Route | FhirOperation, path: Mappin
         _require_media_type(request, route)
         body = await _read(request, route.bytes_max)
         if route.body is not None:
-            value = await _decoded(
-                body.removeprefix(BOM_UTF8) or b"{}", lambda raw: msgspec.json.decode(raw, type=route.body)
-            )
+            value = await _decoded(body.removeprefix(BOM_UTF8) or b"{}", _json_decoder(route.body).decode)
     headers = {name.lower(): one for name, one in request.headers.items() if name.lower() not in _CREDENTIALS}
     return Request(request.method, path, query, headers, body, value, parameters, request.content_type)
 
@@ -105,6 +104,12 @@ async def _read(request: web.Request, bytes_max: int) -> bytes:
     if size > bytes_max:
         raise Refused("gateway.too_large", f"the body has more than {bytes_max} bytes")
     return bytes(body)
+
+
+@cache
+def _json_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
+    with codec.reading_types:
+        return msgspec.json.Decoder(kind)
 
 
 async def _decoded(raw: bytes, decode: Callable[[bytes], _T]) -> _T:

@@ -12,8 +12,14 @@ pytestmark = pytest.mark.integration
 PROGRAM = """
 import sys
 import threading
+from types import SimpleNamespace
+from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger import codec
 
+decode = {
+    "codec": lambda raw, kind: codec.decode(raw, kind, 10_000),
+    "database": lambda raw, kind: DatabaseTransaction.unpack(SimpleNamespace(decrypt=bytes), raw, kind),
+}[sys.argv[1]]
 sys.setswitchinterval(1e-6)
 INNER = "class Inner(codec.Wire, frozen=True):\\n" + "".join(f"    a{i}: 'int'\\n" for i in range(30))
 OUTER = "class Outer(codec.Wire, frozen=True):\\n" + "".join(f"    b{i}: 'Inner'\\n" for i in range(5))
@@ -25,7 +31,7 @@ for _ in range(40):
 
     def meet():
         together.wait()
-        found.append(codec.decode(raw, Outer, 10_000))
+        found.append(decode(raw, Outer))
 
     threads = [threading.Thread(target=meet) for _ in range(4)]
     for thread in threads:
@@ -36,6 +42,9 @@ for _ in range(40):
 """
 
 
-def test_threads_may_meet_a_type_together() -> None:
-    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=False)
+@pytest.mark.parametrize("decoder", ["codec", "database"])
+def test_threads_may_meet_a_type_together(decoder: str) -> None:
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM, decoder], capture_output=True, text=True, check=False
+    )
     assert (done.returncode, done.stderr) == (0, "")
