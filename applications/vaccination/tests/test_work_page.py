@@ -97,3 +97,6 @@ async def test_the_vaccinator_records_certifies_verifies_and_revokes(
         await page.get_by_role("img", name="QR code for Influenza").wait_for()
         await visitor.look("patient-health-cards")
         assert len(inputs.read(await saved(page, "Save the file")).cards) == 2
+        await page.goto(
+            "about:blank"
+        )  # The patient's page would reconnect to its node while the network stops.
