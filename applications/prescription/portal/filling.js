@@ -71,7 +71,7 @@ class Filling extends Part {
 
   #giving(ready) {
     const { slip, number } = this.shown;
-    const packs = () => /** @type {any} */ (this.querySelector("cs-pack-list")).codes;
+    const packs = () => /** @type {any} */ (this.querySelector("cs-pack-list")).allCodes();
     const give = (some) => this.#do("fill", { slip, number, amount: some, packs: packs() }, (after) =>
       [t("fill.gave", { amount: this.#amount(some || ready) }), after.seen.state === "issued" ? t("fill.rest") : ""].join(" "));
     const typed = (event) => {

@@ -7,7 +7,7 @@ import { InputError } from "consilium-web/portal/parts/submission.ts";
 import { t } from "consilium-web/portal/parts/language.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import { scanField } from "consilium-web/portal/parts/scan-field.ts";
-import { visibleCode } from "consilium-web/portal/parts/scanner-keys.ts";
+import { fromScanner, visibleCode } from "consilium-web/portal/parts/scanner-keys.ts";
 
 /** A GS1 code contains application identifier 01 with a GTIN: as scanned, as printed, or in a Digital Link. */
 export const isPackCode = (text: string): boolean => /01[)/]?\d{14}/.test(text);
@@ -28,6 +28,12 @@ class PackList extends Part {
     super.connectedCallback();
     // If the lookup fails, the field appears, and the server decides.
     this.isAvailable = await running(this.session).then((names) => names.has("supply"), () => true);
+  }
+
+  /** Returns the codes to dispense. A code that was typed but not yet added counts too, so that its pack is not left unverified. */
+  allCodes(): string[] {
+    const typed = fromScanner(this.querySelector("input")?.value.trim() ?? "");
+    return typed && !this.codes.includes(typed) ? [...this.codes, typed] : this.codes;
   }
 
   #add(code: string): string {
