@@ -1,0 +1,176 @@
+"""A visit, its prescription, the dispensing of a scanned pack, the claim and its payment, in a browser alone.
+
+The demo's data supplies the people, the booking, the stock and the insurance card. The test uses the SDK only to
+choose the primary, and to wait until the nodes agree before each login.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from pathlib import Path
+from typing import Final
+
+import pytest
+from playwright.async_api import expect
+
+from consilium.appkit import DemoSite
+from consilium.applications.visit.tests.portal.alone import Alone
+from consilium.applications.visit.tests.portal.talkers import sees, talkers as talkers, visitor_at
+from consilium.client.operations.records import records
+from consilium.client.wallet import Wallet
+from consilium.ledger.validators import PRIMARY_HEIGHTS
+from tests.portal.demo import Demo, demo_of
+from tests.portal.visitor import Visitor
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+
+VICTIM: Final = DemoSite.UNIVERSITY
+"""Nobody in the story works at this site, so its node can stay down."""
+SPARE_BLOCKS: Final = 8
+"""The victim's turn as primary must last this many more blocks, so that it cannot end before the kill."""
+ROTATION_TIMEOUT_S: Final = 240
+MEDICATION: Final = "Amoxicillin 500 mg"
+CLAIM: Final = "4711"
+
+
+async def test_the_story_continues_after_the_primary_is_killed(
+    talkers: Alone, portal_is_built: None, tmp_path: Path
+) -> None:
+    async with demo_of(tmp_path, "visit", "prescription", "supply", "claims") as demo:
+        for site in (DemoSite.HOSPITAL, DemoSite.PHARMACY, DemoSite.INSURER):
+            await talkers.open(demo.network.institutions[site].node.url())
+            await talkers.open(demo.network.gateway_url(site))
+        patient, staff = [await visitor_at(talkers, tmp_path) for _ in range(2)]
+        name = demo.network.patients[0].name
+
+        await hold_visit(demo, patient, staff, name)
+        prescription = await prescribe(staff, name)
+        await kill_primary(demo)
+        await dispense(demo, staff, prescription, name)
+        await submit_claim(demo, patient, staff)
+        await approve_and_pay(demo, staff)
+
+        await demo.log_in(staff, "billing-clerk")
+        await expect(staff.page.get_by_role("row").filter(has_text=CLAIM)).to_contain_text(
+            re.compile(rf"{name}.*150\.00.*100\.00.*Paid", re.S)
+        )
+        await patient.turn_to(f"medicines/{prescription}")
+        await expect(patient.page.get_by_text("You have been given all of it.")).to_be_visible()
+        await patient.turn_to("bills")
+        await expect(patient.page.locator(".bills > li").filter(has_text="Video visit")).to_contain_text(
+            "paid US$100.00. You owe US$20.00."
+        )
+        assert not demo.network.institutions[VICTIM].node.running()
+        assert patient.complaints + staff.complaints == []
+        for one in (patient, staff):
+            await one.page.close()
+
+
+async def hold_visit(demo: Demo, patient: Visitor, doctor: Visitor, name: str) -> None:
+    """Hold the video visit that the patient has booked. Both sides sign its end."""
+    await asyncio.gather(
+        demo.log_in(patient, "patient", "visits"), demo.log_in(doctor, "doctor", "appointments")
+    )
+    await patient.page.locator(".visits a").click()
+    await doctor.page.get_by_role("link", name=name).click()
+    for one in (patient, doctor):
+        await one.page.get_by_role("button", name="Go to the waiting room").click()
+        await one.page.get_by_role("button", name="Join now").click()
+    await patient.page.get_by_label("Write something").fill("It hurts when I swallow.")
+    await sees(patient.page)
+    await sees(doctor.page)
+    await patient.page.keyboard.press("Enter")
+    await doctor.page.get_by_text("It hurts when I swallow.").wait_for()
+    await doctor.page.get_by_role("button", name="End the visit").click()
+    await patient.page.get_by_role("button", name="Yes, sign").click()
+    await doctor.page.get_by_text("the patient has agreed").wait_for()
+    await patient.page.get_by_role("button", name="Leave").click()
+    await patient.page.get_by_text("This visit took place.").wait_for()
+
+
+async def prescribe(doctor: Visitor, name: str) -> str:
+    """Sign a prescription with the doctor's own key, and return its code."""
+    page = doctor.page
+    await doctor.turn_to("prescribe")
+    for label, text in {
+        "The patient's name": name,
+        "Medicine": MEDICATION,
+        "How much": "21 capsules",
+        "How to take it": "Take one capsule three times a day.",
+    }.items():
+        await page.get_by_label(label, exact=True).fill(text)
+    await page.keyboard.press("Enter")
+    await page.get_by_role("button", name="Sign and prescribe").click()
+    return await page.locator("p.slip").inner_text()
+
+
+async def kill_primary(demo: Demo) -> None:
+    """Commit harmless transactions until the rotation makes the victim the primary, and then kill its node."""
+    victim = demo.network.session(VICTIM)
+    async with asyncio.timeout(ROTATION_TIMEOUT_S):
+        while True:
+            status = await victim.rpc.status()
+            blocks_left = PRIMARY_HEIGHTS - (status["height"] + 1) % PRIMARY_HEIGHTS
+            if status["primary"] == status["node_id"] and blocks_left >= SPARE_BLOCKS:
+                break
+            newcomer = Wallet.create("application", "application")
+            await victim.submit([records.enrolment(victim, "application", newcomer)])
+    await demo.wait_level()
+    assert (await demo.network.session(DemoSite.PHARMACY).rpc.status())["primary"] == status["node_id"]
+    await demo.kill(VICTIM)
+
+
+async def dispense(demo: Demo, pharmacist: Visitor, prescription: str, name: str) -> None:
+    """Dispense a scanned pack, and verify that the same pack cannot be dispensed on another prescription."""
+    page = pharmacist.page
+    other_prescription, _, pack, _ = demo.codes("pharmacist")
+    await demo.log_in(pharmacist, "pharmacist")
+
+    async def scan_prescription(code: str) -> None:
+        await page.keyboard.type(f"consilium:slip/{code}\n")
+        await page.get_by_label("Pack code").wait_for()
+        await expect(page.get_by_text(f"For {name}")).to_be_visible()
+
+    await scan_prescription(prescription)
+    await page.keyboard.type(f"{pack}\n")  # A scanner types wherever the focus is.
+    await expect(page.get_by_text("1 pack scanned.")).to_be_visible()
+    await pharmacist.look("pack-scan")
+    await page.get_by_role("button", name="Give 21 capsules").click()
+    await expect(page.get_by_text("21 capsules given.")).to_be_visible()
+
+    # A code that is pasted and not added is verified too.
+    await scan_prescription(other_prescription)
+    await page.get_by_label("Pack code").fill(pack)
+    await page.get_by_role("button", name="Give 20 capsules").click()
+    await expect(page.locator(".refusal")).to_contain_text("The pack was sold before.")
+    await expect(page.get_by_text("20 capsules to give now")).to_be_visible()
+    assert "status of 4" in pharmacist.complaints.pop()
+
+
+async def submit_claim(demo: Demo, patient: Visitor, clerk: Visitor) -> None:
+    """Scan the insurance card that the patient's portal shows, and bill the visit."""
+    page, (card,) = clerk.page, demo.codes("billing-clerk")
+    await patient.turn_to("insurance")
+    await expect(patient.page.locator(".member-card")).to_contain_text(card)
+    await demo.log_in(clerk, "billing-clerk", "new-claim")
+    await page.get_by_label("Insurance card").fill(card)
+    await page.keyboard.press("Enter")
+    await page.get_by_label("Claim number").fill(CLAIM)
+    await page.get_by_label("Service code").fill("99213")
+    await page.get_by_label("Description").fill("Video visit")
+    await page.get_by_label("Total charge").fill("150")
+    await page.get_by_role("button", name="Submit claim").click()
+    await expect(page.get_by_text(f"{CLAIM} has been sent to Oak Hill")).to_be_visible()
+
+
+async def approve_and_pay(demo: Demo, reviewer: Visitor) -> None:
+    """Approve the claim, and pay everything that is due to the hospital."""
+    page = reviewer.page
+    await demo.log_in(reviewer, "claims-reviewer")
+    await page.get_by_role("row").filter(has_text=CLAIM).get_by_role("link").click()
+    await page.get_by_role("button", name="Record decision").click()
+    await expect(page.locator(".success-banner")).to_contain_text("has been approved")
+    await page.get_by_role("link", name="Payments").click()
+    await page.get_by_role("button", name="Pay US$").click()
+    await expect(page.get_by_text("The remittance has been sent to Riverside")).to_be_visible()
