@@ -6,7 +6,7 @@ import asyncio
 import signal
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from playwright.async_api import Page
@@ -29,6 +29,7 @@ class Demo:
 
     folder: Path
     network: ApplicationView
+    pages: set[Page] = field(default_factory=set)
 
     def codes(self, role: str) -> list[str]:
         """Return the codes that the roles page lists beside a role."""
@@ -38,6 +39,7 @@ class Demo:
         """Follow a role's link, and wait until its first screen, or else `page`, has loaded."""
         await self.wait_level()
         roles = (await asyncio.to_thread(describe, self.folder, self.network.state))["roles"]
+        self.pages.add(visitor.page)
         await visitor.page.goto("about:blank")
         await visitor.page.goto(next(one["link"] for one in roles if one["name"] == role))
         await wait_for_login(visitor.page)
@@ -79,7 +81,11 @@ async def demo_of(parent: Path, *applications: str) -> AsyncIterator[Demo]:
             assert {name: step.error for name, step in state.steps.items() if step.status != "ready"} == {}
             gateways = {one.gateway_url for one in network.institutions}
             STOPPED_ENDPOINTS.difference_update(gateways)
-            yield Demo(folder, network)
+            demo = Demo(folder, network)
+            yield demo
+            for page in demo.pages:  # An open page would keep polling the stopped nodes.
+                if not page.is_closed():
+                    await page.goto("about:blank")
             STOPPED_ENDPOINTS.update(gateways - {""})
     finally:
         await asyncio.to_thread(remove_network, folder)

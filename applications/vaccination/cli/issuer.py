@@ -34,6 +34,7 @@ from consilium.ledger.api import Refused
 if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction
 
+STORE_NAME: Final = "vaccination"
 SCHEMA_MODULE: Final = "consilium.applications.vaccination.database.schema"
 
 
@@ -105,7 +106,7 @@ async def rotate_key(
 
 
 def _store(session: Session, chosen: Node) -> LazyStore:
-    location = StoreLocation.of(session, chosen, "vaccination")
+    location = StoreLocation.of(session, chosen, STORE_NAME)
     if not location.is_in_node_folder:
         raise Refused(
             "cli.bad_value", "--node must be the node's folder, because the keys are in its database"
