@@ -17,7 +17,7 @@ from consilium.applications.devices.model.entries import SALT_BYTES
 from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.timestamps import DAY_MS, HOUR_MS
-from consilium.applications.devices.store import alerts
+from consilium.applications.devices.store import alerts, http_use
 from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.workflows import assignment
 from consilium.applications.devices.workflows.hub import Gateway
@@ -93,6 +93,7 @@ async def seed(demo: DemoNetwork) -> None:
             await book.take([_reading(case, days_ago, now_ms) for days_ago in reversed(range(DAYS))], now_ms)
         await gateway.flag()
         await gateway.begin()
+        await book.change(http_use.mark_used)
     demo.show_code(NURSE, {"en": "A serial number", "de": "Eine Seriennummer"}, CASES[1].serial)
     number = "{system}|{value}".format(**demo.patients[len(CASES)].identifier)
     demo.show_code(NURSE, {"en": "A record number", "de": "Eine Patientennummer"}, number)

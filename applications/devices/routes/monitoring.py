@@ -8,7 +8,7 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 
 from consilium.appkit import JobContext
-from consilium.applications.devices.store import minutes
+from consilium.applications.devices.store import http_use, minutes
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.store.pruning import KEPT_MS_MIN
 from consilium.applications.devices.workflows.hub import Gateway
@@ -61,16 +61,17 @@ async def started(context: JobContext) -> Monitoring:
         gateway = Gateway(session, book, owner, session, kept_ms=days and days * DAY_MS)
         if not await book.ask(partial(minutes.has_begun, gateway=session.identity)):
             await gateway.begin()
+        await book.change(http_use.mark_used)
         context.state.setdefault("monitoring", Monitoring(book, owner, gateway))
     found: Monitoring = context.state["monitoring"]
     return found
 
 
 async def work(context: JobContext) -> None:
-    """Raise new alerts at once, and anchor and record once a minute, if the institution has begun to monitor."""
+    """Raise new alerts at once, and anchor and record once a minute, if devices are used over HTTP."""
     state, book = context.state, await _book(context)
     if "minute" not in state:
-        if not await book.ask(partial(minutes.has_begun, gateway=context.session.identity)):
+        if not await book.ask(http_use.is_used):
             return
         await (
             await started(context)

@@ -173,6 +173,7 @@ EXTERNAL_ALERTS: Final = SCHEMA.table(
 CURSORS: Final = SCHEMA.table(
     "cursors", _bytes("responder", primary_key=True), sa.Column("position", sa.Text, nullable=False)
 )
+"""Each responder's position in the ledger's events, and the mark of `http_use`."""
 
 
 @SCHEMA.after_restore
