@@ -144,7 +144,7 @@ class Deidentifier:
             ]
             if copies := [one for one in copies if one is not None]:
                 kept[key] = copies if is_list else copies[0]
-        ranges = [kept[key] for key in _AGE_RANGES if isinstance(kept.get(key), dict)]
+        ranges = [found for found in map(kept.get, _AGE_RANGES) if isinstance(found, dict)]
         for age in [kept] if kind == "Age" else [bound for one in ranges for bound in one.values()]:
             if isinstance(age, dict):
                 _cap_age(age)

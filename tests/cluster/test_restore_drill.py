@@ -40,6 +40,7 @@ QUERIES = {
     "rewards": ("list", "show 'Kept appointments'"),
     "supply": ("stock", "incoming", "recalls"),
     "trials": ("people $TRIAL", "volunteers $TRIAL", "show $TRIAL", "counts $CALL"),
+    "vaccination": ("keys",),
     "visit": ("list",),
 }
 CLOCK_FIELDS = {"seen_ms", "today", "missing_today"}
@@ -149,6 +150,7 @@ async def test_a_lost_institution_is_restored_with_one_command(
             last_event = await record_pulse(endpoint, taker, patient, 80)
             resources = await fhir_answers(endpoint, patient, subscription)
 
+            await command("vaccination", "rotate-key", "--node", west)
             # The node and the endpoint keep running during the backup.
             answers = await command_answers(walker.variables)
             await command("backup", "init", west, "--to", backups, "--recovery-key", recovery_key)

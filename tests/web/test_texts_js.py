@@ -15,8 +15,9 @@ const files = JSON.parse(process.argv[1]);
 const texts = {};
 for (const file of files) {
   const more = (await import(file)).default;
-  const twice = Object.keys(more).find((key) => key in texts);
-  if (twice) throw new Error(`${file}: ${twice} is there already`);
+  const twice = Object.keys(more).find((key) => key in texts
+    && JSON.stringify(texts[key]) !== JSON.stringify(more[key]));
+  if (twice) throw new Error(`${file}: ${twice} has another text already`);
   Object.assign(texts, more);
 }
 console.log(JSON.stringify(texts));
@@ -37,7 +38,7 @@ def test_all_languages_say_the_same(node_program: Path) -> None:
 
 def texts_in(language: str, node_program: Path) -> dict[str, set[str]]:
     """The values that each text is filled with, by its key."""
-    files = [str(path) for place in PLACES for path in sorted(place.rglob(f"texts/{language}.[jt]s"))]
+    files = [str(path) for place in PLACES for path in sorted(place.rglob(f"texts/*{language}.[jt]s"))]
     command = [str(node_program), "--input-type=module", "--eval", ALL, json.dumps(files)]
     found = json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
     return {key: set(re.findall(r"\{\w+\}", json.dumps(text))) for key, text in found.items()}

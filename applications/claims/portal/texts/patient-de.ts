@@ -71,7 +71,4 @@ export default {
   "insurance.remove.effect": "Ihr Versicherungsschutz ändert sich nicht. Um die Karte und ihre Rechnungen wieder zu sehen, brauchen Sie den privaten Code.",
   "insurance.remove.confirm": "Karte entfernen",
   "refused.portal.provider_code": "Das ist der Code für Praxen. Geben Sie den privaten Code ein, den Sie mit der Karte erhalten haben.",
-  "refused.claims.bad_code": "Das ist nicht der Code einer Versichertenkarte. Bitte prüfen Sie jedes Zeichen.",
-  "refused.claims.unknown_card": "Keine Versicherung in diesem Netzwerk hat diese Karte ausgestellt.",
-  "refused.claims.card_replaced": "Diese Karte wurde ersetzt. Geben Sie den privaten Code Ihrer neuen Karte ein.",
 };

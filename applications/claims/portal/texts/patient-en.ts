@@ -71,7 +71,4 @@ export default {
   "insurance.remove.effect": "Your coverage does not change. To see the card and its bills again, you will need its private code.",
   "insurance.remove.confirm": "Remove card",
   "refused.portal.provider_code": "This is the code for clinics. Enter the private code that came with your card.",
-  "refused.claims.bad_code": "This is not the code of an insurance card. Check each letter and digit.",
-  "refused.claims.unknown_card": "No insurer in this network has issued this card.",
-  "refused.claims.card_replaced": "This card has been replaced. Enter the private code of your new card.",
 };

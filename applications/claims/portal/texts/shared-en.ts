@@ -1,6 +1,9 @@
 // The texts that patients and staff share: the member card, and the reasons of model/reasons.py.
 
 export default {
+  "refused.claims.bad_code": "This is not the code of an insurance card. Check each letter and digit.",
+  "refused.claims.unknown_card": "No insurer in this network has issued this card.",
+  "refused.claims.card_replaced": "This card has been replaced. Use the code of the new card.",
   "claims.card.member": "Member",
   "claims.card.number": "Member number",
   "claims.card.plan": "Plan",

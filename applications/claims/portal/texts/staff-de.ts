@@ -223,7 +223,4 @@ export default {
   "duplicates.compare": "Mögliche Doppelabrechnung von",
   "duplicates.unseen": "Ihnen liegt keine ähnliche Abrechnung vor. Diese Abrechnung wiederholt eine Leistung, ähnelt einer Abrechnung bei einem anderen Kostenträger oder ließ sich nicht vollständig prüfen.",
   "duplicates.reason.hint": "Geben Sie an, warum es sich um eine eigene Leistung handelt oder nicht. Leistungserbringer und Versicherte können das lesen.",
-  "refused.claims.bad_code": "Das ist nicht der Code einer Versichertenkarte. Scannen Sie erneut oder prüfen Sie jedes Zeichen.",
-  "refused.claims.unknown_card": "Diese Karte ist nicht bekannt. Prüfen Sie, ob sie von einer Versicherung dieses Netzwerks stammt.",
-  "refused.claims.card_replaced": "Diese Karte wurde ersetzt und ist nicht mehr gültig. Scannen Sie die neue Karte.",
 };

@@ -223,7 +223,4 @@ export default {
   "duplicates.compare": "Suspected duplicate of",
   "duplicates.unseen": "You have no similar claim. This claim repeats a service, resembles a claim to another payer, or could not be fully checked.",
   "duplicates.reason.hint": "Say why this is or is not a separate service. The provider and the patient can read it.",
-  "refused.claims.bad_code": "This is not the code of an insurance card. Scan it again, or check each letter and digit.",
-  "refused.claims.unknown_card": "This card is not known. Check that it comes from an insurer in this network.",
-  "refused.claims.card_replaced": "This card has been replaced and is no longer valid. Scan the new card.",
 };

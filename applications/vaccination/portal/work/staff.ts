@@ -2,8 +2,8 @@
 
 import type { Listed } from "consilium-web/portal/areas.js";
 import { permitted } from "consilium-web/portal/parts/permissions.ts";
-import de from "./de.ts";
-import en from "./en.ts";
+import de from "./texts/de.ts";
+import en from "./texts/en.ts";
 
 export const texts = { en, de };
 

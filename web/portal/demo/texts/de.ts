@@ -1,0 +1,18 @@
+export default {
+  "demo.title": "Wählen Sie eine Rolle",
+  "demo.lead": "Jede Rolle öffnet sich in einem eigenen Tab. So begleiten Sie eine Patientin von der Sprechstunde bis zur Zahlung.",
+  "demo.fictional": "Demo mit erfundenen Personen",
+  "demo.network": "Vier Krankenhäuser betreiben dieses Netz auf Ihrem Computer. Riverside behandelt, Northgate führt eine Apotheke, Oak Hill betreibt eine Krankenversicherung und St. Anna forscht.",
+  "demo.starting": "Personal und Patienten werden angelegt …",
+  "demo.loading": "Beispieldaten werden geladen: {done} von {total} Teilen sind fertig …",
+  "demo.waiting": "Daten werden geladen",
+  "demo.unavailable": "Nicht verfügbar",
+  "demo.failed": "Die Beispieldaten für „{name}“ konnten nicht geladen werden. Entfernen Sie die Demo und starten Sie eine neue.",
+  "demo.offline": "Die Demo läuft nicht. Führen Sie „consilium demo“ aus und laden Sie diese Seite neu.",
+  "demo.extra": "Diese Rolle braucht ein optionales Paket. Installieren Sie es, entfernen Sie die Demo und starten Sie eine neue:",
+  "demo.login": "Als {name} anmelden",
+  "demo.codes": "Codes zum Ausprobieren ohne Scanner",
+  "demo.copy": "Kopieren",
+  "demo.copied": "Kopiert",
+  "demo.stop": "So entfernen Sie die Demo:",
+};

@@ -1,0 +1,18 @@
+export default {
+  "demo.title": "Choose a role",
+  "demo.lead": "Each role opens in its own tab, so you can follow one patient from the visit to the payment.",
+  "demo.fictional": "Demo with fictional people",
+  "demo.network": "Four hospitals run this network on your computer. Riverside treats the patients, Northgate runs a pharmacy, Oak Hill runs a health plan, and St. Anna does research.",
+  "demo.starting": "Registering the staff and patients…",
+  "demo.loading": "Loading the sample data: {done} of {total} parts are ready…",
+  "demo.waiting": "Loading data",
+  "demo.unavailable": "Not available",
+  "demo.failed": "The sample data for “{name}” could not be loaded. To try again, remove the demo and start a new one.",
+  "demo.offline": "The demo is not running. Run “consilium demo”, and reload this page.",
+  "demo.extra": "This role needs an optional package. Install it, remove the demo and start a new one:",
+  "demo.login": "Log in as {name}",
+  "demo.codes": "Codes to try without a scanner",
+  "demo.copy": "Copy",
+  "demo.copied": "Copied",
+  "demo.stop": "To remove the demo, run",
+};
