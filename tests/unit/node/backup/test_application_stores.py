@@ -6,7 +6,9 @@ import pytest
 
 from consilium.appkit.cli.idempotency_entry import Kept
 from consilium.appkit.cli.idempotency_table import EntryRow
+from consilium.applications.claims.database.schema import INTERCHANGES, QUEUE
 from consilium.applications.claims.tests import test_store as claims
+from consilium.applications.prescription.database.schema import DRAFTS
 from consilium.applications.prescription.tests import test_slip_store as prescription
 from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.questions.tests import test_store as questions
@@ -30,6 +32,13 @@ def fill(database):
         for patient in (None, prescription.ADA):
             slip = prescription.slips.new()
             prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code), patient)
+        owner = database.patient_ref(prescription.ADA)
+        row, value = {"key": b"key", "patient": owner}, transaction.encrypt(owner, b"value")
+        transaction.insert(
+            QUEUE, row | {"sequence": 1, "coverage": b"c", "is_rejected": False, "entry": value}
+        )
+        transaction.insert(INTERCHANGES, {"key": b"key", "control_number": 1, "time_ms": 1})
+        transaction.insert(DRAFTS, row | {"waits_for": b"doctor", "until_ms": 1, "draft": value})
 
 
 def rows(database, tables):
