@@ -127,7 +127,7 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
         stack.callback(stop.set)
         await listening.wait()
         http = await stack.enter_async_context(TestClient(TestServer(apps[0])))
-        declared, routes, _ = metadata.call_args.args
+        declared, routes, *_ = metadata.call_args.args
         yield Gateway(apps[0], http, care, routes, declared, tokens, care.petra.identity.hex())
 
 
