@@ -28,6 +28,7 @@ from consilium.ledger import codec
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import Caller, Reply, gateway_of
+from tests.cluster.rotation import rotate_to
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
@@ -82,11 +83,8 @@ async def prepare(cluster: LocalCluster, places: list[int], lee: Wallet, sam: Wa
 async def test_the_story_has_each_effect_once_although_the_primary_dies() -> None:
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(LocalCluster(4))
-        statuses = [await one.status() for one in cluster.clients]
-        primary = [one["node_id"] for one in statuses].index(statuses[0]["primary"])
-        # The primary is the pharmacy's own node, so its gateway is cut off too.
-        others = [index for index in range(4) if index != primary]
-        places = [others[0], primary, others[1], others[2]]
+        # The pharmacy's own node will be the primary, so its gateway is cut off too. Nodes 2 and 3 are issuers.
+        places, primary = [0, 1, 2, 3], 1
         at_clinic, at_pharmacy, at_insurer = [
             await stack.enter_async_context(gateway_of(cluster, one)) for one in places[:3]
         ]
@@ -156,6 +154,8 @@ async def test_the_story_has_each_effect_once_although_the_primary_dies() -> Non
         await cluster.wait_level()
 
         # The primary dies, and the pharmacy repeats its request until its node is back.
+        await rotate_to(cluster.session(primary))
+        await cluster.wait_level()
         await cluster.kill(primary)
         dispensing = parameters(token=token, quantity={"value": 10}, pack=pack)
         interrupted = asyncio.create_task(

@@ -17,9 +17,7 @@ from playwright.async_api import expect
 from consilium.appkit import DemoSite
 from consilium.applications.visit.tests.portal.alone import Alone
 from consilium.applications.visit.tests.portal.talkers import sees, talkers as talkers, visitor_at
-from consilium.client.operations.records import records
-from consilium.client.wallet import Wallet
-from consilium.ledger.validators import PRIMARY_HEIGHTS
+from tests.cluster.rotation import rotate_to
 from tests.portal.demo import Demo, demo_of
 from tests.portal.visitor import Visitor
 
@@ -27,9 +25,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 VICTIM: Final = DemoSite.UNIVERSITY
 """Nobody in the story works at this site, so its node can stay down."""
-SPARE_BLOCKS: Final = 8
-"""The victim's turn as primary must last this many more blocks, so that it cannot end before the kill."""
-ROTATION_TIMEOUT_S: Final = 240
 MEDICATION: Final = "Amoxicillin 500 mg"
 CLAIM: Final = "4711"
 
@@ -106,16 +101,9 @@ async def prescribe(doctor: Visitor, name: str) -> str:
 
 
 async def kill_primary(demo: Demo) -> None:
-    """Commit harmless transactions until the rotation makes the victim the primary, and then kill its node."""
+    """Make the victim the primary, and then kill its node."""
     victim = demo.network.session(VICTIM)
-    async with asyncio.timeout(ROTATION_TIMEOUT_S):
-        while True:
-            status = await victim.rpc.status()
-            blocks_left = PRIMARY_HEIGHTS - (status["height"] + 1) % PRIMARY_HEIGHTS
-            if status["primary"] == status["node_id"] and blocks_left >= SPARE_BLOCKS:
-                break
-            newcomer = Wallet.create("application", "application")
-            await victim.submit([records.enrolment(victim, "application", newcomer)])
+    status = await rotate_to(victim)
     await demo.wait_level()
     assert (await demo.network.session(DemoSite.PHARMACY).rpc.status())["primary"] == status["node_id"]
     await demo.kill(VICTIM)
