@@ -1,8 +1,7 @@
-// What the pages of research datasets share: institutions' names, and the display of offers and orders.
+// What the pages of research datasets share: the display of offers and orders.
 
 import { html, nothing } from "lit";
-import { type Column, formatDate, InputError, number, summaryList, t, tag, type Tone, WorkPage } from "consilium-web/portal/parts/kit.ts";
-import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
+import { bullets, type Column, formatDate, InputError, number, summaryList, t, tag, type Tone, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import type { Offer, Order, Use } from "./types.ts";
 
 const TONES: Record<Order["state"], Tone> = {
@@ -12,15 +11,6 @@ const TONES: Record<Order["state"], Tone> = {
 export abstract class DatasetsPage extends WorkPage {
   protected readonly application = "datasets";
   protected override refreshIntervalMs = 30_000;
-  readonly #names = new Map<string, string>();
-
-  protected async loadNames(ids: string[]): Promise<void> {
-    await Promise.all([...new Set(ids)].map(async (id) => this.#names.set(id, calledText(await nameOf(this.session, id)))));
-  }
-
-  protected institution(id: string): string {
-    return this.#names.get(id) ?? "";
-  }
 }
 
 export const offerTitle = (offer: Offer): string => offer.title || t("datasets.untitled");
@@ -29,7 +19,6 @@ export const topicText = (topic: string): string => t(`datasets.topic.${topic.re
 export const purposeText = (use: Use): string => [...use.aims.map((aim) => t(`datasets.aim.${aim}`)), ...use.diseases].join(", ");
 const stateText = (order: Order): string => t(`datasets.state.${order.state}`);
 const stateTag = (order: Order): unknown => tag(stateText(order), TONES[order.state]);
-const bullets = (lines: string[]): unknown => (lines.length ? html`<ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>` : "");
 const yesOrNo = (value: boolean): string => t(value ? "datasets.yes" : "datasets.no");
 
 export function termTexts({ terms }: Offer): string[] {

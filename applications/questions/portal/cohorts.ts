@@ -1,8 +1,8 @@
 // The data steward's tables with their privacy budgets, and the published studies for which none is open yet.
 
 import { html } from "lit";
-import { actionButton, backLink, form, formatDate, t, tag, worklist } from "consilium-web/portal/parts/kit.ts";
-import { budgetText, bullets, QuestionsPage, studyDetails, studyTitle } from "./common.ts";
+import { actionButton, backLink, bullets, form, formatDate, t, tag, worklist } from "consilium-web/portal/parts/kit.ts";
+import { budgetText, QuestionsPage, studyDetails, studyTitle } from "./common.ts";
 import type { ListedStudy, Study, Table } from "./types.ts";
 
 const DEFAULT_BUDGET = 1_000_000;

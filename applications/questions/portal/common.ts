@@ -1,8 +1,7 @@
-// What the pages of federated queries share: institutions' names, and the display of studies and results.
+// What the pages of federated queries share: the display of studies and results.
 
 import { html, nothing } from "lit";
-import { number, summaryList, t, tag, type Tone, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
-import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
+import { bullets, number, summaryList, t, tag, type Tone, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import type { Inquiry, Result, Site, Study, StudyColumn, Table } from "./types.ts";
 
 const TONES: Record<Site["status"], Tone> = {
@@ -12,15 +11,6 @@ const TONES: Record<Site["status"], Tone> = {
 export abstract class QuestionsPage extends WorkPage {
   protected readonly application = "questions";
   protected override refreshIntervalMs = 30_000;
-  readonly #names = new Map<string, string>();
-
-  protected async loadNames(ids: string[]): Promise<void> {
-    await Promise.all([...new Set(ids)].map(async (id) => this.#names.set(id, calledText(await nameOf(this.session, id)))));
-  }
-
-  protected institution(id: string): string {
-    return this.#names.get(id) ?? "";
-  }
 
   /** Returns a notice if the gateway lacks the packages that count. */
   protected async engineNotice(): Promise<unknown> {
@@ -32,7 +22,6 @@ export abstract class QuestionsPage extends WorkPage {
 export const studyTitle = (study: Study | undefined): string => study?.title || t("questions.untitled");
 export const statusText = (site: Site): string => t(`questions.status.${site.status}`);
 export const statusTag = (site: Site): unknown => tag(statusText(site), TONES[site.status]);
-export const bullets = (lines: string[]): unknown => (lines.length ? html`<ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>` : "");
 export const budgetText = (table: Table): string =>
   table.mode === "noisy" ? t("questions.budgetLeft", { left: number(table.budget_left), budget: number(table.budget) }) : t("questions.exact");
 

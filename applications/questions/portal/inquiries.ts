@@ -1,8 +1,8 @@
 // The data steward's worklist of the inquiries that other institutions have sent.
 
 import { html, nothing } from "lit";
-import { actionButton, backLink, formatTime, keyFigures, number, t, worklist } from "consilium-web/portal/parts/kit.ts";
-import { budgetText, bullets, QuestionsPage, resultsTable, statusTag, statusText, studyDetails, studyTitle } from "./common.ts";
+import { actionButton, backLink, bullets, formatTime, keyFigures, number, t, worklist } from "consilium-web/portal/parts/kit.ts";
+import { budgetText, QuestionsPage, resultsTable, statusTag, statusText, studyDetails, studyTitle } from "./common.ts";
 import type { Inquiry, Site } from "./types.ts";
 
 interface Row {

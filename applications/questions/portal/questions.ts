@@ -1,9 +1,9 @@
 // The researcher's worklist of the institution's inquiries, with their results.
 
 import { html } from "lit";
-import { backLink, formatTime, number, summaryList, t, tag, type Tone, worklist } from "consilium-web/portal/parts/kit.ts";
+import { backLink, bullets, formatTime, number, summaryList, t, tag, type Tone, worklist } from "consilium-web/portal/parts/kit.ts";
 import { QuestionForm } from "./question-form.ts";
-import { bullets, QuestionsPage, resultsTable, statusTag, studyTitle } from "./common.ts";
+import { QuestionsPage, resultsTable, statusTag, studyTitle } from "./common.ts";
 import type { Inquiry, Table } from "./types.ts";
 
 function state({ sites }: Inquiry): [text: string, tone: Tone] {

@@ -1,8 +1,8 @@
 // The researcher's list of published studies, and the form that publishes a ViewDefinition as one.
 
 import { html, nothing } from "lit";
-import { backLink, form, type FormValues, InputError, t, worklist } from "consilium-web/portal/parts/kit.ts";
-import { bullets, QuestionsPage, studyDetails, studyTitle } from "./common.ts";
+import { backLink, bullets, form, type FormValues, InputError, t, worklist } from "consilium-web/portal/parts/kit.ts";
+import { QuestionsPage, studyDetails, studyTitle } from "./common.ts";
 import type { ListedStudy, Study, Table } from "./types.ts";
 
 const FILE_BYTES_MAX = 64 * 1024;

@@ -8,7 +8,7 @@ export { download } from "./download.ts";
 export { type Choice, type Field, form, type FormValues, InputError } from "./form.ts";
 export { number, t } from "./language.js";
 export { scanField } from "./scan-field.ts";
-export { backLink, keyFigures, summaryList } from "./summary.ts";
+export { backLink, bullets, keyFigures, summaryList } from "./summary.ts";
 export { tag, type Tone } from "./tag.ts";
 export { WorkPage } from "./work-page.ts";
 export { type Column, worklist } from "./worklist.ts";

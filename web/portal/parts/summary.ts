@@ -13,3 +13,6 @@ export const keyFigures = (figures: { label: string; value: string; tone?: Tone 
 
 /** Renders the link from a detail view back to its worklist. */
 export const backLink = (href: string, text: string): TemplateResult => html`<a class="back-link" href=${href}>${text}</a>`;
+
+/** Renders a bulleted list. Without lines it renders an empty string, which `summaryList` omits. */
+export const bullets = (lines: string[]): unknown => (lines.length ? html`<ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>` : "");

@@ -3,6 +3,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { Api } from "./api.ts";
+import { calledText, nameOf } from "./names.js";
 import { Page } from "./page.js";
 import { permissionsOf } from "./permissions.ts";
 import { t } from "./work-texts.ts";
@@ -16,6 +17,7 @@ export abstract class WorkPage extends Page {
   /** If it is not zero, the page reloads its data at this interval while its tab is visible. */
   protected refreshIntervalMs = 0;
   #permissions: ReadonlySet<string> = new Set();
+  readonly #names = new Map<string, string>();
   #notice = "";
   #refreshError: unknown;
   #lastRefresh: Promise<void> = Promise.resolve();
@@ -28,6 +30,15 @@ export abstract class WorkPage extends Page {
   /** Returns whether the user has a permission, such as "claims.pay". Use it in `view`. */
   protected may(permission: string): boolean {
     return this.#permissions.has(permission);
+  }
+
+  /** Looks up the names that `institution` returns. Use it in `load`. */
+  protected async loadNames(ids: string[]): Promise<void> {
+    await Promise.all([...new Set(ids)].map(async (id) => this.#names.set(id, calledText(await nameOf(this.session, id)))));
+  }
+
+  protected institution(id: string): string {
+    return this.#names.get(id) ?? "";
   }
 
   override connectedCallback(): void {
