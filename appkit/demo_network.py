@@ -146,7 +146,7 @@ class DemoNetwork(Protocol):
         """Set what the first patient's browser stores for the calling application (`home.things`), as JSON."""
 
     def show_code(self, role: str, label: Mapping[str, str], code: str) -> None:
-        """List a code beside a role, so that a visitor without a scanner can copy it. `label` is by language."""
+        """Display a code on a role's card, so that a visitor without a scanner can copy it. `label` is by language."""
 
     def require_extra(self, role: str, extra: str) -> None:
-        """State beside a role that its page needs an extra of the package, such as `questions`, which is absent."""
+        """State on a role's card that its page needs an extra of the package, such as `questions`, which is absent."""

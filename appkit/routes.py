@@ -202,7 +202,7 @@ class Role:
 class Job:
     """Background work that repeats `interval_s` after its last run, while the network runs the application.
 
-    Only one of an institution's gateways runs a job at a time. If a run fails, the gateway logs the error and goes on.
+    Only one of an institution's gateways runs a job at a time. If a run fails, the gateway logs it and repeats the job.
     """
 
     name: str

@@ -81,7 +81,7 @@ async def _issue(
     hospital, doctor = demo.session(DemoSite.HOSPITAL), demo.staff("doctor")
     order = Order(medication, None, Amount(Decimal(quantity), unit), 0, 0, patient.name, directions, True)
     until_ms = await hospital.tip_ms() + VALID_DAYS * DAY_MS
-    with strict.collect():  # The demo has no drug table, and does not need the notice that says so.
+    with strict.collect():  # The demo has no drug table, and does not need a warning about that.
         ((prescription, limits, _),) = await orders.ordered(hospital, order, doctor.name, until_ms, None)
     return await client.issue(hospital, doctor.wallet, prescription, limits)
 

@@ -24,7 +24,7 @@ BAD_REQUEST: Final = Refusal(
 UNKNOWN_DOSE: Final = Refusal(
     "vaccination.unknown_dose",
     "The institution has no such dose, or the dose is not in the required state.",
-    "Reload the worklist, because somebody may have changed the patient's chart.",
+    "Reload the worklist, because another user may have changed the patient's chart.",
 )
 UNKNOWN_KEY: Final = Refusal(
     "vaccination.unknown_key",

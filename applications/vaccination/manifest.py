@@ -13,7 +13,7 @@ APPLICATION = Application(
         Store("vaccination", "Doses, health cards and the keys that sign them.", schema="database.schema"),
     ),
     privacy="privacy",
-    unlinked="The revocation ids of health cards, with the keys of their certificates. They name nobody, and they "
+    unlinked="The revocation ids of health cards, with the keys of their certificates. They name no patient, and they "
     "remain so that a card can still be revoked.",
     routes="routes",
     hooks="hooks",

@@ -14,7 +14,7 @@ from consilium.testkit.cluster import processes
 
 
 class Sidecar(NamedTuple):
-    """A server that runs beside the demo's nodes. Its files are in the folder for which it is started."""
+    """A server that runs alongside the demo's nodes. Its files are in the folder for which it is started."""
 
     program: Sequence[str]
     pid_file: str

@@ -143,7 +143,7 @@ class SubscriptionHandler:
         if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
             wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
         status = _initial_status(resource, wanted)
-        # Tasks are not scanned while nobody subscribes to them, so a new subscriber must first skip the old ones.
+        # Tasks are not scanned while they have no subscriber, so a new subscriber must first skip the old ones.
         is_new = known.status == OFF or (wanted.topic == TASK.url and known.asked.topic != TASK.url)
         since = str(await self._hearing.position(wanted.topic)) if is_new else known.since
         made = await self._database.run(self._store.change, known.id, wanted, status, since, who.scope)

@@ -224,7 +224,7 @@ class Store:
     def hear_tasks(
         self, application: str, tasks: Sequence[tuple[StaffTask, Sequence[str]]], time_ms: int
     ) -> None:
-        """Queue each task for the subscriptions beside it, unless it has been queued before."""
+        """Queue each task for its listed subscriptions, unless it has been queued before."""
         with self.database.write() as transaction:
             last = self.last_task(application)
             for task, news in tasks:

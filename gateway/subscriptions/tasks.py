@@ -37,67 +37,69 @@ class Tasks:
         self._permissions = permissions
         self._gate = gate
 
-    async def require_any(self, asker: FhirRequester) -> None:
+    async def require_any(self, requester: FhirRequester) -> None:
         """Raise Refused `gateway.no_permission` unless the requester is a service that may see some tasks."""
-        if asker.client and not asker.automated:  # A delivery could not check a staff member's roles again.
+        if (
+            requester.client and not requester.automated
+        ):  # A delivery could not check a staff member's roles again.
             raise Refused("gateway.no_permission", "only a backend service can subscribe to tasks")
-        if not await self._permitted(asker):
+        if not await self._permitted(requester):
             needed = " or ".join(f"{name}.{feed.permission}" for name, feed in self.feeds.items())
             raise Refused("gateway.no_permission", f"this topic needs the permission {needed or 'of a task'}")
 
-    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, requester: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
         """Return the task, if it still exists and the requester may see it."""
-        for application in await self._permitted(asker, patient):
+        for application in await self._permitted(requester, patient):
             if (task := await self.feeds[application].find(self._database, about)) is not None:
                 return [(_entry(application, task), about)]
         return []
 
-    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, requester: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester may see the task."""
-        return bool(await self.news(asker, patient, about))
+        return bool(await self.news(requester, patient, about))
 
     stands = may_be
 
-    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Return the patient's tasks that the requester may see, as a chart."""
         entries = [
             _entry(application, task)
-            for application in await self._permitted(asker, patient)
+            for application in await self._permitted(requester, patient)
             for task in await self.feeds[application].of_patient(self._database, patient)
         ]
         return OpenChart(patient, entries, 0)
 
-    def routes(self, askers: TokenResolver) -> list[web.RouteDef]:
+    def routes(self, tokens: TokenResolver) -> list[web.RouteDef]:
         """Return the routes that read one task. Register them before the generic read routes."""
 
         async def read(request: web.Request) -> web.StreamResponse:
-            asker = await authenticate_request(request, askers)
-            require_scope(asker, "r", TYPE)
+            requester = await authenticate_request(request, tokens)
+            require_scope(requester, "r", TYPE)
             application, _, identifier = request.match_info["id"].rpartition("-")
             task = await self.feeds[application].find(self._database, bytes.fromhex(identifier))
             if (
                 task is None
-                or application not in await self._permitted(asker, task.patient)
-                or await self._gate.withheld(asker, [Disclosure(TYPE, task.patient)])
+                or application not in await self._permitted(requester, task.patient)
+                or await self._gate.withheld(requester, [Disclosure(TYPE, task.patient)])
             ):
                 raise Refused("gateway.not_found", "no such task is visible to you")
             return await fhir_response(request, _entry(application, task).resource)
 
         return [web.get(f"{ROOT}/{TYPE}/{{id:{name}-[0-9a-f]{{32}}}}", read) for name in self.feeds]
 
-    async def _permitted(self, asker: FhirRequester, patient: bytes | None = None) -> list[str]:
+    async def _permitted(self, requester: FhirRequester, patient: bytes | None = None) -> list[str]:
         """Return the applications whose tasks the requester may see.
 
         A task belongs to no compartment, so any denial by the patient withholds it.
         """
-        if self._permissions is None or asker.is_patient_app:
+        if self._permissions is None or requester.is_patient_app:
             return []
-        if patient is not None and await self._gate.limited_patients(asker, [patient]):
+        if patient is not None and await self._gate.limited_patients(requester, [patient]):
             return []
         return [
             name
             for name, feed in self.feeds.items()
-            if feed.permission in await self._permissions(asker, name)
+            if feed.permission in await self._permissions(requester, name)
         ]
 
 

@@ -1,6 +1,6 @@
 """`scripts/bench claims`: measure how long a gateway takes to accept one 837 file, and to submit its claims.
 
-A claim is accepted when the 277CA says so: it has been checked and is stored in the durable queue. The time until the
+A claim is accepted once the 277CA reports that it is checked and stored in the durable queue. The time until the
 ledger has every claim is reported separately.
 """
 

@@ -1063,7 +1063,7 @@ export default {
   "vaccination.permitted_by_another": ["Another issuer has already authorised this institution to vaccinate.", "Ask that issuer to change the authorisation, or wait until it expires."],
   "vaccination.shown_only": ["This copy of the certificate discloses only some fields, and the others are needed.", "Use the holder's complete certificate file."],
   "vaccination.unknown": ["This institution has not issued a certificate with this key.", "Check the certificate: it may be from another institution or network."],
-  "vaccination.unknown_dose": ["The institution has no such dose, or the dose is not in the required state.", "Reload the worklist, because somebody may have changed the patient's chart."],
+  "vaccination.unknown_dose": ["The institution has no such dose, or the dose is not in the required state.", "Reload the worklist, because another user may have changed the patient's chart."],
   "vaccination.unknown_key": ["The institution has no health card key with this id.", "List the keys with `consilium vaccination keys`."],
   "vaccination.unknown_patient": ["The vaccination does not identify exactly one patient of this institution.", "File the patient's record first, and check the identifier and the name."],
   "vaccination.withdrawn": ["The institution has withdrawn this certificate.", "Ask the institution that gave the vaccination for the reason. It can certify the vaccination again."],

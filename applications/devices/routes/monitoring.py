@@ -68,7 +68,7 @@ async def started(context: JobContext) -> Monitoring:
 
 
 async def work(context: JobContext) -> None:
-    """Raise new alerts at once, and anchor and record once a minute, if devices are used over HTTP."""
+    """Raise new alerts immediately, and anchor and record once a minute, if devices are used over HTTP."""
     state, book = context.state, await _book(context)
     if "minute" not in state:
         if not await book.ask(http_use.is_used):

@@ -55,7 +55,7 @@ async def find_account(context: Context, names: Sequence[str], *, are_own_ids: b
 
 
 async def file_in_chart(context: Context, resources: Sequence[Mapping[str, Any]]) -> None:
-    """File chart entries after the ledger has committed. If the chart rejects them, the response only says so."""
+    """File chart entries after the ledger has committed. If the chart rejects them, the response has a warning."""
     try:
         await context.file(*resources)
     except Refused as refusal:

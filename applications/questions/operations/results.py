@@ -154,7 +154,7 @@ def groups(design: Design) -> list[set[str]]:
     found = []
     for question in design.questions:
         for cell in question.cells:
-            # Columns of the same name mean different things if different views fill them.
+            # Columns of the same name have different meanings if different views fill them.
             used = [design.columns[one.column] for one in cell]
             used += [] if question.column is None else [design.columns[question.column]]
             views = {f"{one.name} {one.view}" for one in used if one.view}

@@ -46,7 +46,7 @@ export abstract class LotPage<Lot extends ShelfLot> extends WorkPage {
     return this.lots.find((lot) => lot.lot_id === this.path[0]);
   }
 
-  /** Quarantines the rest of a lot. If it is recalled, this also reports the quantity to whoever recalled it. */
+  /** Quarantines the rest of a lot. If it is recalled, this also reports the quantity to the issuer of the recall. */
   protected quarantineButton(lot: Lot): unknown {
     const isRecalled = lot.condition === "recalled";
     return actionButton({

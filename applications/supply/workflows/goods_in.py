@@ -287,7 +287,7 @@ async def _receive(
     arrived = await book.ask(lambda store: _contents(store, goods))
     for name in arrived.cases if unpack else ():
         await action.record(f"unpack {name}", Unpacking, ScannedGoods((), ()), case=inventory.case_key(name))
-    # Only these goods go into quarantine, because nobody has taken the rest of their lot off the shelf yet.
+    # Only these goods go into quarantine, because the rest of their lot has not been removed from stock yet.
     has_expired = _fitness([], printed_expiry, dates.day_of(await action.session.tip_ms())) == "expired"
     unfit = {
         bytes.fromhex(one.lot_id): Decimal(one.quantity)

@@ -91,7 +91,7 @@ async def rotate_key(
 ) -> Answer:
     """Replace the key that signs health cards. Do this at least once a year.
 
-    All gateways use the new key at once. The previous key stays public, so its cards remain valid.
+    All gateways use the new key immediately. The previous key stays public, so its cards remain valid.
     """
     from consilium.applications.vaccination.database import keys
 

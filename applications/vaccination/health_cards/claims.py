@@ -19,7 +19,7 @@ IDENTITY_CLAIMS: Final = (NAME, BIRTH_DATE)
 def series_of(doses: Sequence[Dose]) -> list[Sequence[Dose]]:
     """Group doses by target disease, so that a holder can show one vaccination without revealing the others.
 
-    A card has one name, so doses that were certified under different names go on different cards.
+    A card has one name, so doses that were certified under different names need separate cards.
     """
     series: dict[object, list[Dose]] = {}
     for dose in sorted(doses, key=lambda one: one.vaccination.day):

@@ -1,4 +1,4 @@
-"""Read a SMART Health Link, and decrypt a file that somebody has downloaded from it. Nothing here opens its URL."""
+"""Read a SMART Health Link, and decrypt a file that the user has downloaded from it. Nothing here opens its URL."""
 
 from __future__ import annotations
 

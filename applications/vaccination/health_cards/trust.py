@@ -82,7 +82,7 @@ TrustList = dict[str, Issuer]
 def load(path: Path, iss: str | None = None, name: str = "", crls: Sequence[Path] = ()) -> TrustList:
     """Read a directory snapshot, or the JSON Web Key Set of the issuer `iss`.
 
-    A key set's revocation lists are the files in `crls`, and `crl/KID.json` beside it, where issuers publish them.
+    A key set's revocation lists are the files in `crls`, and `crl/KID.json` in its folder, where issuers publish them.
 
     Raises:
         Refused: `vaccination.bad_trust_list` or `cli.unreadable`.

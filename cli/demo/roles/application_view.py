@@ -84,7 +84,7 @@ class ApplicationView:
         self.state.patient_data[self.application] = value
 
     def show_code(self, role: str, label: Mapping[str, str], code: str) -> None:
-        """List a code beside a role, if the demo has that role."""
+        """Display a code on a role's card, if the demo has that role."""
         if role in self.state.roles:
             self.state.roles[role].codes.append(Code(dict(label), code))
 

@@ -1,5 +1,5 @@
 // The links with which `consilium demo` logs in as a fictional person: `#<name>.<wallet root>[.<options>]`
-// (cli/demo/roles/page.py). Any other network ignores them, so that nobody learns to trust keys in links.
+// (cli/demo/roles/page.py). Any other network ignores them, so that users do not learn to trust keys in links.
 
 import { loadSodium } from "../../client/sodium.js";
 import type { Session } from "../../client/session.js";

@@ -9,7 +9,7 @@ export interface ActionOptions {
   label: string;
   /** Completes the label for screen readers, such as the patient's name in a row action. */
   subject?: string;
-  /** Performs the write with the idempotency key. If it throws, the error appears beside the button. */
+  /** Performs the write with the idempotency key. If it throws, the error appears next to the button. */
   run: (key: string) => Promise<unknown>;
   style?: "primary" | "second" | "danger";
 }

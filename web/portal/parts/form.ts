@@ -23,7 +23,7 @@ export interface FormOptions {
   change?: (values: FormValues) => void;
   /** Styles the button as a warning, for an action that cannot be undone. */
   isDestructive?: boolean;
-  /** Rendered beside the submit button, such as a link that cancels. */
+  /** Rendered next to the submit button, such as a link that cancels. */
   secondary?: unknown;
 }
 

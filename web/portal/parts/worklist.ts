@@ -28,7 +28,7 @@ export interface WorklistOptions<Row> {
   href?: (row: Row) => string;
   /** Renders the row's buttons. */
   actions?: (row: Row) => unknown;
-  /** Set it if the server has more rows than it returned. The worklist then says so. */
+  /** Set it if the server has more rows than it returned. The worklist then shows a notice. */
   isTruncated?: boolean;
 }
 

@@ -41,7 +41,7 @@ class Loop(Struct, frozen=True):
     PACKED: ClassVar[tuple[int, int, int] | None] = None
     """If one segment holds several items: the first item's position, the elements per item, and the most items."""
     DERIVED: ClassVar[tuple[str, ...]] = ()
-    """The properties that `consilium convert` shows beside the fields."""
+    """The properties that `consilium convert` shows in addition to the fields."""
 
 
 class Level(Loop, frozen=True, kw_only=True):
