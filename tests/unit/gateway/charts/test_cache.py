@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -241,21 +242,25 @@ async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(
     assert not charts.is_behind(asker, care.petra.identity)
 
 
+def fail_second_release(care: MemoryNetwork, monkeypatch, code: str) -> None:
+    """Refuse the second request for records. A prefetch may send it before the first has been answered."""
+    release, calls = care.rpc.release, itertools.count(1)
+
+    async def counted(*arguments, **options):
+        if next(calls) == 2:
+            raise Refused(code)
+        return await release(*arguments, **options)
+
+    monkeypatch.setattr(care.rpc, "release", counted)
+
+
 async def test_a_record_that_an_outage_withheld_is_in_the_next_read(care: MemoryNetwork, monkeypatch) -> None:
     await record(care, care.petra)
     await record(care, care.petra, "Observation")
     await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south)
     monkeypatch.setattr("consilium.client.operations.charts.charts.SLICE_RECORDS", 1)
-    release = care.rpc.release
-
-    async def fail_afterwards(*arguments, **options):
-        monkeypatch.setattr(care.rpc, "release", release)
-        released = await release(*arguments, **options)
-        care.rpc.fail["release"] = [Refused("rpc.unreachable")]
-        return released
-
-    monkeypatch.setattr(care.rpc, "release", fail_afterwards)
+    fail_second_release(care, monkeypatch, "rpc.unreachable")
     assert [one.type for one in await charts.open(asker, care.petra.identity)] == ["Patient", "Condition"]
     after = await charts.open(asker, care.petra.identity)
     assert [one.type for one in after] == ["Patient", "Condition", "Observation"]

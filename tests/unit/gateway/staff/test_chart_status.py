@@ -22,7 +22,7 @@ from consilium.gateway.staff import chart_status
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, network
-from tests.unit.gateway.charts.test_cache import charts_of, permit, record
+from tests.unit.gateway.charts.test_cache import charts_of, fail_second_release, permit, record
 
 pytestmark = pytest.mark.integration
 
@@ -145,15 +145,7 @@ async def test_a_partial_chart_is_reported_as_incomplete(care: MemoryNetwork, mo
     await record(care, care.petra, "AllergyIntolerance")
     await permit(care, care.petra)
     monkeypatch.setattr("consilium.client.operations.charts.charts.SLICE_RECORDS", 1)
-    release = care.rpc.release
-
-    async def fail_afterwards(*arguments, **options):
-        monkeypatch.setattr(care.rpc, "release", release)
-        released = await release(*arguments, **options)
-        care.rpc.fail["release"] = [Refused(code)]
-        return released
-
-    monkeypatch.setattr(care.rpc, "release", fail_afterwards)
+    fail_second_release(care, monkeypatch, code)
     async with portal(care, charts_of(care), care.south) as call:
         partial = await call(automated=False)
         assert partial["incomplete"]
