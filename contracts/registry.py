@@ -136,6 +136,10 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
+_CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = ()
+"""The contracts that replace version 5's contracts of the same name."""
+_NEW_IN_SIXTH: Final[tuple[Contract, ...]] = ()
+_SIXTH: Final = tuple({one.name: one for one in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values())
 
 SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     1: _FIRST,
@@ -143,6 +147,7 @@ SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     3: _THIRD,
     4: _FOURTH,
     5: _FIFTH,
+    6: _SIXTH,
 }
 """The shared contracts by protocol version. Old versions must remain, so that old blocks can be replayed."""
 CONTRACTS: Final = SHARED[max(SHARED)]
