@@ -168,6 +168,8 @@ async def _receive(socket: Socket, url: str, timeout_s: float | None) -> Answer:
         message = await socket.receive(timeout_s)
     except TimeoutError:
         raise ConnectionLost(url, "no response to the subscription request", sent=False) from None
+    except ConnectionError as error:  # aiohttp answers a ping inside `receive`, and that write can fail.
+        raise ConnectionLost(url, printable(str(error)), sent=True) from None
     if message.type is aiohttp.WSMsgType.TEXT:
         return decode_answer(message.data, url)
     raise ConnectionLost(url, f"closed with {socket.close_code}", sent=True)

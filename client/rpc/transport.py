@@ -377,6 +377,8 @@ class RpcSocket:
         except Refused as refusal:
             reason = str(refusal)
             await socket.close()
+        except ConnectionError as error:  # The answer to a ping could not be written.
+            reason = printable(str(error))
         finally:
             for waiting in self._waiting.values():
                 if not waiting.done():

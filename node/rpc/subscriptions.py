@@ -111,7 +111,8 @@ class Session:
         if plain is not None:
             plain.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
         try:
-            await self._receive()
+            with contextlib.suppress(ConnectionError):  # The answer to a ping could not be written.
+                await self._receive()
         finally:
             tasks = [*self._requests, *(s.task for s in self._subscriptions.values() if s.task is not None)]
             for task in tasks:

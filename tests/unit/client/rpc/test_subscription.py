@@ -6,6 +6,7 @@ import asyncio
 from contextlib import aclosing
 from typing import Any
 
+import aiohttp
 import pytest
 from hypothesis import given, settings, strategies as st
 
@@ -63,6 +64,22 @@ async def test_a_stream_survives_restarts_of_the_node() -> None:
         assert await take(stream, 1) == ["3.0"]
         await stream.aclose()
         await rpc.__aexit__()
+
+
+async def test_a_stream_reconnects_if_it_cannot_answer_a_ping(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A consumer that has paused finds a ping in its buffer after the node has closed the connection."""
+    node = FakeNode(events_log=[event_at(1, 0)])
+
+    async def fail_once(*_: Any) -> None:
+        monkeypatch.undo()
+        raise aiohttp.ClientConnectionResetError("Cannot write to closing transport")
+
+    async with served(node) as running, RpcClient(running.url) as rpc, aclosing(rpc.subscribe()) as stream:
+        assert await take(stream, 1) == ["1.0"]
+        monkeypatch.setattr(aiohttp.ClientWebSocketResponse, "receive", fail_once)
+        node.commit(event_at(2, 0))
+        assert await take(stream, 1) == ["2.0"]
+    assert len(node.subscribed) == 2
 
 
 async def test_a_stream_goes_on_at_another_node_even_one_that_lags() -> None:
