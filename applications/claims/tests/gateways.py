@@ -60,7 +60,7 @@ class Partners:
         card = ok(await self.payer.post(f"{APP}/coverages", {"patient": wallet.identity.hex(), **terms})).json
         await self.cluster.wait_level()
         taken = ok(await self.clinic.post(f"{APP}/cards", {"code": card["code"]})).json if shows_card else {}
-        return {**card, **taken, "account": wallet.identity.hex()}
+        return {**card, **taken, "account": wallet.identity.hex(), "wallet": wallet}
 
     async def member(self, given: str = "Ada") -> Person:
         """Return a new insured person whose card the clinic has registered."""
