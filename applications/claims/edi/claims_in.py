@@ -14,6 +14,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from consilium.applications.claims import client
+from consilium.applications.claims.contract import NOT_THE_PAYER
 from consilium.applications.claims.edi import values
 from consilium.applications.claims.edi.claim_documents import (
     KeptClaim,
@@ -22,6 +23,7 @@ from consilium.applications.claims.edi.claim_documents import (
     kept_claims,
 )
 from consilium.applications.claims.edi.exchange import Exchange
+from consilium.applications.claims.edi.parties import Directory
 from consilium.applications.claims.edi.statuses import acknowledgment_of
 from consilium.applications.claims.errors import NOT_BILLABLE, NUMBER_TAKEN
 from consilium.applications.claims.formats import x12
@@ -150,7 +152,7 @@ async def _check(
             return None
         found = cards[one.member]
         try:
-            return found if isinstance(found, Refused) else _convert(one, found, created)
+            return found if isinstance(found, Refused) else _convert(one, found, created, exchange.directory)
         except Refused as refusal:
             return refusal
 
@@ -160,13 +162,17 @@ async def _check(
 
 
 def _convert(
-    one: _Candidate, cards: Sequence[KnownCover], created: date
+    one: _Candidate, cards: Sequence[KnownCover], created: date, directory: Directory | None
 ) -> tuple[QueuedClaim, Bill, KnownCover]:
     claim = one.kept.claim
     if claim.frequency not in ACTIONS:
         raise NOT_BILLABLE(f"CLM05-3: the frequency {claim.frequency} is not supported; use 1 to 4, 7 or 8")
     period = claim.service_period(claim.lines[0]) if claim.lines else None
     card = card_on(cards, None if period is None else period.start)
+    if directory is not None and directory.is_other_payer(card.view.payer, one.kept.party("PR")):
+        raise NOT_THE_PAYER(
+            "the claim is addressed to another payer than the one that issued the member's card"
+        )
     document = claim_document(one.kept, one.source, card, created)
     (bill,) = read_bills(document)
     action, earlier = ACTIONS[claim.frequency], x12.reference(claim.references, "F8")

@@ -32,6 +32,7 @@ class ReceivedClaim(NamedTuple):
     claim: KnownClaim
     cover: Cover
     replaces: str = ""
+    is_voided: bool = False
 
 
 def claim_number(claim: KnownClaim) -> str:
@@ -44,14 +45,17 @@ def claim_number(claim: KnownClaim) -> str:
 def as_x12(received: ReceivedClaim, directory: Directory) -> KeptClaim:
     """Return a claim as X12, with its control number in REF D9 unless a clearing house has used that.
 
-    Raises Refused `claims.missing_details`.
+    A voided claim has the frequency 8, and names itself in REF F8. Raises Refused `claims.missing_details`.
     """
     claim = received.claim
     kept = kept_in(claim.text.bill) or _from_fhir(received, directory)
-    if x12.reference(kept.claim.references, "D9"):
-        return kept
-    control = x12.Reference("D9", control_number(claim.text.bill, claim.id)[:20])
-    return replace(kept, claim=replace(kept.claim, references=(*kept.claim.references, control)))
+    control, references = control_number(claim.text.bill, claim.id), kept.claim.references
+    if not x12.reference(references, "D9"):
+        references = (*references, x12.Reference("D9", control[:20]))
+    if received.is_voided:
+        references = (*(one for one in references if one.qualifier != "F8"), x12.Reference("F8", control))
+    frequency = "8" if received.is_voided else kept.claim.frequency
+    return replace(kept, claim=replace(kept.claim, references=references, frequency=frequency))
 
 
 def claim_batch(

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from consilium.applications.claims.cli.context import ClaimsContext
+from consilium.applications.claims.edi.parties import Directory
 from consilium.applications.claims.errors import NOT_PERMITTED
 from consilium.applications.claims.service import ClaimsService
 from consilium.applications.claims.store import KnownCover
@@ -21,11 +22,13 @@ class Exchange:
     Attributes:
         visible: Returns those of the given patients whom the caller may see.
         disclosed: The patients whose stored data the response contains.
+        directory: The payers' ids, against which a claim's addressee is checked.
     """
 
     service: ClaimsService
     visible: Callable[[Collection[bytes]], Awaitable[set[bytes]]]
     disclosed: set[bytes]
+    directory: Directory | None = None
 
     @property
     def office(self) -> ClaimsContext:

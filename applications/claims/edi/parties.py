@@ -54,6 +54,14 @@ class Directory(NamedTuple):
             raise MISSING_DETAILS(f'set {", ".join(missing)} in the table [claims.parties."{key}"]')
         return PartySettings(**fields)  # type: ignore[arg-type]
 
+    def is_other_payer(self, institution: bytes, stated: x12.Party | None) -> bool:
+        """Return whether the settings show that a claim's addressee is not this payer."""
+        if not (addressed := _stated(stated).payer_id.upper()):
+            return False
+        if own := self.details(institution, None).payer_id.upper():
+            return own != addressed
+        return any(one.payer_id.upper() == addressed for one in self.settings.parties.values())
+
 
 def _stated(party: x12.Party | None) -> PartySettings:
     if party is None:

@@ -23,6 +23,7 @@ from consilium.applications.claims.edi import values
 from consilium.applications.claims.edi.claim_documents import kept_in
 from consilium.applications.claims.errors import NOT_BILLABLE, SUMS_DIFFER, SUSPECTED_DUPLICATE, UNKNOWN_CLAIM
 from consilium.applications.claims.formats import x12, x12_names
+from consilium.applications.claims.formats.fhir_patients import is_same_name
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.documents import Bill, Decided, Line, Paid, Remittance, Reply
 from consilium.applications.claims.store import KnownClaim, KnownPayment
@@ -30,7 +31,7 @@ from consilium.applications.claims.workflows import duplicates
 from consilium.applications.claims.workflows.intake import claims_numbered
 from consilium.applications.claims.workflows.payer import TOGETHER_MAX
 from consilium.client import in_parts
-from consilium.formats import bounded
+from consilium.formats import bounded, strict
 from consilium.ledger.api import Refused
 
 DENIED: Final = "4"
@@ -65,16 +66,14 @@ def kept_payment(reply: Reply) -> KeptPayment | None:
 
 async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> CheckedRemittance:
     """Check an 835 against its claims, without recording anything. Raises Refused, naming the segment."""
-    if advice.provider_adjustments:
-        raise NOT_BILLABLE(
-            "PLB: an adjustment that belongs to no claim cannot be recorded; settle it separately"
-        )
     currency, entries = advice.currency or "USD", list(advice.claims())
     name = f"{x12_names.PAYMENT}:{advice.trace.originator}|{advice.trace.number}"
     own = office.session.identity
     recorded = [one for one in await office.book.payments_called((name,)) if one.payer == own]
     settled = {one for paid in recorded for one in paid.claims}
-    header = replace(advice, groups=(), banking=())  # Account numbers are not stored with a patient's claim.
+    # Account numbers are not stored with a patient's claim. One paid claim stores the provider-level adjustments.
+    header = replace(advice, groups=(), banking=(), provider_adjustments=())
+    unstored = advice.provider_adjustments
     decisions, parts, claims = [], [], []
     for entry, seen in zip(entries, await _claims_of(office, entries, advice.payee), strict=True):
         with _in_claim(entry):
@@ -83,18 +82,24 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
             if entry.status == REVERSED:
                 await _require_owed(office, seen, amount, is_settled=claim.id in settled)
             else:
-                reply = _reply(claim, KeptPayment(header, entry), currency, advice.paid_on or office.today)
+                day = advice.paid_on or office.today
+                reply = _reply(claim, KeptPayment(header, entry), currency, day)
+                if unstored and reply.outcome == "granted":
+                    adjusted = KeptPayment(replace(header, provider_adjustments=unstored), entry)
+                    if seen.waits or (
+                        claim.reply is not None and kept_payment(claim.reply.reply) == adjusted
+                    ):
+                        reply, unstored = _reply(claim, adjusted, currency, day), ()
                 if await _is_new(office, seen, reply, is_settled=claim.id in settled):
                     decisions.append((claim, reply))
                 if reply.outcome == "denied":
                     continue
             parts.append(Paid(claim=claim.text.bill.names, amount=amount))
             claims.append(claim)
+    if unstored:
+        raise NOT_BILLABLE("PLB: an adjustment can be recorded only with a claim that this 835 approves")
     total = sum(one.amount for one in parts)
-    if values.minor(advice.payment, currency, "BPR02") != total:
-        raise SUMS_DIFFER(
-            f"BPR02: {advice.payment}, but the claims add up to {values.major(total, currency)}"
-        )
+    _require_total(advice, total, currency)
     _require_same_payment(advice.trace.number, recorded, claims, parts)
     payer = claims[0].text.bill.payer if claims else ()
     payment = Remittance(
@@ -138,6 +143,21 @@ def _in_claim(entry: x12.PaidClaim) -> Iterator[None]:
         yield
     except Refused as refusal:
         raise Refused(refusal.code, f"CLP {entry.id}: {refusal.words}", refusal.entry) from None
+
+
+def _require_total(advice: x12.Remittance, claims_total: int, currency: str) -> None:
+    """Check that the payment equals the claims' payments less the provider-level adjustments."""
+    adjusted = sum(values.minor(one.amount, currency, "PLB04") for one in advice.provider_adjustments)
+    if values.minor(advice.payment, currency, "BPR02") != claims_total - adjusted:
+        what = "the claims less PLB" if adjusted else "the claims"
+        raise SUMS_DIFFER(
+            f"BPR02: {advice.payment}, but {what} add up to {values.major(claims_total - adjusted, currency)}"
+        )
+    if adjusted:
+        strict.note(
+            f"The payment {advice.trace.number} settles claims of {values.major(claims_total, currency)}. "
+            "Its provider-level adjustments (PLB) appear only in the provider's 835."
+        )
 
 
 def _require_balanced(entry: x12.PaidClaim) -> None:
@@ -189,6 +209,8 @@ async def _claims_of(
         seen = [ClaimStatus(one, states[one.id]) for one in {one.id: one for one in some}.values()]
         if seen and not (seen := [one for one in seen if _has_number(one, entry) or _may_pay(one, payee)]):
             raise UNKNOWN_CLAIM(f"N104: the claim {entry.id} was not billed by the payee {payee.id}")
+        if seen and not (seen := [one for one in seen if _has_number(one, entry) or _may_be_for(one, entry)]):
+            raise UNKNOWN_CLAIM(f"NM1: the claim {entry.id} is for another patient; give its number in CLP07")
         for prefer in (_has_status, _has_number, _has_charge):
             seen = [one for one in seen if prefer(one, entry)] or seen
         if len(seen) != 1:
@@ -211,6 +233,14 @@ def _may_pay(seen: ClaimStatus, payee: x12.Organisation) -> bool:
     kept = kept_in(seen.claim.text.bill)
     provider = None if kept is None else kept.party("85")
     return provider is None or (provider.id_type, payee.id_type) != ("XX", "XX") or provider.id == payee.id
+
+
+def _may_be_for(seen: ClaimStatus, entry: x12.PaidClaim) -> bool:
+    """Return False if an entry names a patient with another name than the 837 did."""
+    kept = kept_in(seen.claim.text.bill)
+    billed = None if kept is None else kept.party("QC") or kept.party("IL")
+    paid = next((one for one in entry.parties if one.role == "QC" and one.name), None)
+    return billed is None or paid is None or is_same_name(values.full_name(billed), values.full_name(paid))
 
 
 def _has_number(seen: ClaimStatus, entry: x12.PaidClaim) -> bool:

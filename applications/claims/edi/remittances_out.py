@@ -74,8 +74,11 @@ def remittance_advice(
     """
     sources = [kept_in(one.claim.text.bill) for one in claims]
     entries = tuple(_paid_claim(*pair) for pair in zip(claims, sources, strict=True))
-    advice = _header(transfer, claims, next(filter(None, sources), None), directory)
     unlisted = transfer.total - sum(one.amount for one in claims)
+    stated = tuple(_stated_adjustments(transfer, claims))
+    withheld = sum(values.minor(one.amount, transfer.currency, "PLB04") for one in stated)
+    transfer = transfer._replace(total=transfer.total - withheld)
+    advice = _header(transfer, claims, next(filter(None, sources), None), directory)
     adjustments = tuple(
         x12.ProviderAdjustment(
             provider_id=advice.payee.id,
@@ -88,7 +91,17 @@ def remittance_advice(
         if amount
     )
     groups = (x12.PaidGroup(claims=entries),) if entries else ()
-    return replace(advice, groups=groups, provider_adjustments=adjustments)
+    return replace(advice, groups=groups, provider_adjustments=(*stated, *adjustments))
+
+
+def _stated_adjustments(
+    transfer: Transfer, claims: Sequence[SettledClaim]
+) -> Iterator[x12.ProviderAdjustment]:
+    """Yield the provider-level adjustments of the payer's own 835 for this payment."""
+    for one in claims:
+        kept = None if one.back or one.claim.reply is None else kept_payment(one.claim.reply.reply)
+        if kept is not None and kept.header.trace.number == transfer.number:
+            yield from kept.header.provider_adjustments
 
 
 def _header(

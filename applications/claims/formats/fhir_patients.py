@@ -47,7 +47,7 @@ def is_covered_person(billed: NamedPatient, cover: Cover) -> bool | None:
     if any(":" in name for name in {*billed.identifiers} & {*covered.identifiers}):
         return True
     if billed.names and covered.names:
-        return any(_is_same_name(one, other) for one in billed.names for other in covered.names)
+        return any(is_same_name(one, other) for one in billed.names for other in covered.names)
     return None
 
 
@@ -84,7 +84,7 @@ def _full_name(name: Member) -> str:
     return name["text"].text() or f"{given} {name['family'].text()}".strip()
 
 
-def _is_same_name(one: str, other: str) -> bool:
+def is_same_name(one: str, other: str) -> bool:
     """Return whether each word of the shorter name matches its own word of the longer one, in any order.
 
     An initial matches the word that it abbreviates. Other prefixes do not: Carl and Carla are two people.

@@ -7,6 +7,7 @@ from datetime import date
 from typing import Annotated, Final, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from consilium.appkit import Context, Request, Response, Route, RouteError
 from consilium.applications.claims.access import ADJUDICATE, COVER, PAY, READ
@@ -16,8 +17,9 @@ from consilium.applications.claims.cli.payer import issue_card, ledger_account, 
 from consilium.applications.claims.formats.fhir import read_covers
 from consilium.applications.claims.formats.fhir_builders import reference
 from consilium.applications.claims.formats.fhir_coverages import written_member_ids
-from consilium.applications.claims.model.documents import Word
+from consilium.applications.claims.model.documents import Reply, Word
 from consilium.applications.claims.model.plan_terms import read as read_plan
+from consilium.applications.claims.model.totals import in_words
 from consilium.applications.claims.routes.claim_views import ClaimSummary, claim_for, summary_response
 from consilium.applications.claims.routes.provider import LISTED_MAX
 from consilium.applications.claims.service import office_of, patients_of, service_of
@@ -67,12 +69,14 @@ class IssuedCoverage(msgspec.Struct, frozen=True):
 class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A decision. A denial, and the approval of a suspected duplicate, need a `reason`.
 
-    `reviewed` approves the services that the plan refers for review.
+    `reviewed` approves the services that the plan refers for review. `amount` limits a `grant` to that payment, such as
+    the balance after another insurer.
     """
 
     decision: Literal["by-plan", "deny", "grant"] = "by-plan"
     reason: Word = ""
     reviewed: bool = False
+    amount: Annotated[str, msgspec.Meta(max_length=40)] = ""
 
 
 class PaymentRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -150,12 +154,15 @@ async def decide(context: Context, request: Request) -> Response:
     service, asked = await service_of(context), request.value
     office, reason = service.office, review_reason(asked.reason) if asked.reason else ""
     claim = await claim_for(context, office, request.path["id"])
+    if asked.amount and (asked.decision != "grant" or claim.text.bill.use != "claim"):
+        raise _bad_field("amount", "only the decision `grant` on a claim for payment takes an amount")
     async with service.lock(claim.look):  # Each decision changes the deductible of the next.
         claim = await office.book.claim(claim.id) or claim
         if asked.decision == "by-plan":
             reply = await office.paying.decide(claim, reviewed=asked.reviewed, is_distinct=bool(reason))
         elif asked.decision == "grant":
             reply = parsers.reply(claim, None, office.today)
+            reply = _limited(reply, asked.amount) if asked.amount else reply
         elif reason:
             reply, reason = parsers.reply(claim, reason, office.today), ""
         else:
@@ -198,6 +205,21 @@ async def payments_response(context: Context, office: ClaimsContext, found: list
     named = {one.id: one for one in claims if patients.get(one.id) in shown}
     payments = [msgspec.convert(tables.payment_value(one, named), Payment) for one in found]
     return Response(payments, patients=sorted(shown))
+
+
+def _limited(reply: Reply, amount: str) -> Reply:
+    """Reduce a full approval to an amount, which pays the lines in order. The patient owes nothing."""
+    try:
+        total = money.minor_units(amount, money.digits_of(reply.currency), by_program=True)
+    except Refused as refusal:
+        raise RouteError(refusal, 422, field="amount") from None
+    if not 0 <= total <= (reply.paid or 0):
+        raise _bad_field("amount", f"give 0 to {in_words(reply.paid or 0, reply.currency)}")
+    lines, left = [], total
+    for line in reply.lines:
+        lines.append(replace(line, paid=min(left, line.paid or 0)))
+        left -= lines[-1].paid or 0
+    return replace(reply, lines=tuple(lines), paid=total, payment=total)
 
 
 def _bad_field(field: str, detail: str) -> RouteError:

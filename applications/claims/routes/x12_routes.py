@@ -15,6 +15,7 @@ from consilium.appkit import Context, Job, JobContext, Request, Response, Route,
 from consilium.applications.claims.access import ADJUDICATE, BILL, PAY, READ
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.queries import payment_named
+from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.edi import claims_out, interchanges, values
 from consilium.applications.claims.edi.claim_documents import TYPES, KeptClaim
 from consilium.applications.claims.edi.claims_out import ReceivedClaim
@@ -56,8 +57,9 @@ _NEEDS: Final = {
 
 
 class ClaimSelection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A page of the claims that await this payer's decision, oldest first."""
+    """A page of the claims that await this payer's decision, or with `voided` of those that were voided."""
 
+    voided: bool = False
     offset: Annotated[int, msgspec.Meta(ge=0)] = 0
     limit: Annotated[int, msgspec.Meta(ge=1, le=5000)] = 1000
 
@@ -86,7 +88,8 @@ async def receive(context: Context, request: Request) -> Response:
     found = await asyncio.to_thread(x12.read, request.body)
     for transaction in (one for interchange in found for one in interchange.accepted()):
         _require_allowed(context, transaction)
-    exchange = Exchange(await service_of(context), context.visible, set())
+    directory = Directory(context.settings, await institution_names(context.session))
+    exchange = Exchange(await service_of(context), context.visible, set(), directory)
     try:
         answer = await interchanges.answer_file(exchange, found)
     except Refused as refusal:
@@ -98,12 +101,14 @@ async def receive(context: Context, request: Request) -> Response:
 
 @reporting_notes
 async def waiting_claims(context: Context, request: Request) -> Response:
-    """Write the undecided claims as 837s. The notes name each claim that X12 cannot express."""
+    """Write the undecided or the voided claims as 837s. The notes name each claim that X12 cannot express."""
     office, page = await office_of(context), request.parameters
-    found = await office.seen(await office.book.open_ids("payer", office.session.identity))
-    waiting = [one for one in found if one.waits and one.claim.text.bill.use == "claim"]
+    ids = office.book.ids if page.voided else office.book.open_ids
+    found = await office.seen(await ids("payer", office.session.identity))
+    chosen = [one for one in found if (_is_voided(one) if page.voided else one.waits)]
+    waiting = [one for one in chosen if one.claim.text.bill.use == "claim"]
     shown, patients = await only_visible(context, office, waiting[page.offset : page.offset + page.limit])
-    body, omitted = await _write_claims(context, office, [one.claim for one in shown])
+    body, omitted = await _write_claims(context, office, shown)
     for claim, refusal in omitted:
         strict.note(f"Omitted the claim {claim.id.hex()}: {refusal.words}")
     headers = {"Consilium-Waiting": str(len(waiting)), "Consilium-Omitted": str(len(omitted))}
@@ -116,7 +121,7 @@ async def one_claim(context: Context, request: Request) -> Response:
     claim = await claim_for(context, office, request.path["id"])
     if claim.text.bill.use != "claim":
         raise NOT_BILLABLE(f"{called(claim)} is a prior authorisation, and not a claim for payment")
-    body, omitted = await _write_claims(context, office, [claim])
+    body, omitted = await _write_claims(context, office, await office.seen([claim.id]))
     if omitted:
         raise omitted[0][1]
     return Response(body, patients=list((await patients_of(office, [claim])).values()))
@@ -207,15 +212,21 @@ def _require_allowed(context: Context, transaction: x12.Transaction) -> None:
         raise NOT_PERMITTED(detail)
 
 
+def _is_voided(seen: ClaimStatus) -> bool:
+    return seen.state is not None and seen.state.state == "voided"
+
+
 async def _write_claims(
-    context: Context, office: ClaimsContext, claims: Sequence[KnownClaim]
+    context: Context, office: ClaimsContext, found: Sequence[ClaimStatus]
 ) -> tuple[bytes, list[tuple[KnownClaim, Refused]]]:
     """Return one interchange for each kind of claim, and the claims that cannot be written."""
     directory = Directory(context.settings, await institution_names(office.session))
-    received = await office.book.query(lambda tables: [_received(tables, one) for one in claims])
+    claims = [one.claim for one in found]
+    received = await office.book.query(lambda tables: [_received(tables, one) for one in found])
     kinds: defaultdict[x12.Kind, list[tuple[KnownClaim, KeptClaim]]] = defaultdict(list)
     omitted: list[tuple[KnownClaim, Refused]] = []
-    control, now = await _stamp(context, b"837", [one.id for one in claims], len(TYPES))
+    subjects = [one.claim.id + (b"void" if _is_voided(one) else b"") for one in found]
+    control, now = await _stamp(context, b"837", subjects, len(TYPES))
 
     def write(kind: x12.Kind, some: Sequence[KeptClaim], number: int) -> bytes:
         batch = claims_out.claim_batch(some, claims[0].payer, directory, str(number), now)
@@ -238,14 +249,14 @@ async def _write_claims(
     return await asyncio.to_thread(write_all), omitted
 
 
-def _received(tables: ClaimsTables, claim: KnownClaim) -> ReceivedClaim:
+def _received(tables: ClaimsTables, seen: ClaimStatus) -> ReceivedClaim:
+    claim = seen.claim
     cover, related = tables.cover(claim.look), claim.text.bill.related
     if cover is None:
         raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
     earlier = [] if related is None else tables.claims(related.claim, "claim", claim.provider)
-    return ReceivedClaim(
-        claim, cover.text.cover, control_number(earlier[-1].text.bill, earlier[-1].id) if earlier else ""
-    )
+    replaces = control_number(earlier[-1].text.bill, earlier[-1].id) if earlier else ""
+    return ReceivedClaim(claim, cover.text.cover, replaces, _is_voided(seen))
 
 
 async def _write_advice(
@@ -288,7 +299,7 @@ ROUTES: Final = (
         "x12/837",
         waiting_claims,
         READ,
-        "Download the claims that await your decision as 837s.",
+        "Download the claims that await your decision, or the voided ones, as 837s.",
         query=ClaimSelection,
         produces=X12,
         timeout_s=300,

@@ -12,12 +12,14 @@ import pytest_asyncio
 from pyx12.params import params
 from pyx12.x12n_document import x12n_document
 
+from consilium import sdk
 from consilium.applications.claims.edi.claims_in import IMMEDIATE_MAX
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.tests import x12_messages as messages
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
 from consilium.applications.claims.tests.test_routes_fhir import SUBMIT, claim as fhir_claim, item
 from consilium.applications.claims.tests.x12_messages import DAY, TODAY, Billed, Person, claims
+from consilium.contracts.access.consent import Provision
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL
 
@@ -188,6 +190,8 @@ async def test_a_replacement_and_a_void_change_the_earlier_claim(partners):
     first, second = await partners.send(void), await partners.send(void)
     assert (acknowledged(first), first.body) == ({"V-1": "A2:20"}, second.body)
     assert await partners.state(replacement) == "voided"
+    (voided,) = bodies(await partners.payer.get(f"{APP}/x12/837?voided=true"))["837P"].claims()
+    assert (voided.claim.frequency, x12.reference(voided.claim.references, "F8")) == ("8", replacement)
 
     recouped = await partners.pay(original)
     advice = bodies(await partners.clinic.get(f"{APP}/payments/{recouped['payment']}/835"))["835"]
@@ -212,7 +216,11 @@ async def test_the_payers_835_decides_and_pays(partners):
     for file, element in (
         (messages.remittance("C1", "81", [*paid, *denied]), "BPR02"),
         (messages.remittance("C1", "80", [*paid, *unknown]), "CLP01"),
-        (messages.remittance("C1", "75", [*paid, f"PLB*1234567893*{TODAY:%Y}1231*WO:X*5"]), "PLB"),
+        (messages.remittance("C1", "80", [*paid, f"PLB*1234567893*{TODAY:%Y}1231*WO:X*5"]), "PLB"),
+        (
+            messages.remittance("C1", "80", [paid[0], Person("", "Bob", "Stone").named("QC"), *paid[2:]]),
+            "NM1",
+        ),
         (messages.remittance("C1", "80", paid, usage="T"), "ISA15"),
     ):
         reply = await partners.send(file, partners.payer)
@@ -240,6 +248,40 @@ async def test_the_payers_835_decides_and_pays(partners):
     assert [list(bodies(await partners.send(netted, partners.payer))) for _ in range(2)] == [["999"]] * 2
     advice = bodies(await partners.clinic.get(f"{APP}/payments/C3/835"))["835"]
     assert (advice.payment, [one.paid for one in advice.claims()]) == (20, [-80, 100])
+
+
+async def test_provider_level_adjustments_reach_the_provider(partners):
+    ada = await partners.member()
+    await partners.send(claims(Billed("B-1", ada)))
+    paid = ["CLP*B-1*1*150*80**12*ICNB", "CAS*CO*45*70", ada.named("QC")]
+    file = messages.remittance("CB", "76.5", [*paid, f"PLB*1234567893*{TODAY:%Y}1231*WO:OLD*5*L6:B-1*-1.5"])
+    assert [list(bodies(await partners.send(file, partners.payer))) for _ in range(2)] == [["999"]] * 2
+    advice = bodies(await partners.clinic.get(f"{APP}/payments/CB/835"))["835"]
+    assert (advice.payment, [one.paid for one in advice.claims()]) == (Decimal("76.5"), [80])
+    assert advice.provider_adjustments == next(x12.read(file)[0].accepted()).body.provider_adjustments
+
+
+async def test_a_claim_to_another_payer_is_rejected(partners):
+    sent = claims(Billed("W-1", await partners.member())).replace(b"*PI*77001", b"*PI*99999")
+    assert acknowledged(await partners.send(sent)) == {"W-1": "A3:116"}
+
+
+async def test_a_patient_who_denies_the_caller_is_hidden_from_them(partners):
+    person = Person("DENIES1", "Dana")
+    patient = partners.cluster.session(1, (await partners.insure(person))["wallet"])
+    await partners.send(claims(Billed("H-1", person)))
+    denied = [partners.clinic.wallet.identity]
+    await sdk.consent.grant_provisions(
+        patient, [Provision(0, "deny", denied, None, None, 0, patient.clock_ms + 86_400_000, False)]
+    )
+    await partners.cluster.wait_level()
+    listed = await LOCAL_POLL.poll(
+        lambda: partners.clinic.get(f"{APP}/claims?limit=500"), lambda one: '"H-1"' not in one.text
+    )
+    assert '"H-1"' not in ok(listed).text
+    assert (await partners.clinic.get(f"{APP}/claims/H-1/837")).status in (403, 404)
+    assert acknowledged(await partners.send(claims(Billed("H-2", person)))) == {"H-2": "A3:21"}
+    assert (await partners.decide("H-1"))["state"] == "granted"
 
 
 async def test_eligibility(partners):
@@ -295,6 +337,12 @@ async def test_a_claim_after_an_outside_insurer_is_not_paid_by_the_plan(partners
     assert acknowledged(await partners.send(sent)) == {"S-1": "A2:20"}
     assert (await partners.decide("S-1", reviewed=True))["state"] == "pended"
     assert "AMT*D*90" in ok(await partners.payer.get(f"{APP}/claims/S-1/837")).text
+    too_much = await partners.payer.post(f"{APP}/claims/S-1/decision", {"decision": "grant", "amount": "151"})
+    assert (too_much.status, "amount" in too_much.text) == (422, True)
+    assert (await partners.decide("S-1", decision="grant", amount="30.50"))["granted"] == "30.50"
+    payment = await partners.pay("S-1")
+    (paid,) = bodies(await partners.clinic.get(f"{APP}/payments/{payment['payment']}/835"))["835"].claims()
+    assert (paid.paid, paid.patient_pays) == (Decimal("30.50"), None)
 
 
 async def test_a_fhir_claim_becomes_an_837_only_if_it_has_the_details(partners):

@@ -20,6 +20,7 @@ function choices({ claim, lines, proposal }: ClaimDetail): Choice[] {
   return [
     ...(byPlan ? [byPlan] : []),
     { value: "grant", label: t("adjudication.grant"), hint: t("adjudication.grant.hint") },
+    ...(claim.use === "claim" ? [{ value: "amount", label: t("adjudication.part"), hint: t("adjudication.part.hint") }] : []),
     ...(wasApproved ? [] : [{ value: "deny", label: t("adjudication.deny"), hint: t("adjudication.deny.hint") }]),
   ];
 }
@@ -74,17 +75,23 @@ class ReviewPage extends WorkPage {
 
   #decision(detail: ClaimDetail): unknown {
     const { claim, proposal, is_suspected_duplicate: isSuspected } = detail;
-    const needsReason = (decision: string): boolean => decision === "deny" || (isSuspected && (decision === "grant" || proposal?.outcome === "granted"));
+    const needsReason = (decision: string): boolean => decision === "deny" || (isSuspected && (decision !== "by-plan" || proposal?.outcome === "granted"));
     const validate = (values: FormValues): string | undefined =>
       (needsReason(values.text("decision")) && !values.text("reason") ? t("adjudication.reason.missing") : undefined);
+    const validateAmount = (values: FormValues): string | undefined => {
+      const isWanted = values.text("decision") === "amount";
+      return isWanted === Boolean(values.text("amount")) ? undefined : t(isWanted ? "adjudication.amount.missing" : "adjudication.amount.unused");
+    };
     return form({
       fields: [
         { name: "decision", type: "radios", label: t("adjudication.decision"), choices: choices(detail), value: proposal && !isSuspected ? "by-plan" : undefined },
+        ...(claim.use === "claim" ? [{ name: "amount", type: "number" as const, label: t("adjudication.amount"), min: 0, optional: true, validate: validateAmount }] : []),
         { name: "reason", label: t("claims.reason"), hint: t(isSuspected ? "duplicates.reason.hint" : "adjudication.reason.hint"), optional: !isSuspected, maxLength: REASON_CHARS_MAX, validate },
       ],
       button: t("adjudication.record"),
       submit: async (values, key) => {
-        const decision = { decision: values.text("decision"), reason: values.text("reason"), reviewed: true };
+        const chosen = values.text("decision") === "amount" ? { decision: "grant", amount: String(values.number("amount")) } : { decision: values.text("decision") };
+        const decision = { ...chosen, reason: values.text("reason"), reviewed: true };
         const { state } = await this.api.post<{ state: string }>(`claims/${claim.id}/decision`, decision, key);
         const outcome = decision.decision === "deny" || state === "denied" ? "denied" : state === "failed" || state === "pended" ? state : "granted";
         await this.navigate(`#/${this.name}`, t(`adjudication.done.${outcome}`, { number: claim.number, name: claim.patient }));
