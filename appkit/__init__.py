@@ -101,6 +101,7 @@ if TYPE_CHECKING:
         Packs,
         Payments,
         Priced,
+        Sale,
         TakeVoucher,
         Waits,
     )
@@ -193,6 +194,7 @@ __all__ = [
     "Route",
     "RouteError",
     "Routes",
+    "Sale",
     "Signer",
     "StaffTask",
     "Stage",

@@ -30,6 +30,16 @@ class Sale(Protocol):
     def gtins(self) -> Sequence[str]:
         """The distinct 14-digit GTINs of the packs."""
 
+    @property
+    def has_serial_numbers(self) -> bool:
+        """Whether a code identifies a single pack, so that the ledger would reject a second sale."""
+
+    async def product_names(self) -> Sequence[str]:
+        """Return a name for each GTIN, or the GTIN if the product has no name."""
+
+    def is_recorded_in(self, text: str) -> bool:
+        """Return whether a text contains receipts for these packs and for no others."""
+
     async def sell(self, session: Session) -> None:
         """Record the packs as dispensed. Raises `Refused` if one of them must not be dispensed."""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
@@ -22,12 +22,15 @@ from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.submission import Keep
 from consilium.applications.prescription.workflows import prescribing
-from consilium.applications.prescription.workflows.dispensing import DispenseInput
+from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
 )
 from consilium.ledger.api import Refused
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 HELD_MAX: Final = 200
 PACKS_MAX: Final = 100
@@ -60,6 +63,19 @@ class Filling(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     number: Annotated[int, msgspec.Meta(ge=0)]
     amount: Annotated[str, msgspec.Meta(max_length=60)] = ""
     packs: Annotated[tuple[PackCode, ...], msgspec.Meta(max_length=PACKS_MAX)] = ()
+
+
+class ScannedPack(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A request with the code of one pack."""
+
+    code: PackCode
+
+
+class PackDescription(msgspec.Struct, frozen=True):
+    """The product in a scanned pack, and whether its code has a serial number."""
+
+    product: str
+    is_serialised: bool
 
 
 class Order(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -111,16 +127,19 @@ async def fill(desk: Desk, asked: Filling) -> Shown:
         _require_newest(found, asked.number)
         if not asked.packs:
             return await given.by(client.fill, here, found, keep)
-        if desk.database is None:
-            raise Refused(
-                "application.not_offered", "packs cannot be sold without the institution's database"
-            )
-        return await given.from_packs(here, desk.database, asked.packs, found, keep)
+        return await given.from_packs(here, _database(desk), asked.packs, found, keep)
 
     await here.act(slip.code, give)
     with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that
         await client.release(here.session, slip)
     return await _shown(here, slip)
+
+
+async def pack(desk: Desk, asked: ScannedPack) -> PackDescription:
+    """Describe a scanned pack without selling it."""
+    here = await _counter(desk)
+    async with pack_sale(here.session, _database(desk), [asked.code]) as sale:
+        return PackDescription(", ".join(await sale.product_names()), sale.has_serial_numbers)
 
 
 async def reverse(desk: Desk, asked: On) -> Shown:
@@ -160,6 +179,7 @@ async def held(desk: Desk, asked: Nothing) -> list[Waiting]:
 ACTS: Final[Mapping[str, Act]] = {
     "look": Act(Look, look),
     "fill": Act(Filling, fill),
+    "pack": Act(ScannedPack, pack),
     "reverse": Act(On, reverse),
     "release": Act(Look, release),
     "order": Act(Order, order),
@@ -170,6 +190,12 @@ ACTS: Final[Mapping[str, Act]] = {
 
 async def _counter(desk: Desk) -> DispensingPoint:
     return await portal_dispensing_point(desk, "dispense")
+
+
+def _database(desk: Desk) -> Database:
+    if desk.database is None:
+        raise Refused("application.not_offered", "packs cannot be sold without the institution's database")
+    return desk.database
 
 
 def _require_newest(found: SlipStatus, number: int) -> None:

@@ -21,7 +21,7 @@ async def packs(
     session: Session, chosen: Node | Database, codes: Sequence[str]
 ) -> AsyncIterator[selling.Sale]:
     """Prepare a sale of the packs with these codes, from a node's inventory or the institution's open database."""
-    named = typed_events.named(codes)
+    named = typed_events.one_for_each_scan(codes)
     from consilium.database import Database  # Commands without a database must not import SQLAlchemy.
 
     inventory = (

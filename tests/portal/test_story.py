@@ -123,6 +123,13 @@ async def dispense(demo: Demo, pharmacist: Visitor, prescription: str, name: str
     await scan_prescription(prescription)
     await page.keyboard.type(f"{pack}\n")  # A scanner types wherever the focus is.
     await expect(page.get_by_text("1 pack scanned.")).to_be_visible()
+    await expect(page.locator("cs-pack-list li")).to_contain_text("Amoxicillin")
+    await page.get_by_role("button", name="Remove").click()
+    await page.locator("cs-filling summary").click()
+    await page.locator("input[name=amount]").focus()
+    await page.keyboard.type(f"{pack}\n")
+    await expect(page.locator("cs-pack-list li")).to_contain_text("Amoxicillin")
+    await expect(page.locator("input[name=amount]")).to_have_value("")
     await pharmacist.look("pack-scan")
     await page.get_by_role("button", name="Give 21 capsules").click()
     await expect(page.get_by_text("21 capsules given.")).to_be_visible()

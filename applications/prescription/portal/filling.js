@@ -78,7 +78,7 @@ class Filling extends Part {
       event.preventDefault();
       return give(String(new FormData(event.target).get("amount")));
     };
-    return html`<cs-pack-list .session=${this.session}></cs-pack-list>
+    return html`<cs-pack-list .session=${this.session} .act=${this.act}></cs-pack-list>
       <div class="buttons"><button class="give" ?disabled=${this.isBusy} @click=${() => give("")}>${t("fill.all", { amount: this.#amount(ready) })}</button></div>
       <details><summary>${t("fill.part")}</summary><form class="part" @submit=${typed}>
         <label>${t("fill.amount", { unit: this.#amount(0).replace(/^\S+\s*/, "") })}<input name="amount" type="number" min="0" max=${ready} step="any" required></label>

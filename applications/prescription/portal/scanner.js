@@ -24,6 +24,11 @@ export function scanned(read) {
     if (isPackCode(text) && /** @type {Element} */ (event.target).closest("cs-pack-list")) return;
     event.preventDefault();
     event.stopPropagation();
+    const packs = /** @type {any} */ (document.querySelector("cs-pack-list"));
+    if (packs && isPackCode(text)) {
+      /** @type {HTMLInputElement} */ (event.target).form?.reset();
+      return packs.take(text);
+    }
     read(text);
   };
 }

@@ -9,18 +9,20 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from decimal import Decimal
+from itertools import chain, repeat
 from typing import Final
 
 from consilium.appkit import Context, Request, Response, terminology_of
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.errors import GIVEN_ALREADY
 from consilium.applications.prescription.formats import typed_orders
 from consilium.applications.prescription.model.document import Dispense, Note, Text, account_of
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes import messages, prescriber
 from consilium.applications.prescription.routes.shared import exclusive, file_in_chart, find_account
 from consilium.applications.prescription.workflows import chart_entries
-from consilium.applications.prescription.workflows.dispensing import DispenseInput
+from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
@@ -83,7 +85,11 @@ async def dispense(context: Context, request: Request) -> Response:
     given = messages.Parameters(request, _DISPENSE_PARAMETERS, repeating="pack")
     slip, resource, packs = given.slip(), given.get("dispense"), given.all("pack")
     amount = _amount(given.get("quantity"))
-    is_unidentified = resource is None and not packs and "idempotency-key" not in request.headers
+    is_unidentified = (
+        resource is None
+        and "idempotency-key" not in request.headers
+        and not await _has_serial_numbers(context, packs)
+    )
     if amount is not None and is_unidentified:
         raise messages.invalid(
             "quantity", "needs an Idempotency-Key or a `dispense`, so that a retry dispenses once"
@@ -99,14 +105,18 @@ async def dispense(context: Context, request: Request) -> Response:
             raise messages.invalid(
                 "dispense",
                 "is missing: this pharmacy has dispensed the prescription before, so a refill needs a "
-                "`dispense`, a `pack` or an Idempotency-Key",
+                "`dispense`, a serialised `pack` or an Idempotency-Key",
                 409,
             )
         dispenses = wanted.dispenses(
             text.prescription, datetime.fromtimestamp(here.session.clock_ms / 1_000, UTC)
         )
         patient = await _patient(context, text, dispenses) if given.get("chart") else None
-        if _is_recorded(before.note or Note(), dispenses, here.session.identity, is_typed=resource is None):
+        recorded = _recorded(
+            before.note or Note(), dispenses, here.session.identity, is_typed=resource is None
+        )
+        if recorded is not None:
+            await _require_same_packs(context, packs, recorded)
             strict.note("This dispensing had already been recorded.")
             found = before
         elif packs:
@@ -151,17 +161,36 @@ def _is_refill(text: Text, note: Note, pharmacy: bytes) -> bool:
     return has_refills and any(one.pharmacy == pharmacy for one in note.entries)
 
 
-def _is_recorded(note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool) -> bool:
-    """Return whether this pharmacy has recorded exactly these dispenses, and has not reversed them."""
+def _recorded(note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool) -> bytes | None:
+    """Return the resources with which this pharmacy has recorded exactly these dispenses, unless it reversed them."""
 
     def content(found: Sequence[Dispense]) -> list[object]:
         # Scanned packs change a typed dispense's products, but its id already stands for the whole request.
         return [one.id if is_typed else (one.id, one.amount, one.products) for one in found]
 
-    standing: list[list[object]] = []
-    for entry in (one for one in note.entries if one.pharmacy == pharmacy):
-        standing = standing[:-1] if entry.act == "reverse" else [*standing, content(entry.dispenses)]
-    return content(dispenses) in standing
+    standing: list[tuple[list[object], bytes]] = []
+    for entry, resources in zip(note.entries, chain(note.resources, repeat(())), strict=False):
+        if entry.pharmacy == pharmacy:
+            recorded = (content(entry.dispenses), b"".join(resources))
+            standing = standing[:-1] if entry.act == "reverse" else [*standing, recorded]
+    return next((resources for found, resources in standing if found == content(dispenses)), None)
+
+
+async def _has_serial_numbers(context: Context, packs: Sequence[str]) -> bool:
+    if not packs:
+        return False
+    async with pack_sale(context.session, context.database, packs) as sale:
+        return sale.has_serial_numbers
+
+
+async def _require_same_packs(context: Context, packs: Sequence[str], recorded: bytes) -> None:
+    """Reject a repeated dispense with other packs, because those packs would stay in stock."""
+    if packs:
+        async with pack_sale(context.session, context.database, packs) as sale:
+            if not sale.is_recorded_in(recorded.decode(errors="replace")):
+                raise GIVEN_ALREADY(
+                    "this dispense was recorded with other packs; give the new one another id"
+                )
 
 
 def _amount(quantity: dict[str, object] | None) -> typed_orders.Amount | None:

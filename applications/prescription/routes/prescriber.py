@@ -19,7 +19,7 @@ from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database import drafts
 from consilium.applications.prescription.errors import NOT_SIGNED, TOO_MANY_DRAFTS, UNKNOWN_DRAFT
-from consilium.applications.prescription.formats import display, fhir, orders
+from consilium.applications.prescription.formats import display, orders
 from consilium.applications.prescription.model import document, slip as slips
 from consilium.applications.prescription.model.document import Limits, Prescription, Text
 from consilium.applications.prescription.model.draft import Draft
@@ -31,6 +31,7 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
 )
+from consilium.applications.prescription.workflows.draft_versions import Relation, relation
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
 from consilium.client import IDENTITY_SYSTEM, require_not_erased, texts
 from consilium.contracts.api import DAY_MS
@@ -73,12 +74,14 @@ async def create(context: Context, request: Request) -> Response:
     def skipped(order: Any) -> None:
         strict.note(f"{order.prescription.request} is {order.status}, so it was not drafted.")
 
+    # The gateway answers a repeated key itself, so a key that arrives here belongs to a new request.
+    is_deliberate = "idempotency-key" in request.headers
     found, new = list[Draft](), list[Draft]()
     for order in await orders.ordered(session, raw, "", None, given.get("country"), skipped, tables):
         limits = review.recorded_in(order.limits)
         identifier = _task_id(context, prescriber, order.prescription, limits, is_for_chart=is_for_chart)
         known = await _load(context, identifier)
-        if known is None or known.state == "cancelled":
+        if known is None or (known.state == "cancelled" and is_deliberate):
             slip = slips.new()
             await order_marks.reserve(session, order.prescription, slip.signing.public, None, review, time_ms)
             text = prescribing.unsigned(slip, session, prescriber, time_ms, order.prescription, limits)
@@ -94,6 +97,10 @@ async def create(context: Context, request: Request) -> Response:
                 until_ms=until_ms,
             )
             new.append(known)
+        elif known.state == "cancelled":
+            strict.note(
+                f"Task/{identifier} was cancelled or replaced. To draft it again, send a new Idempotency-Key."
+            )
         found.append(known)
 
     def save(transaction: DatabaseTransaction) -> list[Draft]:
@@ -106,7 +113,7 @@ async def create(context: Context, request: Request) -> Response:
         return [drafts.get(transaction, one.id) or one for one in found]
 
     saved = await _store(context).run(save, write=True)
-    await _note_other_drafts(context, prescriber, saved, time_ms)
+    await _replace_earlier_drafts(context, prescriber, saved, time_ms)
     tasks = [await _task(context, one, await _issued(context, one)) for one in saved]
     return Response(messages.bundle(tasks), 201 if new else 200, patients=_patients(*saved))
 
@@ -143,9 +150,11 @@ async def sign(context: Context, request: Request) -> Response:
 
 
 async def status(context: Context, request: Request) -> Response:
-    """Return the Task of a draft or of the prescription that it became."""
+    """Return the Task of a draft or of the prescription that it became, and update its entry in the chart."""
     draft = await _require(context, request)
-    return Response(await _task(context, draft, await _issued(context, draft)), patients=_patients(draft))
+    if (found := await _issued(context, draft)) is not None and found.text is not None:
+        await _file(context, draft, found)
+    return Response(messages.with_notes(await _task(context, draft, found)), patients=_patients(draft))
 
 
 async def cancel(context: Context, request: Request) -> Response:
@@ -224,27 +233,32 @@ async def _load(context: Context, identifier: str) -> Draft | None:
     return None if is_expired else draft
 
 
-async def _note_other_drafts(context: Context, prescriber: bytes, saved: list[Draft], time_ms: int) -> None:
-    """Warn if another version of one of these orders still waits, because the prescriber could sign that one."""
+async def _replace_earlier_drafts(
+    context: Context, prescriber: bytes, saved: list[Draft], time_ms: int
+) -> None:
+    """Cancel the waiting drafts of earlier versions of these orders, so that the prescriber cannot sign them."""
+    current, ids = [one for one in saved if one.state == "draft"], {one.id for one in saved}
 
-    def order_of(draft: Draft) -> tuple[str, bytes | str]:
-        prescription = draft.text.prescription
-        name = (
-            prescription.medicine if prescription.request == fhir.DEFAULT_REQUEST_ID else prescription.request
-        )
-        return name, draft.patient or display.patient_of(prescription)
+    def compare(transaction: DatabaseTransaction) -> list[tuple[Draft, Relation]]:
+        others = (one for one in drafts.waiting_for(transaction, prescriber, time_ms) if one.id not in ids)
+        return [(other, relation(other, current)) for other in others]
 
-    ids, own_orders = {one.id for one in saved}, set(map(order_of, saved))
+    for other, related in await _store(context).run(compare):
+        if related is Relation.EARLIER_VERSION and await _cancel_unsigned(context, other):
+            strict.note(f"Task/{other.id} was an earlier draft of the same order, and has been cancelled.")
+        elif related is not Relation.NONE:
+            strict.note(f"Task/{other.id} may be the same order. Cancel it if this one replaces it.")
 
-    def others(transaction: DatabaseTransaction) -> list[str]:
-        found = drafts.waiting_for(transaction, prescriber, time_ms)
-        return [one.id for one in found if one.id not in ids and order_of(one) in own_orders]
 
-    for identifier in await _store(context).run(others):
-        strict.note(
-            f"Task/{identifier} is another draft of the same order, and can still be signed. "
-            "Cancel it if this one replaces it."
-        )
+async def _cancel_unsigned(context: Context, draft: Draft) -> bool:
+    """Cancel a draft and return True, unless the prescriber has signed it in the meantime."""
+    slip = slips.read(draft.code)
+    async with exclusive(context, slip):
+        if await DispensingPoint.at(context.desk).resume(slip) or await _issued(context, draft):
+            return False
+        cancelled = replace(draft, state="cancelled")
+        await _store(context).run(lambda transaction: drafts.put(transaction, cancelled), write=True)
+    return True
 
 
 async def _require(context: Context, request: Request) -> Draft:
@@ -274,9 +288,14 @@ async def _record(context: Context, here: DispensingPoint, draft: Draft, found: 
     if draft.state != "issued":
         draft = replace(draft, state="issued", until_ms=time_ms + TOKEN_KEPT_MS)
         await _store(context).run(lambda transaction: drafts.put(transaction, draft), write=True)
-    if draft.is_for_chart and draft.patient is not None:
-        await file_in_chart(context, [chart_entries.request(found, draft.text, draft.patient, time_ms)])
+    await _file(context, draft, found)
     return draft
+
+
+async def _file(context: Context, draft: Draft, found: SlipStatus) -> None:
+    if draft.is_for_chart and draft.patient is not None:
+        time_ms = await context.session.tip_ms()
+        await file_in_chart(context, [chart_entries.request(found, draft.text, draft.patient, time_ms)])
 
 
 async def _task(context: Context, draft: Draft, found: SlipStatus | None) -> dict[str, Any]:

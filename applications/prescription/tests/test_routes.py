@@ -188,14 +188,35 @@ async def test_a_repeated_request_does_not_dispense_a_refill(town: Any) -> None:
     assert [one["valueQuantity"]["value"] for one in of_type(refill.json, "Task")[0]["output"]] == [40, 20]
 
 
-async def test_a_changed_order_names_the_draft_that_still_waits(town: Any) -> None:
+async def test_a_changed_order_cancels_its_earlier_draft(town: Any) -> None:
     request = order(town.ada, town.session.clock_ms)
-    first = await town.ehr.post(DRAFT, parameters(request=request, chart=True))
-    assert "another draft" not in first.text
-    earlier = f"Task/{of_type(first.json, 'Task')[0]['id']}"
-    assert f"{earlier} is another draft" in (await town.ehr.post(DRAFT, request)).text
-    await town.ehr.post(f"/fhir/{earlier}/$cancel")
-    assert "another draft" not in (await town.ehr.post(DRAFT, request)).text
+    with_chart = parameters(request=request, chart=True)
+    (first,) = of_type((await town.ehr.post(DRAFT, with_chart)).json, "Task")
+    changed = await town.ehr.post(DRAFT, request)
+    assert f"Task/{first['id']} was an earlier draft" in changed.text
+    (second,) = of_type(changed.json, "Task")
+    refused = await town.ehr.post(
+        f"/fhir/Task/{first['id']}/$sign", signature(first, town.ehr.wallet, town.session.chain_id)
+    )
+    assert refused.code == "prescription.cancelled"
+
+    late_retry = await town.ehr.post(DRAFT, with_chart)
+    assert (late_retry.status, of_type(late_retry.json, "Task")[0]["status"]) == (200, "cancelled")
+    assert await status(town, second) == "draft"
+    assert (await town.ehr.post(DRAFT, with_chart, key="again")).status == 201
+    assert [await status(town, one) for one in (first, second)] == ["draft", "cancelled"]
+
+
+async def test_the_status_operation_updates_the_chart(town: Any) -> None:
+    emmy = await town.practice.patient("Emmy", "Noether")
+    own = SimpleNamespace(**vars(town) | {"ada": emmy})
+    task = await drafted(own, chart=True)
+    await town.counter.post(DISPENSE, parameters(token=await signed(own, task)))
+    assert await status(town, task) == "completed"
+    entries = await LOCAL_POLL.poll(
+        lambda: chart(town.ehr, emmy, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
+    )
+    assert [one["status"] for one in entries] == ["completed"]
 
 
 async def test_only_a_patient_who_agrees_gets_chart_entries(town: Any) -> None:

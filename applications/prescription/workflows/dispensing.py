@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import Node, Packs, moment, plugins, wall_ms
+from consilium.appkit import Node, Packs, Sale, moment, plugins, wall_ms
 from consilium.applications.prescription import client
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import OTHER_ORDER
@@ -42,6 +42,14 @@ def past(text: str) -> int:
     if time_ms > wall_ms():
         raise Refused("cli.bad_value", f"{text[:80]!r} is in the future: give the time of the supply")
     return time_ms
+
+
+def pack_sale(
+    session: Session, chosen: Node | Database, codes: Sequence[str]
+) -> AbstractAsyncContextManager[Sale]:
+    """Look up scanned packs without selling them. Raises Refused `application.not_offered`, `supply.*`."""
+    packs: Packs = plugins.offered("packs")
+    return packs(session, chosen, codes)
 
 
 class DispenseInput(NamedTuple):
@@ -104,8 +112,7 @@ class DispenseInput(NamedTuple):
 
         The dispensing record gives the patient their receipts.
         """
-        packs: Packs = plugins.offered("packs")
-        async with packs(here.session, chosen, codes) as sale:
+        async with pack_sale(here.session, chosen, codes) as sale:
             given = self._replace(notes=tuple(map(str, sale.notes)), gtins=tuple(sale.gtins))
 
             async def fill(part: Session) -> SlipStatus:

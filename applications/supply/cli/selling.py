@@ -9,7 +9,7 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.cli import context
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Dispensing
-from consilium.applications.supply.model.pack_receipts import PackReceipt
+from consilium.applications.supply.model.pack_receipts import PackReceipt, found_in
 from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.typed_events import ScannedGoods, as_listed, manual_event
 from consilium.client import Session
@@ -30,6 +30,20 @@ class Sale:
         return sorted(
             {key.gtin for key in keys if isinstance(key, gs1_keys.Pack | gs1_keys.Lot | gs1_keys.Product)}
         )
+
+    @property
+    def has_serial_numbers(self) -> bool:
+        """Whether a code identifies a single pack or case."""
+        return bool(self.goods.items)
+
+    async def product_names(self) -> list[str]:
+        """Return a name for each GTIN, or the GTIN if the product has no name."""
+        names = await self.book.names(self.gtins)
+        return [names.get(gtin, gtin) for gtin in self.gtins]
+
+    def is_recorded_in(self, text: str) -> bool:
+        """Return whether a text contains receipts for these packs and for no others."""
+        return {one.code for one in found_in(text)} == {one.code for one in self.notes}
 
     async def sell(self, session: Session) -> None:
         """Record the sale. Raises Refused `supply.*`, and sells nothing, if any pack must not be dispensed."""

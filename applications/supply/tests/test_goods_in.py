@@ -201,6 +201,21 @@ async def test_the_hook_sells_a_seeded_pack_from_an_open_database(there):
     async with hooks.packs(pharmacy.session, pharmacy.book.database, [pack]) as sale:
         await sale.sell(pharmacy.session)
     assert await check(pharmacy, pack) == "dispensed"
+    async with hooks.packs(pharmacy.session, pharmacy.book.database, [pack]) as again:
+        assert (again.has_serial_numbers, await again.product_names()) == (True, [seed.NAME])
+        assert again.is_recorded_in(f'"{sale.notes[0]}"')
+        assert not again.is_recorded_in(f'"{sale.notes[0]._replace(serial="OTHER")}"')
+
+
+async def test_the_hook_counts_each_scan_of_a_code_without_a_serial_number(there):
+    linden, label = there.linden, f"(01){BANDAGES}(10)Q1"
+    await there.maker.record(events.Commissioning, label, count=50)
+    await ship(there, label, count=20)
+    await linden.receive()
+    async with hooks.packs(linden.session, linden.book.database, [BANDAGES[1:]] * 2) as sale:
+        assert (sale.has_serial_numbers, sale.gtins) == (False, [BANDAGES])
+        await sale.sell(linden.session)
+    assert (await shelf(linden))["Q1"][0] == "18"
 
 
 async def test_quarantine_is_reversible_unless_the_lot_is_recalled(there):

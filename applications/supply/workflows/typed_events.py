@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import uuid
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 from decimal import Decimal
@@ -58,6 +59,17 @@ def named(texts: Sequence[str], count: int | Decimal | None = None, unit: str = 
         tuple(Label(one.key, one.lot, one.expiry) for one in scans),
         min((one.expiry for one in scans if one.expiry is not None), default=None),
     )
+
+
+def one_for_each_scan(texts: Sequence[str]) -> ScannedGoods:
+    """Parse codes of which each stands for one pack. A code without a serial number counts as often as it is given.
+
+    Raises Refused `supply.*`.
+    """
+    keys = [codes.scanned(one).key for one in texts]
+    counts = Counter(key for key in keys if isinstance(key, gs1_keys.Lot | gs1_keys.Product))
+    goods = named(texts, 1 if counts else None)
+    return goods._replace(amounts=tuple(Amount(key, count, "") for key, count in counts.items()))
 
 
 async def as_listed(
