@@ -36,10 +36,12 @@ _SHARED: Final = default_registry()
 BASES: Final[dict[str, str]] = {
     "break-glass": "in an emergency that was declared",
     "consent": "on the patient's consent",
+    "deceased": "the patient or the reader has died",
     "denied": "the patient denied it",
     "unlicensed": "the reader's licence is revoked or expired",
     "emergency-deny": "the patient's emergency denial",
     "erased": "it was erased",
+    "executor": "to the executor whom the patient named",
     "legal-mandate": "on a legal mandate",
     "no-basis": "nothing permits it",
     "policy": "on the network's policy",

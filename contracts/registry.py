@@ -12,11 +12,13 @@ from typing import Any, Final
 from consilium.contracts.access import (
     access,
     consent,
+    death,
     delegation,
     disclosures,
     emergency,
     mandates,
     readings,
+    relatives,
     summaries,
     treatment,
 )
@@ -136,9 +138,13 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
-_CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = ()
+_CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = (
+    relatives.CONSENT,  # consents that name a relative, or the share link of a guardian
+)
 """The contracts that replace version 5's contracts of the same name."""
-_NEW_IN_SIXTH: Final[tuple[Contract, ...]] = ()
+_NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (
+    death.CONTRACT,  # deaths and executors
+)
 _SIXTH: Final = tuple({one.name: one for one in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values())
 
 SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {

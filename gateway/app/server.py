@@ -57,7 +57,7 @@ from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
 from consilium.gateway.shared.upkeep import periodically
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.staff import actions as desks, chart_status
+from consilium.gateway.staff import actions as desks, chart_status, deaths
 from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
@@ -238,6 +238,7 @@ async def serve(
         desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
         review.routes() if review else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
+        deaths.routes(smart.at_portal, session) if smart else (),
         exchange.routes(askers),
         stores.bulk.routes(askers, stores.charts, exchange.directory.describe),
         applications.routes,
