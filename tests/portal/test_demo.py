@@ -32,6 +32,7 @@ SEEDING_MS = 400_000
 WORKLIST_ROW = "tbody th[scope=row]"
 FIRST_SCREENS = {
     "patient": ("home", ".name-of"),
+    "parent": ("family", ".family-relations li"),
     "doctor": ("patients", ".people li"),
     "pharmacist": ("fill", ".rows li"),
     "billing-clerk": ("claims", WORKLIST_ROW),

@@ -32,7 +32,7 @@ export interface ChartContext {
   sourceName(id: string): string;
 }
 
-const audienceOf = ({ reader }: ChartSource): Audience => (reader === "patient" || reader === "representative" ? "patient" : "clinician");
+const audienceOf = ({ reader }: ChartSource): Audience => (["patient", "representative", "relative"].includes(reader) ? "patient" : "clinician");
 
 export const isSensitive = (record: SourceRecord): boolean => record.categories.length > 0;
 

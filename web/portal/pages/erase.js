@@ -60,7 +60,7 @@ class ErasePage extends Page {
   /** @param {{records?: string[]}} what @param {"one" | "all"} scope */
   async #ask(what, scope) {
     // Whoever speaks for others must not take one for another here.
-    const whose = this.isOwn ? nothing : html`<p><b>${t("erase.whose", { name: await calledHere(this.session, this.patient) })}</b></p>`;
+    const whose = this.isOwn ? nothing : html`<p><b>${t("erase.whose", { name: calledHere(this.session, this.patient) })}</b></p>`;
     const means = ["closed", scope, "holders", "kept", "read", "copy"];
     const done = await sign({
       title: t(`erase.${scope}.ask`), button: t(scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,

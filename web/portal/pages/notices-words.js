@@ -1,7 +1,7 @@
 // Which events a patient is told of, and in which words (`notices.<key>` of the texts).
 
 /** Of what patients are told here. */
-export const KINDS = ["access.decided", "access.notice", "consent.granted", "disclosure.opened", "emergency.declared", "emergency.reviewed",
+export const KINDS = ["access.decided", "access.notice", "consent.granted", "death.attested", "death.reversed", "death.vetoed", "disclosure.opened", "emergency.declared", "emergency.reviewed",
   "emergency.review_overdue", "mandate.issued", "records.completed", "recovery.proposed", "representation.appointed",
   "treatment.attested", "writing.confirmed", "writing.hidden", "writing.unfounded"];
 
@@ -30,7 +30,9 @@ export function noticesOf(events, patient, self, general) {
   const readers = new Set();
   const decisions = events.filter(({ kind }) => kind === "writing.confirmed" || kind === "writing.hidden");
   const latest = new Map(decisions.map((event) => [`${event.data.author}/${event.data.bundle}`, event]));
-  const others = events.filter(({ kind, data }) => kind !== "access.decided" || ![patient, self].includes(data.reader));
+  // A relative or guardian is also a subject of the events about another patient's consents and death.
+  const own = events.filter(({ kind, subjects }) => subjects[0] === patient || !/^(consent|death)\./.test(kind));
+  const others = own.filter(({ kind, data }) => kind !== "access.decided" || ![patient, self].includes(data.reader));
   const told = others.flatMap((event) => {
     const found = event.kind.startsWith("writing.") ? written(event, latest)
       : event.kind === "access.decided" ? decided(event.data, readers, general, patient === self) : toldOf(event, patient);
@@ -59,6 +61,8 @@ function toldOf({ kind, subjects, data }, patient) {
     const [giver] = subjects.filter((one) => one !== patient && !actors.includes(one));
     return giver && { key: "granted", who: giver, link: SHARING };
   }
+  if (kind === "death.attested") return { key: kind, who: data.sender, isUrgent: true };
+  if (kind.startsWith("death.")) return { key: "death.cancelled", who: data.sender };
   if (kind === "emergency.declared") {
     return { key: "emergency", values: { untilMs: Number(data.not_after) }, isUrgent: true, link: ACCESS };
   }

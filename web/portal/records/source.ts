@@ -4,7 +4,7 @@
 import type { Session } from "../../client/session.js";
 import { type Category, type ChartRecord, parseFhir } from "../../clinical/index.ts";
 
-export type Reader = "clinician" | "patient" | "representative" | "link";
+export type Reader = "clinician" | "patient" | "representative" | "relative" | "link";
 
 /** How much of a group of records the reader may see. It follows from the ledger's rules, not from which records exist. */
 export type Coverage = "all" | "some" | "none";
