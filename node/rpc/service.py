@@ -16,6 +16,7 @@ from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
+from consilium.client.rpc.readings import ReadsPage
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
@@ -28,6 +29,7 @@ from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.api import AccountingPage, ReleasedPiece, SubmitOutcome
 from consilium.node.rpc.commit_waiters import CommitWaiters
+from consilium.node.rpc.history import points_of
 from consilium.node.rpc.released_files import part_of
 from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
@@ -233,6 +235,18 @@ class Service:
     async def block(self, height: int) -> StoredBlock:
         """See `NodeApi.block`."""
         return await asyncio.to_thread(self._stored_block, height)
+
+    async def height_of(self, block_hash: bytes) -> int | None:
+        """See `NodeApi.height_of`."""
+        return await asyncio.to_thread(self._store.height_of, block_hash)
+
+    async def history(self, since_ms: int) -> list[dict[str, Any]]:
+        """See `NodeApi.history`."""
+        return await asyncio.to_thread(points_of, self._status.history.since(since_ms))
+
+    async def local_reads(self, since_ms: int, after: int) -> ReadsPage:
+        """See `NodeApi.local_reads`."""
+        return await asyncio.to_thread(self._require_own_records().log.page, since_ms, after)
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """See `NodeApi.state`."""
