@@ -43,6 +43,7 @@ from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.ihe import cross_reference
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
+from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
@@ -199,7 +200,9 @@ async def serve(
         exchange.writer,
         hospital.names,
     )
-    applications = await asyncio.to_thread(ApplicationRoutes, own.applications, services, askers)
+    applications = await asyncio.to_thread(
+        ApplicationRoutes, with_built_in(own.applications), services, askers, BUILT_IN
+    )
     subscriptions = await asyncio.to_thread(
         Subscriptions,
         database,
@@ -221,7 +224,14 @@ async def serve(
     review = None
     if smart is not None:
         review = await asyncio.to_thread(
-            ReviewRoutes, smart.at_portal, settings.reviewers, session, database, own.road, trail
+            ReviewRoutes,
+            smart.at_portal,
+            settings.reviewers,
+            session,
+            database,
+            own.road,
+            trail,
+            applications.permissions_of,
         )
     audit_log = await asyncio.to_thread(
         AuditLogRoutes, database, askers, stores.cursors, settings.privacy_officers, settings.audit_log_days

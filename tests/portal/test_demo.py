@@ -43,6 +43,8 @@ FIRST_SCREENS = {
     "trial-coordinator": ("participants", WORKLIST_ROW),
     "data-steward": ("inquiries", WORKLIST_ROW),
     "researcher": ("questions", WORKLIST_ROW),
+    "operator": ("votes", WORKLIST_ROW),
+    "auditor": ("flags", WORKLIST_ROW),
 }
 """For each role, its first page and an element that the page has only if the sample data is there."""
 

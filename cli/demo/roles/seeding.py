@@ -15,7 +15,7 @@ import structlog
 from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoRole, DemoSite
 from consilium.cli.demo import doctor
-from consilium.cli.demo.roles import family, patients
+from consilium.cli.demo.roles import family, oversight, patients
 from consilium.cli.demo.roles.application_view import ApplicationView
 from consilium.cli.demo.roles.institutions import open_institutions
 from consilium.cli.demo.roles.page import PATIENT_ROLE
@@ -56,12 +56,17 @@ _log = structlog.get_logger("demo")
 
 
 def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
-    """Import the `demo_data` modules of all applications, or of `only` some. This call blocks."""
-    return {
+    """Import the `demo_data` modules of all applications, or of `only` some. This call blocks.
+
+    The console and the audit workspace count as one application, `audit`.
+    """
+    built_in = {"audit": oversight} if only is None or "audit" in only else {}
+    applications = {
         name: plugin.module(plugin.manifest.demo_data)
         for name, plugin in plugins.installed().items()
         if plugin.manifest.demo_data and (only is None or name in only)
     }
+    return applications | built_in
 
 
 async def seed(
