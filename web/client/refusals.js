@@ -782,7 +782,7 @@ export default {
   "review.full": ["The review queue has reached its limit, so content that needs review cannot be accepted.", "The sender should retry later. Decide the open items (`consilium review list`), or raise `[intake] review_bytes`."],
   "review.items_open": ["Some of the received content is not in a chart, and waits for a person's decision.", "Run `consilium review list`, and correct, replay or discard each item."],
   "review.no_reason": ["The decision about a review item has no reason, or the reason is too long.", "Say briefly why you decide so. The reason is kept with the item."],
-  "review.not_a_reviewer": ["Only the staff whom the institution has named may use the review queue.", "Ask the operator to add your practitioner id to `[gateway] reviewers`."],
+  "review.not_a_reviewer": ["Only the staff whom the institution has named may use the review queue.", "Ask the operator for the role `console.reviewer`, or to add you to `[gateway] reviewers`."],
   "review.unknown_item": ["The review queue has no item with this number, or the item was erased with its patient.", "Run `consilium review list`."],
   "review.wrong_action": ["The review item does not allow this action, or somebody has closed it meanwhile.", "Look at the item again, and choose one of the actions that it allows."],
   "rewards.admitted_already": ["This member key or national identifier already belongs to a member of the programme.", "They should use their existing member code. If it is lost, replace it with `consilium rewards admit --instead`."],
