@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         moment,
         open_wallet,
         passphrase,
+        purpose_code,
         time_from_now,
         wall_ms,
     )
@@ -256,6 +257,7 @@ __all__ = [
     "plain_value",
     "plugins",
     "plural",
+    "purpose_code",
     "qr",
     "read_bounded",
     "reported",

@@ -26,6 +26,8 @@ class Caller:
         session: Signs as that person with a session key, which is not the person's own key.
         permissions: The caller's permissions in this application, without the application's prefix.
         patient: The only patient whom the token covers, if it is limited to one.
+        purpose: The request's purpose of use code.
+        application: The ledger id of the SMART client, which the access log names.
     """
 
     person: bytes
@@ -35,6 +37,8 @@ class Caller:
     permissions: frozenset[str]
     is_service: bool = False
     patient: bytes | None = None
+    purpose: str = "TREAT"
+    application: bytes | None = None
 
 
 class JobContext(Protocol):

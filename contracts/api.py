@@ -5,9 +5,11 @@ The names in `__all__` are part of the application API (docs/reference/applicati
 
 from typing import Final
 
+from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel import classes, facts, fields, settings, weights
 from consilium.contracts.kernel.calendar import DAY_MS, day_of, is_quarter_day
 from consilium.contracts.kernel.classes import GENERAL, ClassCode
+from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.counts import SMALLEST
 from consilium.contracts.kernel.earning import about_key, grant, programme_of
 from consilium.contracts.kernel.expiring import ExpiringList
@@ -65,6 +67,7 @@ __all__ = [
     "Attestation",
     "CarriedAct",
     "ClassCode",
+    "Condition",
     "Contract",
     "Document",
     "EventKind",
@@ -75,6 +78,7 @@ __all__ = [
     "MediaType",
     "Move",
     "OperationSpec",
+    "Provision",
     "Publish",
     "Quota",
     "Rank",
@@ -116,7 +120,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "attestation": ("institution_of",),
     "carried": ("CarriedAct", "require"),
-    "classes": ("GENERAL", "NAMES"),
+    "classes": ("GENERAL", "GENETICS", "NAMES"),
     "credentials": ("LICENCE", "problem_of", "require_held"),
     "documents": (
         "DOCUMENTS",

@@ -351,6 +351,7 @@ if TYPE_CHECKING:
     from consilium.applications.claims import client as claims
     from consilium.applications.datasets import client as datasets
     from consilium.applications.devices import client as devices
+    from consilium.applications.genomes import client as genomes
     from consilium.applications.prescription import client as prescription
     from consilium.applications.questions import client as questions
     from consilium.applications.recovery import client as recovery
@@ -366,6 +367,7 @@ if TYPE_CHECKING:
         "claims",
         "datasets",
         "devices",
+        "genomes",
         "prescription",
         "questions",
         "recovery",

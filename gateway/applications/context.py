@@ -110,6 +110,8 @@ class RouteContext(ApplicationContext):
             self.permissions,
             one.automated,
             one.patient,
+            one.purpose,
+            one.application,
         )
 
     @property

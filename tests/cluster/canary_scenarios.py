@@ -22,6 +22,8 @@ from consilium.applications.claims.model.cards import Card
 from consilium.applications.datasets import client as datasets, demo as datasets_demo
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.genomes import sample as genome_sample
+from consilium.applications.genomes.tests.files import write_panel
 from consilium.applications.prescription.model import slip
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet, save
@@ -348,6 +350,29 @@ async def visit(journey):
     yield
 
 
+async def genomes(journey):
+    text = genome_sample.vcf().replace("EXAMPLE", journey.unstored_word("genome sample name"))
+    text = text.replace("rs4244285", journey.word("gene variant"))
+    append("genome.vcf", text.replace("1000000\t.", f"1000000\t{journey.word('variant outside the panel')}"))
+    importing = (
+        "genomes",
+        "import",
+        "genome.vcf",
+        "--patient",
+        journey.id,
+        "--panel",
+        write_panel(Path("panel")),
+    )
+    assert not (await journey.at(CLINIC, *importing))["unsorted"]
+    terms = ("--to", PAYER, "--until", "1d", "--wallet", journey.wallet_file, "--yes")
+    await journey.at(CLINIC, "genomes", "permit", "CYP2C19", *terms)
+    await journey.cluster.wait_level()
+    released = await sdk.genomes.read_genomes(journey.sessions[PAYER], "TREAT", journey.patient.identity)
+    assert journey.word("gene variant") in sdk.genomes.select_vcf(released)[1].decode()
+    yield
+    await journey.refused(CLINIC, *importing)
+
+
 async def recovery(journey):
     guardian = ("--role", "patient", "--label", journey.unstored_word("guardian name"))
     bob = (await Walker.type(journey, "keys", "create", *guardian, "--out", "bob.wallet"))["identity"]
@@ -391,6 +416,7 @@ SCENARIOS = {
     "claims": claims,
     "datasets": datasets_sale,
     "devices": devices,
+    "genomes": genomes,
     "prescription": prescription,
     "questions": questions,
     "recovery": recovery,
