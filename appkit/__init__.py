@@ -106,6 +106,7 @@ if TYPE_CHECKING:
         TakeVoucher,
         Waits,
     )
+    from consilium.appkit.managed_sessions import managed_session
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.route_context import Caller, Context, JobContext
@@ -241,6 +242,7 @@ __all__ = [
     "local_clock",
     "local_day",
     "local_times",
+    "managed_session",
     "moment",
     "monotonic_s",
     "names_in",

@@ -114,6 +114,9 @@ class Context(JobContext, Protocol):
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names of the institution's patients. Unknown patients and those not `visible` are left out."""
 
+    async def birth_date(self, account: bytes) -> str | None:
+        """Return a patient's FHIR birth date, "" if none is recorded, or None if the patient is unknown or hidden."""
+
     async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
         """Return the patients whom a list may show: those who are not erased and have not denied the caller.
 

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     )
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
     from consilium.client.operations.charts.sensitive import read_sensitive
-    from consilium.client.operations.consent import consent
+    from consilium.client.operations.consent import consent, handover
     from consilium.client.operations.consent.representation import new_key_proof
-    from consilium.client.operations.identity import carried, enrolment_tags, patients
+    from consilium.client.operations.identity import attestation as drafts, carried, enrolment_tags, patients
     from consilium.client.operations.identity.carried import Carried
     from consilium.client.operations.identity.carrying import carry
     from consilium.client.operations.identity.keys import former_keys
@@ -44,7 +44,12 @@ if TYPE_CHECKING:
     from consilium.client.operations.network.rules import contract_version, shared_version
     from consilium.client.operations.records import corrections, records
     from consilium.client.operations.records.erasure import require_linkable, retain_by_default
-    from consilium.client.operations.records.records import Payload, general_compartment, import_records
+    from consilium.client.operations.records.records import (
+        Payload,
+        class_map_from,
+        general_compartment,
+        import_records,
+    )
     from consilium.client.operations.records.writing import lacks_reason
     from consilium.client.private_data import (
         BEHIND_RETRY,
@@ -77,7 +82,7 @@ if TYPE_CHECKING:
         write_over,
     )
     from consilium.client.wallet import Wallet, save
-    from consilium.client.wallet.classes import ClassMap
+    from consilium.client.wallet.classes import ClassMap, recommit_classes
     from consilium.client.wallet.derived_ids import own_id
     from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity, parse_subject
     from consilium.client.wallet.pseudonyms import institutions_of
@@ -132,6 +137,7 @@ __all__ = [
     "chart_for",
     "charts",
     "check_of",
+    "class_map_from",
     "conditions_of",
     "consent",
     "consents_of",
@@ -142,6 +148,7 @@ __all__ = [
     "deliver",
     "deposits",
     "did_of_identity",
+    "drafts",
     "encode_json",
     "enrolment_tags",
     "erased_patients",
@@ -152,6 +159,7 @@ __all__ = [
     "free_path",
     "general_compartment",
     "group",
+    "handover",
     "import_records",
     "in_parts",
     "institutions_of",
@@ -175,6 +183,7 @@ __all__ = [
     "read_json",
     "read_sensitive",
     "reading_private_data",
+    "recommit_classes",
     "records",
     "records_of",
     "refuse_newer",
@@ -220,6 +229,15 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "corrections": ("can_correct", "correct", "correction_operations"),
     "credentials": ("issue", "licence_of"),
     "deposits": ("DELETED", "Deposit", "pointer", "resolve", "store"),
+    "drafts": (
+        "DRAFT_BYTES_MAX",
+        "Draft",
+        "draft_from_json",
+        "draft_to_json",
+        "drafted",
+        "sign_draft",
+        "submit_draft",
+    ),
     "enrolment_tags": (
         "Scope",
         "TagReport",
@@ -238,6 +256,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "prove_equality",
         "verify_equality",
     ),
+    "handover": ("hand_over", "open_claim"),
     "patients": ("Member", "all_members", "member_of", "tag"),
     "private_data": ("LETTER_BYTES_MAX", "fetch", "leave", "letter_digest"),
     "published_documents": ("fetch", "fetch_adopted", "find", "publish", "withdraw"),

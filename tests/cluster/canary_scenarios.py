@@ -25,6 +25,7 @@ from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.genomes import sample as genome_sample
 from consilium.applications.genomes.tests.files import write_panel
 from consilium.applications.prescription.model import slip
+from consilium.client import deposits
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
@@ -382,6 +383,10 @@ async def recovery(journey):
     await Walker.type(journey, "keys", "create", "--role", "patient", "--out", "fresh.wallet")
     offer = ("--wallet", "fresh.wallet", "--patient", journey.id, "--out", "ada.offer")
     await journey.at(CLINIC, "recovery", "offer", *offer)
+    # The portal leaves a part of the class map's backup with each custodian, and it never expires.
+    patient, part = journey.cluster.session(0, journey.patient), journey.word("class map backup")
+    backup = deposits.Deposit(patient.identity, "recovery", bytes(16), bytes(range(16)), part, 1 << 53)
+    assert await deposits.store(patient, journey.sessions[CLINIC].identity, backup)
     yield
 
 

@@ -34,6 +34,8 @@ FIRST_SCREENS = {
     "patient": ("home", ".name-of"),
     "parent": ("family", ".family-relations li"),
     "doctor": ("patients", ".people li"),
+    "receptionist": ("reception", "cs-form"),
+    "second-receptionist": ("recoveries", "cs-worklist"),
     "pharmacist": ("fill", ".rows li"),
     "billing-clerk": ("claims", WORKLIST_ROW),
     "claims-reviewer": ("adjudication", WORKLIST_ROW),

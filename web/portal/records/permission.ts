@@ -3,6 +3,7 @@
 import { stands } from "../../client/consents.js";
 import { classesOf } from "../../client/enrolment.js";
 import { FAMILY_PURPOSE, grantorRemains, relationTo, vitalStatus } from "../../client/family.ts";
+import type { Refused } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
 import type { Provision } from "../pages/sharing-rules.js";
 
@@ -24,16 +25,30 @@ export const NO_PERMISSION: Permission = { categories: {}, untilMs: null };
 
 /** `shared` maps the compartments of a link to their categories. */
 export async function readableCategories(session: Session, patient: string, shared?: Record<string, string>): Promise<Permission> {
-  if (patient === session.identity) return { categories: await classesOf(session), untilMs: null };
+  if (patient === session.identity) return { categories: await ownCategories(session), untilMs: null };
   const [granted, isDenied] = await Promise.all([shared ? linkPermission(session, patient, shared) : familyPermission(session, patient), denials(session, patient)]);
   return { ...granted, categories: Object.fromEntries(Object.entries(granted.categories).filter(([compartment]) => !isDenied(compartment))) };
+}
+
+/** After a recovery without a backup of the categories, the patient knows only which records are sensitive. */
+async function ownCategories(session: Session): Promise<Record<string, string>> {
+  try {
+    return await classesOf(session);
+  } catch (error) {
+    if ((error as Refused).code !== "records.class_map_wrong") throw error;
+    return unnamedCategories(session, (await session.state("patient", session.identity)).compartments);
+  }
+}
+
+async function unnamedCategories(session: Session, compartments: string[]): Promise<Record<string, string>> {
+  const entries = await Promise.all(compartments.map((compartment) => session.state("compartment", compartment)));
+  return Object.fromEntries(compartments.map((compartment, at) => [compartment, entries[at].general ? "general" : "sensitive"]));
 }
 
 /** Only the patient's wallet knows which sensitive category a compartment has. */
 async function familyPermission(session: Session, patient: string): Promise<Permission> {
   const { compartments, untilMs } = await relationTo(session, patient);
-  const entries = await Promise.all(compartments.map((compartment) => session.state("compartment", compartment)));
-  return { categories: Object.fromEntries(compartments.map((compartment, at) => [compartment, entries[at].general ? "general" : "sensitive"])), untilMs };
+  return { categories: await unnamedCategories(session, compartments), untilMs };
 }
 
 async function linkPermission(session: Session, patient: string, shared: Record<string, string>): Promise<Permission> {
