@@ -80,8 +80,9 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.cli.start_time import began_s
     from consilium.appkit.cli.stores import LazyStore, StoreLocation
-    from consilium.appkit.cli.terminology import terminology_of
+    from consilium.appkit.cli.terminology import load_table, terminology_of
     from consilium.appkit.cli.timestamps import when
+    from consilium.appkit.decision_support import advise
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
     from consilium.appkit.demo_output import Stage, Teller
@@ -210,6 +211,7 @@ __all__ = [
     "Waits",
     "Whole",
     "active_items_of",
+    "advise",
     "anybody",
     "argument",
     "began_s",
@@ -239,6 +241,7 @@ __all__ = [
     "lazy_group",
     "lazy_module",
     "listing",
+    "load_table",
     "local_clock",
     "local_day",
     "local_times",

@@ -28,9 +28,12 @@ _NO_KNOWN_ALLERGY_CODES: Final = frozenset(
     Code(SNOMED, code) for code in ("716186003", "409137002", "429625007", "428607008", "160244002")
 )
 _NO_KNOWN_ALLERGY: Final = re.compile(
-    r"(?:no|no known|keine(?: bekannten?)?) (?:\w+ )?\w*allerg\w+(?: bekannt| \(situation\))?|nkd?a|none", re.IGNORECASE
+    r"(?:no|no known|keine(?: bekannten?)?) (?:\w+ )?\w*allerg\w+(?: bekannt| \(situation\))?|nkd?a|none",
+    re.IGNORECASE,
 )
-_ALLERGY_WORD: Final = re.compile(r"allerg|anaphyla|hypersensitiv|intoleran|adverse (?:drug )?reaction", re.IGNORECASE)
+_ALLERGY_WORD: Final = re.compile(
+    r"allerg|anaphyla|hypersensitiv|intoleran|adverse (?:drug )?reaction", re.IGNORECASE
+)
 _DRUG_ALLERGY_STATUS: Final = Code(ICD_10, "Z88")
 _OTHER_CATEGORIES: Final = frozenset({"food", "environment"})
 
@@ -89,7 +92,9 @@ class Chart:
             for concept in concepts:
                 allergen = identify(medication_fact(_as_medication(concept), References(), self.rules.tables))
                 may_be_drug = _may_be_drug(record.resource, allergen)
-                found.append(Allergy(record, allergen, certainty is Truth.YES and record.is_confirmed, may_be_drug))
+                found.append(
+                    Allergy(record, allergen, certainty is Truth.YES and record.is_confirmed, may_be_drug)
+                )
         return found
 
     @cached_property

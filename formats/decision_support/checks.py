@@ -26,6 +26,12 @@ NOTICE: Final = (
     "genetic results. Doses were not checked. This is not a certified medical device, and the decision is yours."
 )
 """The text is the same for every patient, so that it does not reveal whether a record is withheld."""
+OWN_RECORDS_ONLY: Final = (
+    "The patient has not shared all general records with you, so an allergy or a medication that another institution "
+    "recorded may be missing."
+)
+MISSING_RECORDS: Final = "Some records that you may read could not be retrieved."
+NO_ACCESS: Final = "The patient is not known here, or you may not read the chart."
 _COVERAGE: Final = Rule("coverage check")
 _NO_SCHEDULE: Final = "Not checked: screening and vaccinations, because no schedule is loaded."
 
@@ -35,6 +41,7 @@ def check_orders(
     resources: Sequence[Resource],
     gaps: Iterable[str] = (),
     selected: Collection[str] | None = None,
+    context: Iterable[Resource] = (),
 ) -> list[Card]:
     """Check draft orders against the chart and against each other.
 
@@ -43,13 +50,16 @@ def check_orders(
         resources: The draft orders, and the Medication resources to which they refer.
         gaps: Sentences that say which parts of the chart are missing.
         selected: The references of the orders to check. By default, all are checked.
+        context: Bundles and further resources in which references are resolved.
     """
     orders = [one for one in resources if one.get("resourceType") in ORDER_TYPES and not _is_void(one)]
-    drafts = chart.drafts(orders, resources)
+    drafts = chart.drafts(orders, [*resources, *context])
     checked = [one for one in drafts if selected is None or one.order in selected]
     unselected = [one for one in drafts if selected is not None and one.order not in selected]
     current = [
-        one for one in chart.medications if not any(medications.is_replaced_by(one, order) for order in orders)
+        one
+        for one in chart.medications
+        if not any(medications.is_replaced_by(one, order) for order in orders)
     ]
     cards, limits = list[Card](), list[str]()
     for position, order in enumerate(checked):
@@ -60,7 +70,9 @@ def check_orders(
         cards += gene_cards(chart, order, limits)
     kinds = {str(one.get("resourceType")) for one in resources} - {*ORDER_TYPES, "Medication", "Patient"}
     if kinds or not checked:
-        limits.append(f"Not checked: {_listed(sorted(kinds)) or 'anything'}. Only medication orders are checked.")
+        limits.append(
+            f"Not checked: {_listed(sorted(kinds)) or 'anything'}. Only medication orders are checked."
+        )
     found, sources = _unidentified(chart, checked, [*current, *unselected]) if checked else ([], [])
     limits += _table_limits(chart, checked)
     return _finished(cards, [*gaps, *found], limits, sources)
@@ -119,7 +131,11 @@ def _overdue(chart: Chart, gaps: list[str], limits: list[str]) -> list[Card]:
 
 
 def _is_void(order: Resource) -> bool:
-    return order.get("doNotPerform") is True or order.get("status") in ("cancelled", "entered-in-error", "stopped")
+    return order.get("doNotPerform") is True or order.get("status") in (
+        "cancelled",
+        "entered-in-error",
+        "stopped",
+    )
 
 
 def _unidentified(
@@ -154,7 +170,9 @@ def _table_limits(chart: Chart, checked: Sequence[Medication]) -> list[str]:
     if not rules.interactions:
         limits.append("Not checked: interactions, because no interaction table is loaded.")
     elif absent := [
-        one.drug.name for one in checked if not (rules.first.rows_of_drug(one.drug) | rules.second.rows_of_drug(one.drug))
+        one.drug.name
+        for one in checked
+        if not (rules.first.rows_of_drug(one.drug) | rules.second.rows_of_drug(one.drug))
     ]:
         limits.append(f"Not checked: interactions of {_listed(absent)}, which no interaction table lists.")
     if not rules.drug_genes:
@@ -178,8 +196,12 @@ def _finished(
         cards.insert(sum(one.indicator != "info" for one in cards), card)
         return cards
     if not cards:
-        summary = "No alerts, but some checks were not possible" if limits else "No alerts in the checked records"
-        cards = [Card("no-alerts", "info", summary, ("This does not mean that there is no risk.",), _COVERAGE)]
+        summary = (
+            "No alerts, but some checks were not possible" if limits else "No alerts in the checked records"
+        )
+        cards = [
+            Card("no-alerts", "info", summary, ("This does not mean that there is no risk.",), _COVERAGE)
+        ]
     return [replace(cards[0], limits=stated), *cards[1:]]
 
 

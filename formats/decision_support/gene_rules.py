@@ -68,12 +68,16 @@ def _card(chart: Chart, medication: Medication, known: Mapping[str, _Phenotype],
     fitting = [
         row
         for row in rows
-        if all(wanted in known[gene].candidates if gene in known else not wanted for gene, wanted in _required(row).items())
+        if all(
+            wanted in known[gene].candidates if gene in known else not wanted
+            for gene, wanted in _required(row).items()
+        )
     ]
     results = [one for phenotype in known.values() for one in phenotype.results]
     rule = rows[0].rule._replace(row="") if rows else chart.rules.built_in("drug-gene pairs")
     stated = ", ".join(
-        f"{gene} {one_line(min(one.candidates), 60) if one.is_certain else 'uncertain'}" for gene, one in known.items()
+        f"{gene} {one_line(min(one.candidates), 60) if one.is_certain else 'uncertain'}"
+        for gene, one in known.items()
     )
     indicator: Indicator = "warning"
     if not all(one.is_certain for one in known.values()):
@@ -97,7 +101,9 @@ def _card(chart: Chart, medication: Medication, known: Mapping[str, _Phenotype],
 def _required(row: RuleRow) -> dict[str, str]:
     """Return the phenotype that a row needs for each gene. An empty phenotype means that there is no result."""
     cells = row.cells
-    return {cells[f"gene{n}"].upper(): normalised(cells[f"phenotype{n}"]) for n in (1, 2) if cells[f"gene{n}"]}
+    return {
+        cells[f"gene{n}"].upper(): normalised(cells[f"phenotype{n}"]) for n in (1, 2) if cells[f"gene{n}"]
+    }
 
 
 def _condition(row: RuleRow) -> str:
@@ -112,13 +118,17 @@ def _advice(row: RuleRow) -> str:
 def _without_row(rule: Rule, has_table: bool) -> str:
     if has_table:
         return f"The table {rule.name} does not list this result, so it was not evaluated. Read the source record."
-    return "This gene can affect the medication, but no loaded table has a recommendation. Consult a guideline."
+    return (
+        "This gene can affect the medication, but no loaded table has a recommendation. Consult a guideline."
+    )
 
 
 def _doubt(gene: str, phenotype: _Phenotype) -> str:
     candidates = " or ".join(one_line(one, 60) for one in sorted(phenotype.candidates)[:ALTERNATIVES_MAX])
     possible = f" It may be {candidates}." if candidates else " The record states no phenotype."
-    conclusion = one_line(next(filter(None, (one.conclusion for one in phenotype.results)), ""), CONCLUSION_CHARS_MAX)
+    conclusion = one_line(
+        next(filter(None, (one.conclusion for one in phenotype.results)), ""), CONCLUSION_CHARS_MAX
+    )
     return f"The {gene} phenotype is uncertain, so do not assume that it is normal.{possible} {conclusion}"
 
 

@@ -72,7 +72,9 @@ def describe(allergy: Allergy) -> str:
     """Return a sentence with an allergy's substance, criticality and reactions."""
     resource = allergy.record.resource
     reactions = values.parts(resource.get("reaction"))
-    signs = [display(Concept.of(one), "") for each in reactions for one in values.parts(each.get("manifestation"))]
+    signs = [
+        display(Concept.of(one), "") for each in reactions for one in values.parts(each.get("manifestation"))
+    ]
     facts = {
         "type": "intolerance" if resource.get("type") == "intolerance" else "",
         "criticality": values.text(resource.get("criticality")),
@@ -134,7 +136,9 @@ def is_replaced_by(current: Medication, order: Resource) -> bool:
     prior = next(iter(values.parts(order.get("priorPrescription"))), {})
     reference = f"MedicationRequest/{current.resource.get('id')}"
     is_referenced = reference in (prior.get("reference"), f"MedicationRequest/{order.get('id') or ''}")
-    return is_referenced or not _identifiers(current.resource).isdisjoint(_identifiers(order) | _identifiers(prior))
+    return is_referenced or not _identifiers(current.resource).isdisjoint(
+        _identifiers(order) | _identifiers(prior)
+    )
 
 
 def distinct(records: Iterable[ChartRecord]) -> tuple[ChartRecord, ...]:
@@ -152,7 +156,9 @@ def _duplication(drug: Identified, other: Identified) -> str:
     if shared := drug.substances & other.substances:
         return f"also contains {_names(shared)}"
     codes = set(drug.concept.codes).intersection(other.concept.codes)
-    is_same = any(code.system and (code.system != ATC or len(code.code) == _ATC_SUBSTANCE_CHARS) for code in codes)
+    is_same = any(
+        code.system and (code.system != ATC or len(code.code) == _ATC_SUBSTANCE_CHARS) for code in codes
+    )
     if is_same or (drug.unknown_names & other.unknown_names and not (drug.is_complete and other.is_complete)):
         return "has the same name or code"
     if classes := frozenset(one for one in drug.classes & other.classes if one.is_duplicate):

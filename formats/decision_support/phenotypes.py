@@ -98,7 +98,9 @@ def read_result(record: ChartRecord, resolve: Callable[[Any], Resource | None]) 
     phenotypes -= {one.partition(" ")[2] for one in phenotypes if one.startswith(("likely ", "possible "))}
     is_genotype = not phenotypes and _GENOTYPE in _codes(observation)
     if not phenotypes and not is_genotype and texts and not _DOUBT.search(texts[0]):
-        phenotypes = {texts[0]}  # A table may list other results, such as `Indeterminate` or `*57:01 positive`.
+        phenotypes = {
+            texts[0]
+        }  # A table may list other results, such as `Indeterminate` or `*57:01 positive`.
     is_certain = len(phenotypes) == len(genes) == 1 and not any(map(_DOUBT.search, texts))
     notes = [values.text(one.get("valueString")) for one in components if _CONCLUSION in _codes(one)]
     notes += [values.text(one.get("text")) for one in values.parts(observation.get("note"))]
@@ -121,7 +123,9 @@ def _named(texts: Iterable[str]) -> Iterable[str]:
 
 def _genes(observation: Resource) -> set[str]:
     """Return the genes that an Observation is about. Outside the gene component, any word in capitals may be one."""
-    studied = [_value(one) for one in values.parts(observation.get("component")) if _GENE_STUDIED in _codes(one)]
+    studied = [
+        _value(one) for one in values.parts(observation.get("component")) if _GENE_STUDIED in _codes(one)
+    ]
     if studied:
         codes = [code.code.upper() for one in studied for code in one.codes]
         named = {_GENES[code] for code in codes if code in _GENES}

@@ -91,10 +91,14 @@ class _Layout(NamedTuple):
 _LAYOUTS: Final = {
     INTERACTIONS: _Layout(("first", "second", "severity", "sentence"), (), _check_interaction),
     DRUG_GENES: _Layout(
-        ("drug", "gene1", "phenotype1", "recommendation"), ("gene2", "phenotype2", "indicator"), _check_drug_gene
+        ("drug", "gene1", "phenotype1", "recommendation"),
+        ("gene2", "phenotype2", "indicator"),
+        _check_drug_gene,
     ),
     SCHEDULE: _Layout(
-        ("name", "codes", "from_age"), ("to_age", "every", "doses", "sex", "only_if", "unless"), _check_schedule
+        ("name", "codes", "from_age"),
+        ("to_age", "every", "doses", "sex", "only_if", "unless"),
+        _check_schedule,
     ),
 }
 _HEADERS: Final = ("first", "gene1", "from_age")
@@ -157,4 +161,6 @@ def _require_consistent(rows: list[dict[str, str]]) -> None:
         pairs = frozenset((row[f"gene{n}"].casefold(), row[f"phenotype{n}"].casefold()) for n in (1, 2))
         first = seen.setdefault((row["drug"].casefold(), pairs), row)
         if first["recommendation"] != row["recommendation"]:
-            raise ValueError(f"row {row['row']} contradicts row {first['row']}, which has the same phenotypes")
+            raise ValueError(
+                f"row {row['row']} contradicts row {first['row']}, which has the same phenotypes"
+            )

@@ -15,7 +15,7 @@ from consilium.formats.terminology.tables import RuleTable
 from consilium.formats.terminology.term_syntax import value_set_name
 
 _CACHED_CONCEPTS: Final = 20_000
-_BARE_CODE: Final = re.compile(r"[A-Za-z]?[0-9][0-9A-Za-z.-]*\*?|[A-Z]\*")
+_BARE_CODE: Final = re.compile(r"(?!.*[A-Za-z]{4})[A-Za-z]?[0-9][0-9A-Za-z.-]*\*?|[A-Z]\*")
 _CODE_CHARS_MAX: Final = 64
 
 
@@ -106,6 +106,7 @@ def _keys_of_term(term: str) -> Iterable[object]:
 @lru_cache(_CACHED_CONCEPTS)
 def _keys_of_concept(concept: Concept) -> frozenset[object]:
     keys: set[object] = {phrase for name in concept.names for phrase in phrases(words(name))}
+    keys.update(map(words, concept.names))
     for code in (one for one in concept.codes if len(one.code) <= _CODE_CHARS_MAX):
         text = _plain(code)
         for system in (code.system, ""):

@@ -43,12 +43,18 @@ def overdue_cards(chart: Chart, gaps: list[str]) -> Iterator[Card]:
         return
     sex = SEXES.get(values.text(patient.resource.get("gender")), "")
     done = _events(chart, rules.done, *_EVENTS)
-    required, excluded = (_events(chart, one, "Condition", "Procedure") for one in (rules.only_if, rules.unless))
+    required, excluded = (
+        _events(chart, one, "Condition", "Procedure") for one in (rules.only_if, rules.unless)
+    )
     reported = set()
     for number, row in enumerate(rules.schedule):
         wanted_sex = SEXES[row.cells["sex"].casefold()]
         is_excluded = any(one.is_certain for one in excluded.get(number, ()))
-        if is_excluded or (sex and wanted_sex not in ("", sex)) or (row.cells["only_if"] and number not in required):
+        if (
+            is_excluded
+            or (sex and wanted_sex not in ("", sex))
+            or (row.cells["only_if"] and number not in required)
+        ):
             continue
         card = _card(row, patient, born, done.get(number, []), chart.today)
         # A series has one row for each dose, and only its first missing dose is reported.
@@ -76,7 +82,9 @@ def _card(row: RuleRow, patient: ChartRecord, born: date, events: list[_Event], 
         return None
     elif days:
         due = max(due, _after(days[-1], every))
-        finding = f"The newest record that you may read is from {days[-1]}, and the interval is {cells['every']}."
+        finding = (
+            f"The newest record that you may read is from {days[-1]}, and the interval is {cells['every']}."
+        )
     else:
         finding = "Its record has no date."
     doubts = [one.record for one in events if not one.is_certain or one.day is None][-1:]
@@ -98,15 +106,23 @@ def _events(chart: Chart, index: TermIndex, *types: str) -> dict[int, list[_Even
     for record in chart.of_types(*types):
         resource = record.resource
         components = [one.get("code") for one in values.parts(resource.get("component"))]
-        if not (rows := index.rows_of(Concept.of(resource.get("vaccineCode"), resource.get("code"), *components))):
+        if not (
+            rows := index.rows_of(Concept.of(resource.get("vaccineCode"), resource.get("code"), *components))
+        ):
             continue
         is_diagnosis = resource.get("resourceType") == "Condition"
         certainty = is_current(resource, chart.today) if is_diagnosis else occurred(resource)
-        if certainty is Truth.NO or resource.get("isSubpotent") is True or resource.get("status") == "stopped":
+        if (
+            certainty is Truth.NO
+            or resource.get("isSubpotent") is True
+            or resource.get("status") == "stopped"
+        ):
             continue
         day = next(filter(None, (_day(resource.get(name)) for name in _TIMES)), None)
         for number in rows:
-            found.setdefault(number, []).append(_Event(record, day, certainty is Truth.YES and record.is_confirmed))
+            found.setdefault(number, []).append(
+                _Event(record, day, certainty is Truth.YES and record.is_confirmed)
+            )
     return found
 
 
@@ -116,7 +132,8 @@ def _incomparable_vaccinations(chart: Chart) -> int:
     records = [one for one in chart.of_types("Immunization") if occurred(one.resource) is not Truth.NO]
     concepts = [Concept.of(one.resource.get("vaccineCode")) for one in records]
     return sum(
-        not index.rows_of(one) and index.systems.isdisjoint(code.system for code in one.codes) for one in concepts
+        not index.rows_of(one) and index.systems.isdisjoint(code.system for code in one.codes)
+        for one in concepts
     )
 
 

@@ -121,7 +121,8 @@ def words(text: str) -> tuple[str, ...]:
     """Return a text's words in a spelling that is the same for `Penicillins`, `Penizillin` and `penicilina`."""
     plain = folded(text[:TEXT_CHARS_MAX]).replace("ph", "f").replace("th", "t").translate(_SPELLING)
     return tuple(
-        re.sub(r"(?<=...)[aeo]?s?$", "", re.sub(r"(?<=..)(.)\1", r"\1", word)) for word in _WORD.findall(plain)
+        re.sub(r"(?<=...)[aeo]?s?$", "", re.sub(r"(?<=..)(.)\1", r"\1", word))
+        for word in _WORD.findall(plain)
     )
 
 

@@ -28,6 +28,7 @@ from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.routes import AuditLogRoutes
 from consilium.gateway.bulk import wiring
 from consilium.gateway.bulk.wiring import Hospital
+from consilium.gateway.cds.routes import DecisionSupport
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
@@ -203,6 +204,15 @@ async def serve(
     applications = await asyncio.to_thread(
         ApplicationRoutes, with_built_in(own.applications), services, askers, BUILT_IN
     )
+    decision_support = await asyncio.to_thread(
+        DecisionSupport,
+        services,
+        charts,
+        stores.bulk.lists,
+        hospital,
+        askers,
+        smart.cds_clients if smart else None,
+    )
     subscriptions = await asyncio.to_thread(
         Subscriptions,
         database,
@@ -251,6 +261,7 @@ async def serve(
         deaths.routes(smart.at_portal, session) if smart else (),
         exchange.routes(askers),
         stores.bulk.routes(askers, stores.charts, exchange.directory.describe),
+        decision_support.routes(),
         applications.routes,
         writing.routes(askers, stores.senders, exchange.writer),
         served=[*SERVED, smart.served] if smart else SERVED,
@@ -277,7 +288,8 @@ async def serve(
     app[SUBSET] = subset_for_read
     app[searching.PATIENT_FINDER] = exchange.search
     app[SENDERS] = stores.senders
-    add_metrics(app, health, BacklogMetrics(database), *([own.audit.metrics] if own.audit else []))
+    registries = [decision_support.metrics, *([own.audit.metrics] if own.audit else [])]
+    add_metrics(app, health, BacklogMetrics(database), *registries)
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     watch = RevocationWatcher(session.rpc, session.chain_id, charts)
