@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import Any, Final
 
 import msgspec
 
+from consilium.appkit.cli.naming import NameSource
+from consilium.appkit.cli.nodes import Node
 from consilium.client.operations.charts import charts, own_records
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
@@ -34,7 +35,7 @@ async def advise(
     patient: bytes,
     orders: Sequence[Resource],
     tables: Tables | None = None,
-    names: Mapping[bytes, str] = MappingProxyType({}),
+    node: Node | None = None,
 ) -> list[Card]:
     """Read a patient's chart as a practitioner, and check draft orders against it.
 
@@ -45,7 +46,7 @@ async def advise(
         patient: The patient's account.
         orders: MedicationRequests, and the Medications to which they refer.
         tables: The institution's tables.
-        names: The institutions' names by id.
+        node: The command's node, which knows the institutions' names.
     """
     try:
         async with asyncio.timeout(READ_TIMEOUT_S):
@@ -63,7 +64,7 @@ async def advise(
     )
 
     def check() -> list[Card]:
-        records = _records(patient, opened, {one.record: one for one in lines}, names)
+        records = _records(patient, opened, {one.record: one for one in lines}, _names(node))
         return checks.check_orders(
             Chart(records, Rules(tables), dates.day_of(session.clock_ms)), orders, gaps
         )
@@ -121,6 +122,13 @@ def _records(
     for writer, record in found:
         _redirect(record.resource, targets[writer])
     return [record for _, record in found]
+
+
+def _names(node: Node | None) -> dict[bytes, str]:
+    try:
+        return {one.id: one.name for one in node.acquaintances()} if isinstance(node, NameSource) else {}
+    except Refused:  # The cards then show the institutions' ids.
+        return {}
 
 
 def _decoded(payload: bytes) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from consilium.formats.decision_support.cards import ChartRecord
 from consilium.formats.decision_support.phenotypes import GeneResult, read_result
 from consilium.formats.decision_support.rules import Rules
-from consilium.formats.decision_support.substances import Identified, identify, vocabulary, words
+from consilium.formats.decision_support.substances import Identified, identify, name_parts, vocabulary, words
 from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ICD_10, MEDICATIONS, SNOMED, Code, Concept, Fact, References, Truth
@@ -169,4 +169,5 @@ def _may_be_drug(resource: Resource, allergen: Identified) -> bool:
     if categories:
         return not categories <= _OTHER_CATEGORIES
     others = vocabulary().other_allergens
-    return all(others.isdisjoint(words(name)) for name in allergen.concept.names)
+    parts = [[words(part) for part in name_parts(name)] for name in allergen.concept.names]
+    return not any(one and not any(map(others.isdisjoint, one)) for one in parts)

@@ -130,7 +130,7 @@ def _genes(observation: Resource) -> set[str]:
         codes = [code.code.upper() for one in studied for code in one.codes]
         named = {_GENES[code] for code in codes if code in _GENES}
         texts = [name.upper() for one in studied for name in one.names[:1]] or codes
-        return named | {found[0] for text in texts if (found := _SYMBOL.search(text))}
+        return named or {found[0] for text in texts if (found := _SYMBOL.search(text))}
     if coded := {_GENES[code] for code in _codes(observation) if code in _GENES}:
         return coded
     names = (*Concept.of(observation.get("code")).names, *_value(observation).names)

@@ -102,7 +102,11 @@ class Vocabulary:
         self.entries: dict[Code | tuple[str, ...], set[Substance | DrugClass]] = {}
         known: list[Substance | DrugClass] = [*file.substances, *file.classes]
         for one in known:
-            codes = map(Code.parse, (*one.codes, *(one.also_in if isinstance(one, Substance) else ())))
+            if isinstance(one, Substance):
+                codes = [*map(Code.parse, (*one.codes, *one.also_in))]
+            else:
+                groups = [Code(ATC, group) for group in one.atc if one.shares_allergy]
+                codes = [*map(Code.parse, one.codes), *groups]
             for key in (*codes, *map(words, (one.name, *one.names))):
                 self.entries.setdefault(key, set()).add(one)
 
@@ -126,6 +130,11 @@ def words(text: str) -> tuple[str, ...]:
     )
 
 
+def name_parts(name: str) -> list[str]:
+    """Split a name where it may list several substances. German joins `allergie` to a substance's name."""
+    return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", name[:TEXT_CHARS_MAX]))
+
+
 def phrases(spelled: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
     """Yield each short run of consecutive words."""
     for size in range(1, PHRASE_WORDS_MAX + 1):
@@ -147,7 +156,7 @@ def identify(fact: Fact) -> Identified:
     atc = [code.code for code in concept.codes if code.system == ATC]
     has_atc = any(len(code) == _ATC_SUBSTANCE_CHARS for code in atc)
     for name in concept.names:
-        parts = [_read_part(part) for part in _PART_SEPARATOR.split(name[:TEXT_CHARS_MAX])]
+        parts = [_read_part(part) for part in name_parts(name)]
         named = {one for entries, _ in parts for one in entries}
         missing = {word for entries, word in parts if word and not entries}
         found, unknown = found | named, unknown | missing
