@@ -55,8 +55,7 @@ async def advise(
             )
             opened, is_complete = await _read(session, patient, lines, scope)
     except (Refused, TimeoutError) as error:
-        reason = error.code if isinstance(error, Refused) else "timeout"
-        return checks.not_checked(f"The chart could not be read ({reason}).")
+        return checks.unreadable(error.code if isinstance(error, Refused) else "timeout")
     if not opened and not scope.has_all_general:
         return checks.not_checked(checks.NO_ACCESS)
     gaps = [checks.OWN_RECORDS_ONLY] * (not scope.has_all_general) + [checks.MISSING_RECORDS] * (

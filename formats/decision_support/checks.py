@@ -121,6 +121,11 @@ def not_checked(reason: str) -> list[Card]:
     return [Card("not-checked", "warning", summary, (reason, advice), _COVERAGE)]
 
 
+def unreadable(error_code: str) -> list[Card]:
+    """Return the card for a chart that an error kept from being read."""
+    return not_checked(f"The chart cannot be read at present ({error_code}).")
+
+
 def _overdue(chart: Chart, gaps: list[str], limits: list[str]) -> list[Card]:
     rules = chart.rules
     if not rules.schedule:

@@ -99,7 +99,7 @@ class ChartSource:
         except Refused as refusal:
             if refusal.code == "gateway.denied":
                 return checks.not_checked(checks.NO_ACCESS)
-            return checks.not_checked(f"The chart cannot be read at present ({refusal.code}).")
+            return checks.unreadable(refusal.code)
 
     async def _open(self, requester: FhirRequester, patient: bytes) -> ReadableChart:
         gate = self._services.gate

@@ -45,6 +45,7 @@ from consilium.gateway.rest.enforcement import ADMITTED
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.smart.cds_clients import CdsClients
 from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
 
 PAGE_PATIENTS: Final = 24
 """Three batches of charts fit into the request's timeout, even if each takes as long as it may."""
@@ -105,6 +106,21 @@ class DecisionSupport:
         caller = await self._authenticate(request)
         call = await read_value(request, HookRequest)
         drafts, selected = call.drafts(request.match_info["hook"]), call.selected()
+        try:
+            return await self._answer(request, caller, call, drafts, selected)
+        except Refused as refusal:
+            if not is_transient_error(refusal):
+                raise
+            return _respond(checks.unreadable(refusal.code))
+
+    async def _answer(
+        self,
+        request: web.Request,
+        caller: FhirRequester,
+        call: HookRequest,
+        drafts: Sequence[dict[str, Any]],
+        selected: set[str] | None,
+    ) -> web.Response:
         if (requester := await self._as_user(request, caller, call.context.user_id)) is None:
             return _respond(checks.not_checked(_UNKNOWN_USER))
         patient = await self._charts.find(requester, call.context.patient_id, call.prefetched("Patient"))

@@ -81,7 +81,7 @@ class Patient:
     def session(self):
         return self.cluster.session(NORTH, self.wallet)
 
-    async def record(self, *resources, at=NORTH):
+    async def record(self, *resources):
         """Record resources, and return their record ids."""
         url = f"urn:uuid:{uuid.UUID(self.id)}"
         entries = [
@@ -93,7 +93,7 @@ class Patient:
         raw = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
         saved = [self.wallet]
         done = await sdk.fhir.import_bundle(
-            self.cluster.session(at), self.wallet, raw, self.cluster.clients, save=saved.append
+            self.cluster.session(NORTH), self.wallet, raw, self.cluster.clients, save=saved.append
         )
         self.wallet = saved[-1]
         await self.cluster.wait_level()
@@ -158,7 +158,8 @@ async def test_medplum_gets_the_cards_that_consent_allows(south, node_tools):
         options = {"env": environment, "capture_output": True, "text": True, "timeout": 120}
         done = await asyncio.to_thread(subprocess.run, command, input=json.dumps(given), **options)
         assert done.returncode == 0, done.stderr[-2_000:]
-        assert kinds(cards := json.loads(done.stdout)["cards"]) == expected
+        cards = json.loads(done.stdout)["cards"]
+        assert kinds(cards) == expected
         return cards
 
     await settled(south.service, request, ["not-checked"])
@@ -301,7 +302,7 @@ async def test_a_practices_patients(south):
     assert kinds(await cards_for(south.doctor, selection)) == ["interaction"]
     other = hook(ada.id, order("Ibuprofen", subject={"reference": f"Patient/{bob}"}))
     assert (await south.doctor.post(SIGN, other)).status == 400
-    narrow = await gateway.service(scope="system/Patient.rs system/MedicationRequest.rs")
+    narrow = await gateway.service(scope="system/Patient.rs system/MedicationRequest.rs system/Group.u")
     (card,) = await cards_for(narrow, hook(ada.id, ORDERS[0]))
     assert "scopes exclude some or all of these records: AllergyIntolerance" in card["detail"]
 
@@ -312,7 +313,7 @@ async def test_a_practices_patients(south):
 
     members = [{"entity": {"reference": f"Patient/{one}"}} for one in (ada.id, stranger.id)]
     group = {"resourceType": "Group", "type": "person", "actual": True, "member": members}
-    assert (await south.doctor.put("/fhir/Group/practice", group)).status == 201
+    assert (await narrow.put("/fhir/Group/practice", group)).status == 201
     listed = (await south.doctor.get("/cds-services/overdue/Group/practice")).json
     assert [kinds(one["cards"]) for one in listed["patients"]] == [["overdue"], ["not-checked"]]
     assert (
@@ -335,7 +336,12 @@ async def test_a_command_reads_the_same_chart_without_a_gateway(south):
 async def test_a_record_without_a_basis_is_unconfirmed_until_the_patient_hides_it(south):
     ada, doctor = await Patient.new(south.cluster), south.cluster.session(SOUTH, south.doctor.wallet)
     await ada.consent()
-    (record,) = await ada.record(allergy(), at=2)
+    header = sdk.records.HeaderFields("AllergyIntolerance", "", "application/fhir+json")
+    payload = sdk.records.Payload(json.dumps(allergy()).encode(), header)
+    (record,) = (
+        await sdk.records.import_records(south.cluster.session(2), ada.wallet.identity, [payload])
+    ).records
+    await south.cluster.wait_level()
     request = hook(ada.id, ORDERS[0])
     (card,) = await settled(south.doctor, request, ["allergy"])
     (by_command,) = await advise(doctor, ada.wallet.identity, ORDERS[:1])

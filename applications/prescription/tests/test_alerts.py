@@ -36,6 +36,7 @@ async def test_penicillin_for_an_allergic_patient(
     async with demo_of(tmp_path, "prescription") as demo:
         await _in_the_browser(demo, visitor)
         await _with_the_command(demo, tmp_path)
+        await _overdue_care(demo, visitor)
 
 
 async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
@@ -77,6 +78,17 @@ async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
         lambda status: '"anchored"' in json.dumps(status),
     )
     await demo.wait_level()
+
+
+async def _overdue_care(demo: Demo, visitor: Visitor) -> None:
+    page, (name,) = visitor.page, demo.codes("doctor")
+    await visitor.turn_to("patients")
+    await page.get_by_role("link", name="Overdue care").click()
+    await page.get_by_text("8 of 8 patients were checked.").wait_for()
+    await expect(
+        page.get_by_role("row").filter(has_text=name).filter(has_text="Influenza vaccination")
+    ).to_have_count(1)
+    await visitor.look("overdue")
 
 
 async def _with_the_command(demo: Demo, folder: Path) -> None:

@@ -13,6 +13,7 @@ export const pages = [
   { name: "chart", element: "cs-chart", load: () => import("../chart/clinician-page.ts"), isHidden: true },
   { name: "handover", element: "cs-handover", load: () => import("./handover.js") },
   { name: "deaths", element: "cs-deaths", load: () => import("../family/deaths-page.ts"), isFor: (_, shift) => isLicensed(shift) },
+  { name: "overdue", element: "cs-overdue", load: () => import("../overdue/page.ts"), isHidden: true },
   { name: "note", element: "cs-note", load: () => import("./note.js"), isHidden: true },
   { name: "glass", element: "cs-glass", load: () => import("./glass.js"), isHidden: true },
   ...consolePages,
