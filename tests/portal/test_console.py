@@ -151,8 +151,8 @@ async def test_an_operator_explores_and_monitors(demo: Demo, visitor: Visitor, t
     await page.get_by_text("treatment.attested").click()
     assert patient.family not in await page.locator("main").inner_text()
     await visitor.look("console-identity")
-    await search("noor haddad")
-    await page.get_by_role("heading", name="Noor Haddad").wait_for()
+    await search("wei tanaka")
+    await page.get_by_role("heading", name="Wei Tanaka").wait_for()
     await search("0")
     await page.get_by_role("heading", name="rules.found").wait_for()
 
