@@ -10,7 +10,7 @@ from consilium.appkit import Job, Role, Route, Routes
 from consilium.applications.recovery.reception import errors, guardians, patients, recoveries
 from consilium.client import drafts
 
-COMPLETION_INTERVAL_S: Final = 5.0
+COMPLETION_INTERVAL_S: Final = 2.0
 CLAIM_BYTES_MAX: Final = 256 * 1024
 
 

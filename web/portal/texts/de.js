@@ -52,7 +52,7 @@ export default {
   "welcome.lost.1": "Gehen Sie mit diesem Gerät und einem Lichtbildausweis zur Anmeldung Ihres Krankenhauses und scannen Sie dort den Code.",
   "welcome.lost.2": "Ein zweites Krankenhaus oder Ihre Vertretung bestätigt Ihre Identität.",
   "welcome.lost.3": "Nach einer Wartezeit, meist drei Tagen, öffnet dieses Gerät Ihre Daten, und das verlorene funktioniert nicht mehr.",
-  "welcome.cannot": "Ich kann nicht entsperren",
+  "welcome.cannot": "Ich komme nicht hinein",
   "welcome.camera": "Code fotografieren",
   "welcome.link": "Keine Kamera? Fügen Sie den Link hier ein",
   "welcome.signUp": "Mein Krankenhaus bittet mich um einen Anmelde-Code",

@@ -52,7 +52,7 @@ export default {
   "welcome.lost.1": "Take this device and photo ID to your hospital's reception, and scan the code that they show you.",
   "welcome.lost.2": "A second hospital or your guardian confirms that it is you.",
   "welcome.lost.3": "After a waiting period, usually three days, this device opens your records and the lost one stops working.",
-  "welcome.cannot": "I cannot unlock it",
+  "welcome.cannot": "I cannot get in",
   "welcome.camera": "Take a photo of the code",
   "welcome.link": "No camera? Paste the link here",
   "welcome.signUp": "My hospital has asked me for a sign-up code",
