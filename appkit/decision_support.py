@@ -80,8 +80,11 @@ async def _read(
     current = newest_lines(lines, [one for one in shown if not one.is_placeholder])
     own = [one.record for one in current if one.author == institution and not scope.denies(one)]
     others = [one.record for one in current if one.author != institution and scope.permits(one)]
-    read = await own_records.read_own(session, PURPOSE, patient, own, partial=True)
-    opened, is_complete = list(read.opened), not read.withheld
+    try:
+        read = await own_records.read_own(session, PURPOSE, patient, own, partial=True)
+        opened, is_complete = list(read.opened), not read.withheld
+    except Refused:  # The other institutions' records are still worth checking.
+        opened, is_complete = [], False
     asker = charts.Asker(automated=True)
     try:
         async for part in charts.read_records(

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from consilium.formats.decision_support.cards import ChartRecord
 from consilium.formats.decision_support.phenotypes import GeneResult, read_result
 from consilium.formats.decision_support.rules import Rules
-from consilium.formats.decision_support.substances import Identified, identify, name_parts, vocabulary, words
+from consilium.formats.decision_support.substances import Identified, identify, identify_medication, name_parts, vocabulary, words
 from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ICD_10, MEDICATIONS, SNOMED, Code, Concept, Fact, References, Truth
@@ -104,7 +104,7 @@ class Chart:
         found = []
         for record in sorted(self.of_types(*MEDICATIONS), key=lambda one: -one.recorded_ms):
             if (certainty := is_current(record.resource, self.today)) is not Truth.NO:
-                drug = identify(medication_fact(record.resource, references, self.rules.tables))
+                drug = identify_medication(medication_fact(record.resource, references, self.rules.tables))
                 is_certain = certainty is Truth.YES and record.is_confirmed
                 found.append(Medication(record.resource, drug, record, is_certain))
         return found
@@ -126,7 +126,7 @@ class Chart:
             fact = medication_fact(order, own, self.rules.tables)
             if not fact.is_complete:
                 fact = max(fact, medication_fact(order, charted, self.rules.tables), key=_is_resolved)
-            found.append(Medication(order, identify(fact)))
+            found.append(Medication(order, identify_medication(fact)))
         return found
 
 
@@ -141,17 +141,19 @@ def _as_medication(concept: Concept) -> Resource:
 
 
 def _allergens(resource: Resource) -> list[Concept]:
-    """Return the substances that a record names. A diagnosis counts only if it is a drug allergy."""
+    """Return the substances that a record names. A diagnosis counts only if it is an allergy."""
     main = Concept.of(resource.get("code"))
     if resource.get("resourceType") == "Condition":
-        if any(code.is_a(_DRUG_ALLERGY_STATUS) for code in main.codes if code.system):
-            return [main]
-        is_allergy = not main.names or any(map(_ALLERGY_WORD.search, main.names))
-        named = identify(Fact(main)) if is_allergy else None
-        return [main] if named and (named.substances or named.classes) else []
+        is_named = any(map(_ALLERGY_WORD.search, main.names)) and not _is_none(main)
+        is_coded = _is_drug_allergy_status(main) or identify(Fact(Concept(main.codes))).classes
+        return [main] if is_named or is_coded else []
     reactions = [Concept.of(one.get("substance")) for one in values.parts(resource.get("reaction"))]
     found = [one for one in dict.fromkeys((main, *reactions)) if one.codes or one.names]
     return [one for one in found or [main] if not _is_none(one)]
+
+
+def _is_drug_allergy_status(concept: Concept) -> bool:
+    return any(code.is_a(_DRUG_ALLERGY_STATUS) for code in concept.codes if code.system)
 
 
 def _is_none(concept: Concept) -> bool:
@@ -164,6 +166,8 @@ def _is_none(concept: Concept) -> bool:
 def _may_be_drug(resource: Resource, allergen: Identified) -> bool:
     if allergen.substances or allergen.classes:
         return True
+    if resource.get("resourceType") == "Condition":
+        return _is_drug_allergy_status(allergen.concept)
     category = resource.get("category")
     categories = {one for one in category if isinstance(one, str)} if isinstance(category, list) else set()
     if categories:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from importlib import resources
 from typing import Final
@@ -27,7 +27,7 @@ _CACHED_NAMES: Final = 20_000
 _WORD_CHARS_MIN: Final = 3
 _ATC_SUBSTANCE_CHARS: Final = 7
 _WORD: Final = re.compile(r"[^\W\d_]+")
-_PART_SEPARATOR: Final = re.compile(r"[/+&;]|\b(?:and|und|plus)\b", re.IGNORECASE)
+_PART_SEPARATOR: Final = re.compile(r"[/+&;,]|\b(?:and|with|plus|und|mit)\b", re.IGNORECASE)
 _SPELLING: Final = str.maketrans("yzk", "icc")
 
 
@@ -179,6 +179,14 @@ def identify(fact: Fact) -> Identified:
         unknown_names=frozenset(unknown),
         is_complete=is_complete and fact.is_complete,
     )
+
+
+def identify_medication(fact: Fact) -> Identified:
+    """Identify a medication. A broad class, as in `antibiotic ointment`, does not say what it contains."""
+    found = identify(fact)
+    classes = () if found.substances else found.named_classes
+    is_vague = bool(classes) and not any(one.shares_allergy for one in classes)
+    return replace(found, is_complete=False) if is_vague else found
 
 
 def _wider(classes: Iterable[DrugClass]) -> set[DrugClass]:

@@ -96,7 +96,7 @@ class HookRequest(msgspec.Struct, frozen=True, rename="camel"):
             return None
         if not self.context.selections:
             raise _bad("context.selections: expected the references of the selected orders")
-        known = {}
+        known: dict[str, str] = {}
         for entry in values.parts((self.context.draft_orders or {}).get("entry")):
             for one in values.parts(entry.get("resource")):
                 reference = f"{one.get('resourceType')}/{one['id']}" if one.get("id") else ""

@@ -57,6 +57,8 @@ def test_a_penicillin_allergy_applies_to_amoxicillin_in_any_coding(allergen, med
         ("Penicillin", "Penicillamine 250 mg", NOT_CHECKED),
         ("Penicillin", "rxnorm|308191", NOT_CHECKED),
         ("Penicillin", "Metformin / Zorblax", NOT_CHECKED),
+        ("Penicillin", "Zorblax antibiotic ointment", NOT_CHECKED),
+        ("Penicillin, Zorblax", "Metformin", NOT_CHECKED),
         ("Sulfa drugs", "Bactrim DS", ["critical allergy"]),
         ("Sulfa drugs", "Morphine sulfate", NO_ALERTS),
         ("Aspirin", "Naproxen", ["critical allergy"]),
@@ -122,6 +124,7 @@ def test_an_unconfirmed_allergy_is_not_stated_as_a_fact(record):
     [
         ("icd|Z88.0", ["critical allergy"]),
         ("Anaphylaxis due to penicillin", ["critical allergy"]),
+        ("snomed|91936005", ["critical allergy"]),
         ("icd|Z88.8", NOT_CHECKED),
         ("Allergic rhinitis", NO_ALERTS),
         ("Penicillin-resistant pneumonia", NO_ALERTS),
@@ -129,6 +132,11 @@ def test_an_unconfirmed_allergy_is_not_stated_as_a_fact(record):
 )
 def test_a_drug_allergy_may_be_recorded_as_a_diagnosis(text, expected):
     assert kinds(check([{"resourceType": "Condition", "code": concept(text)}], ["Amoxicillin"])) == expected
+
+
+def test_a_diagnosis_of_an_allergy_to_an_unknown_substance_matches_by_name():
+    diagnosis = {"resourceType": "Condition", "code": concept("Allergy to Zorblax")}
+    assert kinds(check([diagnosis], ["Zorblax 5 mg"])) == ["critical allergy", *NOT_CHECKED]
 
 
 def test_one_card_names_all_its_records_and_its_rule():
