@@ -11,7 +11,14 @@ from typing import Final, NamedTuple
 from consilium.formats.decision_support.cards import ChartRecord
 from consilium.formats.decision_support.phenotypes import GeneResult, read_result
 from consilium.formats.decision_support.rules import Rules
-from consilium.formats.decision_support.substances import Identified, identify, identify_medication, name_parts, vocabulary, words
+from consilium.formats.decision_support.substances import (
+    Identified,
+    identify,
+    identify_medication,
+    name_parts,
+    vocabulary,
+    words,
+)
 from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ICD_10, MEDICATIONS, SNOMED, Code, Concept, Fact, References, Truth

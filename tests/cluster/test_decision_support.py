@@ -18,6 +18,8 @@ from typer.testing import CliRunner
 
 from consilium import sdk
 from consilium.appkit import advise
+from consilium.applications.genomes import client as genomes, sample
+from consilium.applications.genomes.demo_data import import_sample
 from consilium.cli.main import app
 from consilium.client.operations.records import corrections
 from consilium.client.wallet import Wallet
@@ -351,3 +353,16 @@ async def test_a_record_without_a_basis_is_unconfirmed_until_the_patient_hides_i
     await south.cluster.wait_level()
     await settled(south.doctor, request, ["no-alerts"])
     assert [one.kind for one in await advise(doctor, ada.wallet.identity, ORDERS[:1])] == ["no-alerts"]
+
+
+async def test_consent_for_one_gene_gives_its_card_and_no_hint_of_the_others(south):
+    ada, doctor = await Patient.new(south.cluster), south.cluster.session(SOUTH, south.doctor.wallet)
+    await import_sample(south.cluster.session(NORTH), ada.session, sample.vcf())
+    await ada.consent()
+    await genomes.permit(ada.session, doctor.identity, ["CYP2C19"], ada.session.clock_ms + DAY_MS)
+    await south.cluster.wait_level()
+    orders = (order("Clopidogrel"), order("Azathioprine"))
+    (card,) = await settled(south.doctor, hook(ada.id, *orders), ["gene"])
+    (by_command,) = await advise(doctor, ada.wallet.identity, orders)
+    assert card["summary"] == by_command.summary == "Drug-gene result: Clopidogrel (CYP2C19 poor metabolizer)"
+    assert "Not checked: Azathioprine against the gene TPMT" in card["detail"]
