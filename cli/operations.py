@@ -52,6 +52,7 @@ COMMANDS: Final[dict[str, str]] = {
     "preferences.set": "preferences set",
     "records.anchor": "records import",
     "records.begin_epoch": "keys renew",
+    "contributions.add": "records contribute",
     "records.open_compartments": "records import",
     "allowance.propose": "governance allowance",
     "replication.propose": "governance replication",

@@ -68,7 +68,7 @@ from consilium.contracts.records import (
     records,
     takeover,
 )
-from consilium.contracts.writing import amended, corrections, writing
+from consilium.contracts.writing import amended, contributions, corrections, writing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX, OperationContext
@@ -140,10 +140,12 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
 _CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = (
     relatives.CONSENT,  # consents that name a relative, or the share link of a guardian
+    contributions.ERASURE,  # a patient who supplied records is not one of their holders
 )
 """The contracts that replace version 5's contracts of the same name."""
 _NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (
     death.CONTRACT,  # deaths and executors
+    contributions.CONTRACT,  # patient-supplied records
 )
 _SIXTH: Final = tuple({one.name: one for one in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values())
 

@@ -2077,6 +2077,54 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The record has already been superseded by a correction.",
             "Correct the newest version, which the message names.",
         ),
+        "corrections.cannot_request": _entry(
+            "This correction cannot be requested.",
+            "Ask the record's author, as the patient or as a guardian who can read the record.",
+        ),
+        "corrections.too_many_requests": _entry(
+            "Too many correction requests are waiting for this institution's answer.",
+            "Wait until it has answered some of them.",
+        ),
+        "notifications.bad_address": _entry(
+            "This is not a valid email address.",
+            "Enter an address such as name@example.com.",
+        ),
+        "notifications.bad_subscription": _entry(
+            "The institution cannot use this browser's push subscription.",
+            "Use another browser, or ask the operator to add its push service to `push_hosts`.",
+        ),
+        "notifications.code_expired": _entry(
+            "The confirmation code has expired, or too many wrong codes were entered.",
+            "Enter the email address again to get a new code.",
+        ),
+        "notifications.not_allowed": _entry(
+            "The node does not accept this request about notifications.",
+            "Check who signs it, and the section `[notifications]` of the node's configuration.",
+        ),
+        "notifications.too_many_codes": _entry(
+            "Too many confirmation codes were requested today.",
+            "Try again tomorrow.",
+        ),
+        "notifications.too_many_devices": _entry(
+            "Notifications are turned on for too many devices.",
+            "Turn them off for all devices, and then on for those that you still use.",
+        ),
+        "notifications.wrong_code": _entry(
+            "The confirmation code is wrong.",
+            "Enter the code from the most recent email.",
+        ),
+        "records.cannot_contribute": _entry(
+            "Only the patient, a guardian or a delegate can add a patient-supplied record.",
+            "Sign as one of them. Institutions use `consilium records import`.",
+        ),
+        "uploads.too_much": _entry(
+            "The sender has reached the daily limit for uploads at this node.",
+            "Try again later.",
+        ),
+        "uploads.unavailable": _entry(
+            "This node accepts no uploads, because it is not an institution's validator.",
+            "Use the portal of a member institution.",
+        ),
         "corrections.too_many": _entry(
             "The record has reached its version limit.",
             "Record it as a new entry.",

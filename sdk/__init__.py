@@ -70,6 +70,7 @@ from consilium.client.operations.network import (
     rules,
 )
 from consilium.client.operations.records import (
+    contributions,
     copies,
     corrections,
     custody,
@@ -114,6 +115,7 @@ __all__ = [
     "consent",
     "consenting",
     "contradictions",
+    "contributions",
     "copies",
     "corrections",
     "credentialing",
@@ -234,6 +236,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "preferences.set": preferences.set_preferences,
     "records.anchor": records.import_records,
     "records.begin_epoch": epochs.begin_epoch,
+    "contributions.add": contributions.contribute,
     "records.open_compartments": records.open_compartments,
     "research.propose": governance.propose_research,
     "allowance.propose": governance.propose_allowance,
@@ -294,6 +297,7 @@ SUBJECTS: Final[dict[str, str]] = {
     "charts": "read any number of records, such as a patient's chart or a ward round",
     "consent": "grant, revoke and delegate consents, with optional conditions",
     "contradictions": "list the ledger's evidence of validator equivocation",
+    "contributions": "add patient-supplied records",
     "copies": "detect records from different institutions that duplicate one document",
     "corrections": "supersede a record with a corrected version, and notify its readers",
     "credentials": "issue and revoke licences and other credentials",

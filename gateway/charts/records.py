@@ -27,6 +27,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
 from consilium.contracts.records.records import BUNDLES
+from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.whole_compartments import read_whole_compartments
@@ -390,6 +391,7 @@ def _written(
                 number=len(versions),
                 standing=one.record in standing,
                 notice=one.notice,
+                is_patient_supplied=is_patient_supplied(line.written),
             )
         )
     return found

@@ -3,7 +3,7 @@
 GET    /staff/review/access                  find out whether you are a reviewer
 GET    /staff/review?state=STATE&after=N     list a page of items: open (the default), resolved or discarded
 GET    /staff/review/N                       read an item
-POST   /staff/review/N                       decide: assign, edit, confirm, reject, replay or discard
+POST   /staff/review/N                       decide: assign, edit, confirm, reject, replay, discard, accept or decline
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class PageRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A decision. `account` belongs to `assign`, and `original` to `edit`."""
 
-    action: Literal["assign", "edit", "confirm", "reject", "replay", "discard"]
+    action: Literal["assign", "edit", "confirm", "reject", "replay", "discard", "accept", "decline"]
     reason: str = ""
     account: Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{32})?\Z")] = ""
     original: str = ""
@@ -144,6 +144,10 @@ class ReviewRoutes:
                 return await service.reject(number, asked.reason)
             case "replay":
                 return await service.replay(number, asked.reason, self._replayer)
+            case "accept" | "decline":
+                return await service.answer(
+                    number, asked.reason, self._institution, accepts=asked.action == "accept"
+                )
             case "discard":
                 return await service.discard(number, asked.reason)
 

@@ -496,6 +496,7 @@ class _Node:
             status=status,
             own_records=self._institution.own_records,
             patient_data=self._institution.patient_data,
+            patient_requests=self._institution.patient_requests,
             staff=self._institution.staff,
         )
         at_portal = portal_methods(self._clock)

@@ -15,6 +15,7 @@ from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
+from consilium.client.rpc.patient_requests import SignedRequest
 from consilium.client.rpc.readings import ReadsPage
 from consilium.client.rpc.results import AccountingRow, Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
@@ -125,6 +126,10 @@ class NodeApi(Protocol):
 
     async def deposited(self, sealed: bytes) -> bytes | None:
         """Return a deposited text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposited`."""
+        ...
+
+    async def patient_request(self, method: str, request: SignedRequest) -> object:
+        """Answer a signed request. Raises Refused `readings.not_yours`, and as `PatientRequests.answer`."""
         ...
 
     async def own_readings(

@@ -16,6 +16,7 @@ from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
+from consilium.client.rpc.patient_requests import SignedRequest
 from consilium.client.rpc.readings import ReadsPage
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
@@ -36,6 +37,7 @@ from consilium.node.rpc.status import NodeStatus
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.services.patient_data.service import PatientDataService, Signed
 from consilium.node.services.patient_index.api import PatientDiscovery
+from consilium.node.services.patient_requests import PatientRequests
 from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
 from consilium.node.services.relay.api import RelayApi
@@ -81,6 +83,7 @@ class Service:
         status: NodeStatus,
         own_records: LocalReadService | None = None,
         patient_data: PatientDataService | None = None,
+        patient_requests: PatientRequests | None = None,
         staff: StaffDirectory | None = None,
     ) -> None:
         self._genesis = genesis
@@ -106,6 +109,8 @@ class Service:
         self._patient_data = patient_data
         self._disclosure_calls = Bulkhead("disclosure log", "rpc.busy")
         self._patient_data_calls = Bulkhead("patient data", "rpc.busy")
+        self._patient_requests = patient_requests
+        self._patient_request_calls = Bulkhead("patient requests", "rpc.busy")
         self._staff = staff
         self._receipts = ReceiptBuilder(store, genesis)
 
@@ -181,6 +186,12 @@ class Service:
     async def deposited(self, sealed: bytes) -> bytes | None:
         """See `NodeApi.deposited`."""
         return await self._patient_data_calls.run(self._require_patient_data().deposited, sealed)
+
+    async def patient_request(self, method: str, request: SignedRequest) -> object:
+        """See `NodeApi.patient_request`."""
+        if self._patient_requests is None:
+            raise Refused("readings.not_yours")
+        return await self._patient_request_calls.run(self._patient_requests.answer, method, request)
 
     def _require_patient_data(self) -> PatientDataService:
         if self._patient_data is None:

@@ -11,6 +11,7 @@ import { loadSodium, sodium } from "../client/sodium.js";
 import { Wallet } from "../client/wallet.js";
 import { toHex } from "../msgpack.js";
 import { uncommon } from "./common-passphrases.ts";
+import { forgetSummaries } from "./offline/storage.ts";
 import * as passkeys from "./passkeys.js";
 import * as store from "./store.js";
 import { task } from "./parts/work.js";
@@ -213,7 +214,7 @@ export async function fromFile(file, passphrase) {
 }
 
 /** Forget a wallet on this device. Without its file or words it is lost. @param {string} identity */
-export const forget = (identity) => store.remove(identity);
+export const forget = (identity) => store.remove(identity).then(() => forgetSummaries(identity));
 
 async function passphraseLock(secret, passphrase) {
   const isLong = [...passphrase.normalize("NFC")].length >= PASSPHRASE_CHARS_MIN;

@@ -3,6 +3,7 @@
 import { html, nothing, type PropertyDeclarations, type TemplateResult } from "lit";
 import type { Session } from "../../client/session.js";
 import type { Home } from "../home.js";
+import { refreshSummaries } from "../offline/summary.ts";
 import { about, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { learnPersonName } from "../parts/people.ts";
@@ -43,6 +44,10 @@ abstract class PatientPage extends Part {
     this.prescriptions = NO_PRESCRIPTIONS;
     // Prescriptions are kept with the wallet, so they belong to the person who logged in.
     if (this.isOwn) void this.#loadPrescriptions();
+  }
+
+  override updated(): void {
+    refreshSummaries(this.source, this.home).catch(() => {}); // The card shows its date, and the next visit tries again.
   }
 
   async #loadPrescriptions(): Promise<void> {

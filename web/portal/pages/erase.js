@@ -8,6 +8,7 @@ import { entryLine } from "../chart/entry.ts";
 import { about, day, t } from "../parts/language.js";
 import { verified, when } from "../parts/marks.js";
 import "../parts/names.js";
+import { removeSummary } from "../offline/storage.ts";
 import { Page } from "../parts/page.js";
 import { sign } from "../parts/sign.js";
 import { calledHere } from "../parts/whose.js";
@@ -76,6 +77,7 @@ class ErasePage extends Page {
       },
     });
     if (!done) return;
+    if (scope === "all") removeSummary(this.session.identity, this.patient);
     walletSource(this).refresh();
     location.hash = "#/erase";
     this.reload();

@@ -4,7 +4,9 @@
 /** @type {import("../areas.js").Listed[]} */
 export const pages = [
   { name: "home", element: "cs-home", load: () => import("../chart/patient-pages.ts") },
-  { name: "records", element: "cs-records", load: () => import("../chart/patient-pages.ts") },
+  { name: "records", group: "records", element: "cs-records", load: () => import("../chart/patient-pages.ts") },
+  { name: "uploads", group: "records", element: "cs-uploads", load: () => import("../uploads/page.ts") },
+  { name: "corrections", group: "records", element: "cs-corrections", load: () => import("../corrections/page.ts") },
   { name: "medicines", group: "medicines", element: "cs-medications", load: () => import("../chart/patient-pages.ts") },
   { name: "sharing", group: "privacy", element: "cs-sharing", load: () => import("./sharing.js") },
   { name: "family", group: "privacy", element: "cs-family", load: () => import("../family/page.ts") },
@@ -16,6 +18,8 @@ export const pages = [
   { name: "device", group: "settings", element: "cs-add-device", load: () => import("../account/device-page.ts"), isOwn: true },
   { name: "recovery", group: "settings", element: "cs-recovery", load: () => import("../account/recovery-page.ts") },
   { name: "guardian", element: "cs-appoint-guardian", load: () => import("../account/guardian-page.ts"), isOwn: true, isHidden: true },
+  { name: "notifications", group: "settings", element: "cs-notifications", load: () => import("../notifications/page.ts"), isOwn: true },
+  { name: "offline", group: "settings", element: "cs-offline", load: () => import("../offline/page.ts") },
   { name: "download", group: "settings", element: "cs-download", load: () => import("../chart/download-page.ts") },
   { name: "executor", group: "settings", element: "cs-executor", load: () => import("../family/executor-page.ts"), isOwn: true },
   { name: "erase", group: "settings", element: "cs-erase", load: () => import("./erase.js") },

@@ -70,7 +70,7 @@ function toldOf({ kind, subjects, data }, patient) {
   if (kind === "emergency.review_overdue") return { key: "overdue", who: null, isUrgent: true, link: ACCESS };
   if (kind === "disclosure.opened") return { key: "summary", who: data.institution, isUrgent: true, link: ACCESS };
   if (kind === "mandate.issued") return { key: "mandate", link: SHARING };
-  if (kind === "records.completed") return { key: "written", values: { count: data.count } };
+  if (kind === "records.completed") return { key: subjects[1] === patient ? "supplied" : "written", values: { count: data.count } };
   if (kind === "recovery.proposed") return { key: "recovery", isUrgent: true };
   const lastDay = { date: new Date(Number(data.not_after) - 1) };
   if (kind === "representation.appointed") return { key: "speaks", who: data.representative, values: lastDay };

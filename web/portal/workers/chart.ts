@@ -43,7 +43,7 @@ serve(async ({ patient, shared, known, height, ...wallet }, report: (report: Wor
   const [lines, { categories, untilMs }] = await chartAndPermission(session, patient, shared);
   const byId = new Map(lines.map((line) => [line.record, line]));
   const readable = standing(lines, categories);
-  report({ kind: "index", records: readable.map((record) => describe(byId.get(record)!, categories)), scope: scopeOf(categories), untilMs });
+  report({ kind: "index", records: readable.map((record) => describe(byId.get(record)!, patient, categories)), scope: scopeOf(categories), untilMs });
 
   const loaded = new Set<string>(known);
   const wanted = readable.filter((record) => !loaded.has(record));
@@ -97,10 +97,10 @@ function scopeOf(categories: Record<string, string>): Scope {
   };
 }
 
-function describe(line: Line, categories: Record<string, string>): LargeRecord & { bundleId: string } {
+function describe(line: Line, patient: string, categories: Record<string, string>): LargeRecord & { bundleId: string } {
   const sensitive = [line.compartment, ...line.also].map((compartment) => categories[compartment]).filter((category) => category !== GENERAL);
   // An author who cannot tell the patient's compartments apart files a record under all of them. That names no category.
   const isUnsorted = sensitive.length === SENSITIVE_CATEGORIES;
   return { recordId: line.record, source: line.author, recordedMs: line.recordedMs, bundleId: line.bundle, confirmed: line.part === 0,
-    categories: isUnsorted ? ["restricted"] : sensitive };
+    isPatientSupplied: line.author === patient, categories: isUnsorted ? ["restricted"] : sensitive };
 }
