@@ -31,7 +31,9 @@ class Device:
     def __init__(self, endpoint):
         self._key = ec.generate_private_key(ec.SECP256R1())
         self.endpoint, self.auth = endpoint, base64url(secrets.token_bytes(16))
-        self.p256dh = base64url(self._key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint))
+        self.p256dh = base64url(
+            self._key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
+        )
 
     def show(self, body):
         """Decrypt a message with http_ece, and return what the portal's service worker shows for it."""
@@ -39,7 +41,9 @@ class Device:
         private = f"{self._key.private_numbers().private_value:064x}"
         given = json.dumps({"body": body.hex(), "privateKey": private, "auth": self.auth})
         command = [_portal.node(), _portal.ROOT / "tests" / "web" / "push.mjs"]
-        return json.loads(subprocess.run(command, input=given, capture_output=True, text=True, check=True).stdout)
+        return json.loads(
+            subprocess.run(command, input=given, capture_output=True, text=True, check=True).stdout
+        )
 
 
 class Servers:
@@ -83,7 +87,9 @@ class Servers:
 @asynccontextmanager
 async def notification_servers(**smtp_options):
     servers, loop = Servers(), asyncio.get_running_loop()
-    mail = await loop.create_server(lambda: SMTP(servers, hostname="mail", loop=loop, **smtp_options), "127.0.0.1", 0)
+    mail = await loop.create_server(
+        lambda: SMTP(servers, hostname="mail", loop=loop, **smtp_options), "127.0.0.1", 0
+    )
     async with mail, RawTestServer(servers.handle_push) as push:
         servers.push_host, servers.smtp_port = f"127.0.0.1:{push.port}", mail.sockets[0].getsockname()[1]
         yield servers

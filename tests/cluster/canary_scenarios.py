@@ -25,8 +25,9 @@ from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.genomes import sample as genome_sample
 from consilium.applications.genomes.tests.files import write_panel
 from consilium.applications.prescription.model import slip
-from consilium.client import deposits
-from consilium.client.operations.records.records import class_map_from
+from consilium.client import deposits, notifications, patient_requests
+from consilium.client.operations.records.records import HeaderFields, Payload, class_map_from
+from consilium.client.rpc import patient_requests as calls
 from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
@@ -40,6 +41,7 @@ from tests.cluster.test_following import Killed
 from tests.cluster.test_own_records import PASSPHRASE
 from tests.cluster.walkthroughs import Walker, append
 from tests.hospital_server import Hospital, running
+from tests.notification_servers import Device
 from tests.unit.ingest.readers.hl7v2.messages import admission
 
 CLINIC, PAYER, PHARMACY, BANK = "node-0", "node-1", "node-2", "node-3"
@@ -193,7 +195,24 @@ async def follow_hospital(journey):
         await Killed("-P", "-m", "consilium.cli.main", *command).end()
 
 
-WAYS_IN = (import_file, write_with_sdk, consent_to_research, send_to_gateway, follow_hospital)
+async def use_portal(journey):
+    """Add a record, ask for a correction, and turn on notifications. No single institution can open that record."""
+    await journey.cluster.wait_level()
+    patient, clinic = journey.cluster.session(0, journey.patient), journey.sessions[CLINIC].identity
+    record = (await sdk.history.records_of(patient.rpc, patient.identity))[0].record.hex()
+    note = Payload(journey.unstored_word("own note").encode(), HeaderFields("Binary", "", "text/plain"))
+    await sdk.contributions.contribute(patient, patient.identity, note)
+    asked = calls.NewCorrectionRequest(record, record, "Diagnosis", journey.word("correction request"))
+    await patient_requests.send(
+        patient, clinic, calls.REQUEST_CORRECTION, patient.identity, asked, calls.CorrectionRequests
+    )
+    (push_host,) = journey.cluster.nodes[0].config().notifications.push_hosts
+    device = Device(f"http://{push_host}/{journey.word('push endpoint')}")
+    await notifications.configure(patient, calls.AddPush(device.endpoint, device.p256dh, device.auth))
+    await notifications.configure(patient, calls.SetEmail(f"{journey.word('email address')}@mail.example"))
+
+
+WAYS_IN = (import_file, write_with_sdk, consent_to_research, send_to_gateway, follow_hospital, use_portal)
 
 
 async def accounts(journey):

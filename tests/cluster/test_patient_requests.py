@@ -30,7 +30,9 @@ async def appoint(cluster, capacity):
     child, adult = cluster.patient, await cluster.new_patient()
     year = datetime.fromtimestamp(await child.tip_ms() / 1000, UTC).year
     end_ms = int(datetime(year + 2, 1, 1, tzinfo=UTC).timestamp()) * 1000
-    await sdk.representation.appoint(child, await sdk.representation.appointment(child, adult.identity, capacity, end_ms))
+    await sdk.representation.appoint(
+        child, await sdk.representation.appointment(child, adult.identity, capacity, end_ms)
+    )
     return adult
 
 
@@ -68,7 +70,10 @@ async def test_every_reader_sees_the_mark_and_an_erasure_completes(consilium_clu
     assert [one["code"] for one in observation["meta"]["tag"]] == ["patient-supplied"]
     assert provenance["agent"][0]["who"] == {"reference": f"Patient/{ada.identity.hex()}"}
 
-    assert await code_of(sdk.moving.move(cluster.session(0), pulse, wallet=ada.wallet, classes=[HIV])) == "erasure.not_yours"
+    assert (
+        await code_of(sdk.moving.move(cluster.session(0), pulse, wallet=ada.wallet, classes=[HIV]))
+        == "erasure.not_yours"
+    )
     ordered, _ = await sdk.erasure.request(ada, "consent-withdrawn", record_ids=[pulse])
     async with asyncio.timeout(120):
         while not (await sdk.erasure.status(ada, ordered.erasure)).complete:  # noqa: ASYNC110
@@ -84,7 +89,9 @@ async def test_who_may_send_which_request(consilium_cluster, tmp_path):
     await cluster.wait_level()
 
     def call(session, method, body, node=0):
-        return send(session, cluster.institution(node).identity, method, ada.identity, body, calls.CorrectionRequests)
+        return send(
+            session, cluster.institution(node).identity, method, ada.identity, body, calls.CorrectionRequests
+        )
 
     def ask(session, record, node=0, text="It was 71."):
         body = calls.NewCorrectionRequest(record.hex(), record.hex(), "Pulse", text)
@@ -93,7 +100,10 @@ async def test_who_may_send_which_request(consilium_cluster, tmp_path):
     for attempt, code in (
         (lambda: sdk.contributions.contribute(stranger, ada.identity, PULSE), "records.cannot_contribute"),
         (lambda: call(ada, calls.UPLOAD, b"not an envelope"), "sealing.damaged"),
-        (lambda: call(guardian, calls.CONFIGURE_NOTIFICATIONS, calls.ShowSettings()), "notifications.not_allowed"),
+        (
+            lambda: call(guardian, calls.CONFIGURE_NOTIFICATIONS, calls.ShowSettings()),
+            "notifications.not_allowed",
+        ),
         (lambda: call(stranger, calls.NOTIFY, b""), "notifications.not_allowed"),
         (lambda: call(stranger, calls.LIST_CORRECTIONS, b""), "corrections.cannot_request"),
         (lambda: ask(delegate, general), "corrections.cannot_request"),
@@ -114,5 +124,8 @@ async def test_who_may_send_which_request(consilium_cluster, tmp_path):
     await desk.run("review", "answer", first, *node, "--accept", "--reason", "Corrected.")
     await desk.run("review", "answer", second, *node, "--decline", "--reason", "It was 61.")
     answers = (await call(ada, calls.LIST_CORRECTIONS, b"")).requests
-    assert [(one.status, one.answer) for one in answers] == [("accepted", "Corrected."), ("declined", "It was 61.")]
+    assert [(one.status, one.answer) for one in answers] == [
+        ("accepted", "Corrected."),
+        ("declined", "It was 61."),
+    ]
     assert "It was 71." in repr((await sdk.patient_data.data_of(ada)).items)

@@ -37,9 +37,12 @@ async def test_a_patient_is_notified_by_push_and_email(visitor, tmp_path):
         ada = await open_chart(hospital, new, lambda _: None, cluster.clients)
         device = servers.device()
         await page.add_init_script(
-            SUBSCRIPTION % json.dumps({"endpoint": device.endpoint, "p256dh": device.p256dh, "auth": device.auth})
+            SUBSCRIPTION
+            % json.dumps({"endpoint": device.endpoint, "p256dh": device.p256dh, "auth": device.auth})
         )
-        await visitor.go(cluster, 1)  # The other institution's portal relays her settings to her own hospital.
+        await visitor.go(
+            cluster, 1
+        )  # The other institution's portal relays her settings to her own hospital.
         await visitor.open_file(ada)
         await visitor.turn_to("notifications")
         await visitor.look("notifications-off")
@@ -52,7 +55,9 @@ async def test_a_patient_is_notified_by_push_and_email(visitor, tmp_path):
         for address in ("ada@", "ada@mail.example"):
             await page.get_by_label("Email address").fill(address)
             await page.get_by_role("button", name="Send me a code").click()
-            await page.get_by_text("Enter an email address" if address == "ada@" else "Check your email").first.wait_for()
+            await page.get_by_text(
+                "Enter an email address" if address == "ada@" else "Check your email"
+            ).first.wait_for()
         code = re.search(r"\d{6}", (await servers.next_email()).get_content())[0]
         await page.get_by_label("Code from the email").fill(code)
         await page.get_by_role("button", name="Confirm the address").click()

@@ -58,7 +58,9 @@ async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visito
     await visitor.look("uploads")
     await page.set_viewport_size({"width": PHONE, "height": 844})
     uploads, letter = [], pdf("Seen abroad") + b"%" + secrets.token_hex(80_000).encode()
-    page.on("request", lambda request: "records.upload" in (request.post_data or "") and uploads.append(request))
+    page.on(
+        "request", lambda request: "records.upload" in (request.post_data or "") and uploads.append(request)
+    )
 
     await page.get_by_role("link", name="A document or photo").click()
     await page.get_by_label("Title").fill("Letter from Lisbon")
@@ -132,7 +134,9 @@ async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visito
     assert sorted(kinds) == ["Binary", *["DocumentReference"] * 3, "Immunization", "Observation"]
     file = opened[kinds.index("Binary")]
     assert (file.payload, file.header.fields.media_type) == (letter, "application/pdf")
-    assert [fault for one in opened if one is not file for fault in check(Resource(one.payload, "upload")).faults] == []
+    assert [
+        fault for one in opened if one is not file for fault in check(Resource(one.payload, "upload")).faults
+    ] == []
 
     await visitor.turn_to("records")
     note = await open_document(page, "Low mood")
@@ -169,9 +173,12 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
     await visitor.open_file(mother.wallet)
     await visitor.turn_to("uploads/file")
     await page.locator("cs-portal").evaluate(
-        "(portal, detail) => portal.dispatchEvent(new CustomEvent('patient', { detail }))", child.identity.hex()
+        "(portal, detail) => portal.dispatchEvent(new CustomEvent('patient', { detail }))",
+        child.identity.hex(),
     )
-    await page.wait_for_function("(id) => document.querySelector('cs-uploads')?.patient === id", arg=child.identity.hex())
+    await page.wait_for_function(
+        "(id) => document.querySelector('cs-uploads')?.patient === id", arg=child.identity.hex()
+    )
     await page.get_by_label("Title").fill("Rash on the arm")
     await choose_file(page, "rash.png", png(64))
     await add(page)
@@ -185,7 +192,9 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
 
     await sdk.records.enrol(cluster.session(0), "practitioner", lee)
     node = str(cluster.nodes[0].path)
-    await gateway_command("staff", "add", "reviewer-lee", lee.identity.hex(), "--node", node, "--name", lee.label, "--yes")
+    await gateway_command(
+        "staff", "add", "reviewer-lee", lee.identity.hex(), "--node", node, "--name", lee.label, "--yes"
+    )
     async with endpoint_of(cluster, 0, None, NO_PASSWORD, reviewers=lee.identity.hex()) as endpoint:
         origin, staff = endpoint.url.removesuffix("/fhir"), await visitor.somebody_else()
         STOPPED_ENDPOINTS.discard(origin)
@@ -245,7 +254,12 @@ async def test_the_emergency_card_opens_offline_until_it_is_removed(consilium_cl
     await helper.page.goto(page.url.partition("#")[0])
     await helper.page.get_by_text("The portal cannot be reached").wait_for()
     text = await helper.page.locator(".emergency-card").inner_text()
-    assert [one in text for one in ("Ada Byron", "Penicillin", "Ramipril", "HIV")] == [True, True, True, False]
+    assert [one in text for one in ("Ada Byron", "Penicillin", "Ramipril", "HIV")] == [
+        True,
+        True,
+        True,
+        False,
+    ]
     await helper.look("offline")
     await page.context.set_offline(False)
     await page.context.unroute_all()

@@ -50,7 +50,8 @@ export interface Acceptance {
 
 export async function deviceOffer(home: Home): Promise<DeviceOffer> {
   const secret = toHex(sodium.randombytes_buf(32));
-  const things = Object.fromEntries(Object.keys(home.kept.things ?? {}).map((name) => [name, home.things(name)]));
+  // The draft of an upload stays on this device, because it can hold a large file.
+  const things = Object.fromEntries(Object.keys(home.kept.things ?? {}).filter((name) => name !== "uploads").map((name) => [name, home.things(name)]));
   return { kind: "device", file: toBase64(await home.wallet.sealed(secret, CHEAP)), secret, things, backup: home.kept.backup };
 }
 

@@ -53,7 +53,9 @@ class Institution:
 
     def restart(self):
         section = NotificationsSection(**self.servers.settings)
-        self.notifier = notifier.Notifier(section, self.database.folder, self.database, self, lambda: self.now_ms)
+        self.notifier = notifier.Notifier(
+            section, self.database.folder, self.database, self, lambda: self.now_ms
+        )
         self.configure = self.notifier.configure
 
     @property
@@ -78,7 +80,9 @@ class Institution:
         self.notifier.follow()
         while await self.notifier.send_due(self.http):
             pass
-        return [one.get_nowait() for one in (self.servers.pushes, self.servers.emails) for _ in range(one.qsize())]
+        return [
+            one.get_nowait() for one in (self.servers.pushes, self.servers.emails) for _ in range(one.qsize())
+        ]
 
     async def ask_for_code(self, language="en"):
         self.configure(PETRA.id, SetEmail(ADDRESS, language))
@@ -102,7 +106,10 @@ async def test_a_push_is_encrypted_and_signed_and_names_nothing(institution):
     device = institution.subscribe()
     institution.emit("recovery.proposed")
     ((request, body),) = await institution.run()
-    title, text = "Please check your patient portal today", "Something needs your attention. Log in as soon as you can."
+    title, text = (
+        "Please check your patient portal today",
+        "Something needs your attention. Log in as soon as you can.",
+    )
     shown = device.show(body)
     assert shown["payload"] == {"title": title, "body": text, "urgent": True}
     assert (shown["title"], shown["body"], shown["requireInteraction"]) == (title, text, True)
@@ -112,7 +119,9 @@ async def test_a_push_is_encrypted_and_signed_and_names_nothing(institution):
     institution.restart()
     assert key == institution.configure(PETRA.id, ShowSettings()).push_key
     point = urlsafe_b64decode(key + "=")
-    public = ECKey.import_key({"kty": "EC", "crv": "P-256", "x": base64url(point[1:33]), "y": base64url(point[33:])})
+    public = ECKey.import_key(
+        {"kty": "EC", "crv": "P-256", "x": base64url(point[1:33]), "y": base64url(point[33:])}
+    )
     assert jwt.decode(token, public, ["ES256"]).claims["sub"] == f"mailto:{SENDER}"
 
 
@@ -162,8 +171,16 @@ async def test_an_address_gets_news_only_after_its_confirmation(institution):
     assert await institution.run() == []
     institution.servers.mail_reply = "250 OK"
     (email,) = await institution.run(HOUR_MS)
-    assert (email["From"], email["To"], email["Subject"]) == (SENDER, ADDRESS, "Neues in Ihrem Patientenportal")
-    assert email.get_content().splitlines()[:3] == ["Melden Sie sich an, um zu sehen, was es Neues gibt.", "", PORTAL_URL]
+    assert (email["From"], email["To"], email["Subject"]) == (
+        SENDER,
+        ADDRESS,
+        "Neues in Ihrem Patientenportal",
+    )
+    assert email.get_content().splitlines()[:3] == [
+        "Melden Sie sich an, um zu sehen, was es Neues gibt.",
+        "",
+        PORTAL_URL,
+    ]
     institution.notifier.notify(PETRA.id)
     assert institution.configure(PETRA.id, RemoveEmail()).email == ""
     assert await institution.run(HOUR_MS) == []
@@ -188,7 +205,10 @@ async def test_channels_are_validated_limited_encrypted_exported_and_erased(inst
     assert code_of(institution.subscribe) == "notifications.too_many_devices"
     stranger = Device("https://push.invalid/x")
     for endpoint, key in ((stranger.endpoint, stranger.p256dh), (devices[0].endpoint, "B" * 87)):
-        assert code_of(configure, PAUL.id, AddPush(endpoint, key, stranger.auth)) == "notifications.bad_subscription"
+        assert (
+            code_of(configure, PAUL.id, AddPush(endpoint, key, stranger.auth))
+            == "notifications.bad_subscription"
+        )
     await institution.ask_for_code()
     institution.notifier.notify(PETRA.id)
     assert leaked(database, store.SCHEMA, b"canary", devices[0].auth.encode(), PETRA.id) == []
@@ -221,7 +241,8 @@ def test_only_the_operators_push_hosts_are_allowed(endpoint, is_allowed):
 
 
 @pytest.mark.parametrize(
-    "address", ["", "ada", "a@b.example\r\nBcc: c@d.example", "a@b.example, c@d.example", "=?utf-8?q?a?=@b.example"]
+    "address",
+    ["", "ada", "a@b.example\r\nBcc: c@d.example", "a@b.example, c@d.example", "=?utf-8?q?a?=@b.example"],
 )
 def test_a_bad_address_is_refused(address):
     assert code_of(mail.normalised, address) == "notifications.bad_address"
@@ -247,7 +268,10 @@ async def test_the_password_goes_only_to_a_verified_server(tmp_path):
     for context, authority in ((None, certificate), (tls, ""), (tls, certificate)):
         async with notification_servers(tls_context=context, authenticator=authenticate) as servers:
             secure = {"smtp_security": "starttls", "smtp_user": "portal", "smtp_ca_file": authority}
-            section, message = NotificationsSection(**servers.settings | secure), messages.news("en", is_urgent=False)
+            section, message = (
+                NotificationsSection(**servers.settings | secure),
+                messages.news("en", is_urgent=False),
+            )
             outcomes.append((await asyncio.to_thread(mail.send, section, tmp_path, ADDRESS, message))[0])
     assert outcomes == [Outcome.RETRY, Outcome.RETRY, Outcome.SENT]
     assert logins == [(b"portal", b"letmein")]
