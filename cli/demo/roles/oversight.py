@@ -38,7 +38,7 @@ ROLES: Final = (
             "en": "Follow up a flagged read, review an emergency, and export the evidence.",
             "de": "Klären Sie einen auffälligen Zugriff, prüfen Sie einen Notfall und exportieren Sie Nachweise.",
         },
-        person="Amara Diallo",
+        person="Leila Farouk",
         site=DemoSite.HOSPITAL,
         page="flags",
         staff_roles=("audit.auditor",),
