@@ -39,7 +39,7 @@ async def tell(stage: Stage) -> None:
         teller.tell(call.conclusion)
 
     teller.heading("A file from another genome build is refused")
-    with stage.refusal("genomes", show_detail=True):
+    with stage.refusal("genomes"):
         await import_sample(laboratory, ada, sample.vcf().replace("GRCh38", "GRCh37"))
 
     teller.heading(f"{PATIENT} permits one gene to {DOCTOR}")

@@ -48,7 +48,7 @@ NOT_FOUND: Final = Refusal(
 )
 OTHER_BUILD: Final = Refusal(
     "genomes.other_build",
-    "The file uses another genome build than GRCh38.",
+    "The file uses a genome build other than GRCh38.",
     "Call the variants against GRCh38, or lift the file over to GRCh38.",
 )
 TOO_LARGE: Final = Refusal(

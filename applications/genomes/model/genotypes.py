@@ -7,6 +7,7 @@ an absent position is never taken as the reference.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cached_property
 from itertools import product
 from typing import Final, NamedTuple
 
@@ -84,7 +85,10 @@ class _SiteReader:
         sites = list(filter(is_near, gene.sites))
         sources: list[Variant | Site] = [*self._variants, *sites]
         self._bases = {
-            at: base for one in sources for at, base in enumerate(one.ref, one.position) if base != "N"
+            at: base
+            for one in sources
+            for at in range(max(first, one.position), min(last + 1, one.position + len(one.ref)))
+            if (base := one.ref[at - one.position]) != "N"
         }
         self._edits = {alt: edit_of(site.position, site.ref, alt) for alt in site.alts}
         self._other_edits = [
@@ -97,7 +101,7 @@ class _SiteReader:
         everything = frozenset({site.ref, *site.alts, UNKNOWN_ALLELE})
         lines = [one for one in map(self._evidence, self._variants) if one.shows_reference or one.listed]
         carried = frozenset(allele for one in lines for allele in one.carried)
-        pairs, phase_set = set(product(everything, repeat=2)), None
+        pairs, phase_set = set(product(everything, everything)), None
         for line in lines:
             # In a split multi-allelic line, 0 also stands for the alleles of the other lines.
             unchanged = {site.ref} | (carried - line.listed) if line.shows_reference else everything
@@ -125,12 +129,13 @@ class _SiteReader:
             _BASES.issuperset(alt) and len(alt) == len(variant.ref) for alt in variant.alts
         )
         shows_reference = lists_allele or (
-            covers and (lists_other or is_exhaustive or is_substitution) and self._is_covered()
+            covers and (lists_other or is_exhaustive or is_substitution) and self._is_covered
         )
         return _Evidence(variant, effects, shows_reference)
 
+    @cached_property
     def _is_covered(self) -> bool:
-        """Return whether each of the site's reference bases has a call, which may take several lines."""
+        """Whether each of the site's reference bases has a call, which may take several lines."""
         called = [one for one in self._variants if one.genotype != (None, None)]
         return all(
             any(one.position <= at <= one.last for one in called)
@@ -142,7 +147,7 @@ class _SiteReader:
         site = self._site
         if not _BASES.issuperset(alt):
             overlaps = variant.position <= site.last and site.position <= variant.last
-            if not overlaps or (alt == "*" and self._is_deleted_by_other_site()):
+            if not overlaps or (alt == "*" and self._is_deleted_by_other_site):
                 return None
             return frozenset({UNKNOWN_ALLELE})
         if len(alt) == len(variant.ref):
@@ -175,8 +180,9 @@ class _SiteReader:
     def _belongs_to_other_site(self, edit: Edit) -> bool:
         return any(compare(edit, known, self._bases) is Match.YES for known in self._other_edits)
 
+    @cached_property
     def _is_deleted_by_other_site(self) -> bool:
-        """Return whether the person has a deletion of the panel that spans this site, and so explains a `*`."""
+        """Whether the person has a deletion of the panel that spans this site, and so explains a `*`."""
         edits = (
             edit_of(one.position, one.ref, one.alts[index - 1])
             for one in self._variants

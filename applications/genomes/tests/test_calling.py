@@ -1,5 +1,10 @@
 """Phenotypes from known genomes, and from the ways in which pipelines write the same genotypes."""
 
+import random
+import shutil
+import subprocess
+from dataclasses import replace
+
 import pytest
 
 from consilium.applications.genomes import client, sample
@@ -135,3 +140,40 @@ def test_an_uncertain_result_gives_its_reason(call):
     for reason, result in uncertain.items():
         assert result.phenotype == "uncertain"
         assert reason in result.conclusion
+
+
+@needs_data
+@pytest.mark.integration
+@pytest.mark.skipif(not shutil.which("bcftools"), reason="bcftools is not installed; see .ci/install-tools")
+@pytest.mark.parametrize("conversion", [("norm", "-m-", "-Oz"), ("view", "--trim-alt-alleles", "-Ou")])
+def test_files_that_bcftools_has_rewritten_give_the_same_calls(tmp_path, conversion):
+    panel = client.read_panel(DATA)
+    for person in known_answers():
+        original, rewritten = DATA / person["file"], tmp_path / "rewritten"
+        subprocess.run(["bcftools", *conversion, "-o", rewritten, original], check=True, capture_output=True)
+        assert client.call_file(rewritten, panel) == client.call_file(original, panel), person["file"]
+
+
+@needs_data
+def test_every_allele_of_the_known_panel_is_found_in_a_gvcf(tmp_path):
+    """Write each allele beside a random second one, as phased variants with reference blocks between them."""
+    panel, choices, path = client.read_panel(DATA), random.Random(1), tmp_path / "one.g.vcf"
+    for gene in panel.genes:
+        only_gene = replace(panel, genes=(gene,))
+        for name in gene.alleles:
+            pair, lines, position = (
+                (name, choices.choice(list(gene.alleles))),
+                [],
+                gene.sites[0].position - 50,
+            )
+            for index, site in enumerate(gene.sites):
+                alleles = [choices.choice(sorted(gene.alleles[one][index])) for one in pair]
+                if alts := sorted(set(alleles) - {site.ref}):
+                    genotype = "|".join(str([site.ref, *alts].index(one)) for one in alleles)
+                    lines += [block(position, site.position - 1)] if position < site.position else []
+                    lines.append(f"{site.position} {site.ref} {','.join(alts)},<NON_REF> {genotype}")
+                    position = site.last + 1
+            lines.append(block(position, gene.sites[-1].last + 50))
+            path.write_text(sample.HEADER + "".join(line(one, gene.sites[0].chromosome) for one in lines))
+            (result,) = client.call_file(path, only_gene)
+            assert [set(one.split("/")) for one in result.diplotypes] == [set(pair)], (gene.name, pair)

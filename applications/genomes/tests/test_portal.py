@@ -38,7 +38,7 @@ async def test_a_patient_shares_one_gene_and_stops(consilium_cluster, visitor):
     await page.get_by_role("link", name="Share CYP2C19").click()
     await page.get_by_role("button", name="Share only CYP2C19").click()
     await page.locator(".error-summary").wait_for()
-    await page.get_by_label("Who may read it?").select_option(reader.identity.hex())
+    await page.get_by_label("Reader", exact=True).select_option(reader.identity.hex())
     await visitor.look("genes-share")
     await page.get_by_role("button", name="Share only CYP2C19").click()
     await gene.get_by_text("may read CYP2C19 for treatment").wait_for()
