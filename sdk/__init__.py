@@ -36,6 +36,7 @@ from consilium.client.operations.charts import (
     own_records,
     patient_data,
     research,
+    sensitive,
     unlinking,
 )
 from consilium.client.operations.consent import (
@@ -164,6 +165,7 @@ __all__ = [
     "representing",
     "research",
     "rules",
+    "sensitive",
     "sessions",
     "shifts",
     "staff",
@@ -337,6 +339,7 @@ SUBJECTS: Final[dict[str, str]] = {
     "representation": "appoint delegates and guardians, and claim a managed account",
     "research": "read the general category of charts whose patients permit research",
     "rules": "query and upgrade protocol and contract versions",
+    "sensitive": "read the permitted sensitive records without showing which one is wanted",
     "sessions": "authorise session keys for staff",
     "staff": "look up practitioners' display names on behalf of a patient",
     "studies": "write large files and read them back as their author",

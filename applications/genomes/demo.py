@@ -6,12 +6,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from consilium.appkit import DOCTOR, PATIENT, Stage, demo_actors
+from consilium.appkit import DOCTOR, PATIENT, Stage, advise, demo_actors
 from consilium.applications.genomes import client, sample
 from consilium.applications.genomes.demo_data import import_sample
 from consilium.applications.genomes.formats import libraries
 from consilium.client import Session, boxes, consent
 from consilium.contracts.api import DAY_MS
+from consilium.formats import decision_support, terminology
 from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("Harbour Laboratory", "Linden Cardiology", "North Hospital", "Medical Board")
@@ -57,6 +58,15 @@ async def tell(stage: Stage) -> None:
     )
     with stage.refusal("genomes"):
         client.choose(genomes, [CLOSED_GENE])
+    teller.command(
+        "bcftools view https://HOST/apps/genomes/variants/PATIENT",
+        "A gateway serves the same lines by htsget:",
+    )
+
+    teller.heading(f"{DOCTOR} drafts the prescription")
+    for card in await _cards(doctor, ada.identity):
+        for paragraph in card.text().splitlines():
+            teller.tell(paragraph)
 
     teller.heading(f"{PATIENT} exports her genome for an archive")
     teller.tell(f"The Crypt4GH file has all {await _export(ada)} lines, and only the archive's key opens it.")
@@ -66,6 +76,16 @@ async def tell(stage: Stage) -> None:
     teller.tell(f"{DOCTOR} asks for {GENE} again.")
     with stage.refusal("genomes"):
         client.choose(await client.read_genomes(doctor, "TREAT", ada.identity), [GENE])
+
+
+async def _cards(doctor: Session, patient: bytes) -> list[decision_support.Card]:
+    """Return the cards of decision support for clopidogrel, which must include the drug-gene result."""
+    table = decision_support.read_rules(sample.ADVICE.encode(), "sample-advice.csv")
+    order = {"resourceType": "MedicationRequest", "medicationCodeableConcept": {"text": "Clopidogrel 75 mg"}}
+    cards = await advise(doctor, patient, [order], terminology.Tables([table] if table else []))
+    if not any(card.kind == "gene" for card in cards):
+        raise Refused("demo.failed", "decision support did not report the drug-gene result")
+    return cards
 
 
 async def _export(patient: Session) -> int:

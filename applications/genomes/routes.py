@@ -17,12 +17,11 @@ from consilium.applications.genomes.operations.reading import (
     read_genomes,
     select_vcf,
 )
-from consilium.client import charts, wait_until_visible
+from consilium.client import charts
 
 VERSION: Final = "1.3.0"
 TICKET_TYPE: Final = f"application/vnd.ga4gh.htsget.v{VERSION}+json; charset=utf-8"
 POSITION_MAX: Final = 2**32 - 1
-CERTIFIED_WAIT_S: Final = 10.0
 
 _INDEX_SUFFIXES: Final = (".csi", ".tbi")
 _ERRORS: Final = {
@@ -57,7 +56,6 @@ async def variants(context: Context, request: Request) -> Response:
     patient = None if name.endswith(_INDEX_SUFFIXES) else await context.account(name)
     if patient is None:
         raise NOT_FOUND(NOTHING_READABLE)
-    await wait_until_visible(caller.session.rpc, timeout_s=CERTIFIED_WAIT_S)
     asker = charts.Asker(caller.application, caller.is_service)
     genomes = await read_genomes(caller.session, caller.purpose, patient, asker)
     if not await context.visible([patient]):

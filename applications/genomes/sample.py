@@ -37,6 +37,9 @@ TPMT,*1/*3A,Intermediate Metabolizer
 TPMT,*3B/*3C,Poor Metabolizer
 """,
 }
+ADVICE: Final = """drug,gene1,phenotype1,recommendation
+clopidogrel,CYP2C19,Poor Metabolizer,Clopidogrel is likely to be ineffective. Consider an alternative.
+"""
 HEADER: Final = """##fileformat=VCFv4.2
 ##reference=GRCh38
 ##FORMAT=<ID=GT,Number=1,Type=String,Description="Genotype">

@@ -479,7 +479,7 @@ export default {
   "genomes.multi_sample": ["The file is a multi-sample VCF, and a genome must belong to one person.", "Extract the patient's sample with `bcftools view --samples NAME`."],
   "genomes.no_basis": ["Your institution has no basis for writing to this patient's chart.", "Attest a treatment relationship, or ask the patient or the treating institution for an order."],
   "genomes.not_found": ["No such genome or gene exists, or the patient has not permitted you to read it.", "Check the patient and the gene, and ask the patient for permission."],
-  "genomes.other_build": ["The file uses another genome build than GRCh38.", "Call the variants against GRCh38, or lift the file over to GRCh38."],
+  "genomes.other_build": ["The file uses a genome build other than GRCh38.", "Call the variants against GRCh38, or lift the file over to GRCh38."],
   "genomes.too_large": ["A region of the genome has more data than the application handles at once.", "Choose a smaller region. To get a whole genome, use `consilium genomes export`."],
   "genomes.truncated": ["The VCF is truncated.", "Copy or download the file again, and compare its checksum with the original's."],
   "genomes.unknown_build": ["The file does not show which genome build it uses.", "If the laboratory confirms GRCh38, add the header line `##reference=GRCh38`."],

@@ -5,6 +5,7 @@ import json
 import pytest
 from fhir.resources.R4B.observation import Observation
 
+from consilium.appkit import advise
 from consilium.applications.genomes import client, sample
 from consilium.applications.genomes.demo_data import import_sample
 from consilium.applications.genomes.formats.panels import parse_panel
@@ -64,6 +65,12 @@ async def test_a_reader_gets_one_gene_with_its_results_until_it_is_revoked(clust
     assert (list(genome.regions), genome.is_whole) == (["CYP2C19"], False)
     assert (await observations(doctor, "TREAT", patient)).keys() == {"CYP2C19 genotype", "CYP2C19 phenotype"}
     assert await client.read_genomes(doctor, "HRESCH", patient) == []
+    orders = [
+        {"resourceType": "MedicationRequest", "medicationCodeableConcept": {"text": name}}
+        for name in ("Clopidogrel 75 mg", "Azathioprine 50 mg")
+    ]
+    (card,) = [one for one in await advise(doctor, patient, orders) if one.kind == "gene"]
+    assert "cyp2c19 poor metabolizer" in card.summary.lower()
 
     await consent.revoke(cluster.patient, granted.permission.consent)
     await cluster.wait_level()

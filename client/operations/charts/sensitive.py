@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import COPIED_S, Opened
 from consilium.client.operations.charts.charts import BY_HAND, Asker, read_records
+from consilium.client.operations.charts.scope import scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.session import Session
-from consilium.contracts.access.decision import Question, decide
-from consilium.contracts.access.facts import gather
-from consilium.contracts.records import records
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,18 +46,8 @@ async def read_sensitive(
     Raises:
         Refused: as `charts.read_records`, if a permitted record cannot be read.
     """
-    known = await session.state(records.PATIENTS, patient)
-    if known is None:
-        return SensitiveRecords()
-    entries = await session.states(records.COMPARTMENTS, known.compartments)
-    sensitive = [
-        one for one, entry in zip(known.compartments, entries, strict=True) if entry and not entry.general
-    ]
-    time_ms = max(session.clock_ms, await session.tip_ms())
-    facts = await CertifiedState(session.rpc).judge(
-        lambda state: gather(state, session.identity, patient, time_ms)
-    )
-    permitted = {one for one in sensitive if decide(Question(facts, one, False, purpose, time_ms)).allow}
+    scope = await scope_of(session, purpose, patient)
+    permitted = scope.permitted.intersection(scope.sensitive)
     lines = await records_of(session.rpc, patient)
     shown = [
         one
@@ -68,11 +55,11 @@ async def read_sensitive(
         if one.visible and not one.is_placeholder and (one.written is None or one.written.is_confirmed)
     ]
     wanted = [one for one in newest_lines(lines, shown) if permitted.issuperset((one.compartment, *one.also))]
-    if not wanted and sensitive:
+    if not wanted and scope.sensitive:
         await reading.request(
             session,
             purpose,
-            compartments=sorted(permitted or sensitive),
+            compartments=sorted(permitted or scope.sensitive),
             application=asker.application,
             automated=asker.automated,
         )
