@@ -32,7 +32,7 @@ SEEDING_MS = 400_000
 WORKLIST_ROW = "tbody th[scope=row]"
 FIRST_SCREENS = {
     "patient": ("home", ".name-of"),
-    "parent": ("family", ".family-relations li"),
+    "parent": ("family", ".family-relations li:has-text('Arjun Raman')"),
     "doctor": ("patients", ".people li"),
     "receptionist": ("reception", "cs-form"),
     "second-receptionist": ("recoveries", "cs-worklist"),

@@ -97,6 +97,13 @@ async def test_a_parent_acts_for_a_child(consilium_cluster: Any, visitor: Visito
     await expect(page.get_by_label("Whose records?")).to_have_count(0)
     await nurse.page.get_by_text("Your access has ended, because").wait_for()
 
+    await appoint(child, mother, "delegate")
+    await visitor.turn_to("records")
+    await switch_to(visitor, PATIENT)
+    await page.get_by_text("but you cannot read them yourself").wait_for()
+    await visitor.turn_to("sharing")
+    await page.get_by_role("button", name="Block someone").wait_for()
+
 
 async def test_a_relative_reads_in_their_own_portal(consilium_cluster: Any, visitor: Visitor) -> None:
     cluster, page, ada = consilium_cluster, visitor.page, consilium_cluster.patient

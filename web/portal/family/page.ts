@@ -6,7 +6,7 @@ import { type Relation, type Representative, dismissRepresentative, personCode, 
 import { classesBy } from "../pages/sharing-facts.js";
 import { untilText, whatText } from "../pages/sharing-words.js";
 import { Page } from "../parts/page.js";
-import { NAME_CHARS_MAX, choosePersonName, personName } from "../parts/people.ts";
+import { NAME_CHARS_MAX, choosePersonName, peopleChanges, personName } from "../parts/people.ts";
 import { qr } from "../parts/qr.js";
 import { name, sentence } from "../parts/sentence.js";
 import { sign } from "../parts/sign.js";
@@ -27,6 +27,19 @@ class FamilyPage extends Page {
   #nowMs = 0;
   /** The listed people who have patient accounts. Only this device knows their names. */
   #patients = new Set<string>();
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    peopleChanges.addEventListener("change", this.#showNames);
+  }
+
+  override disconnectedCallback(): void {
+    super.disconnectedCallback();
+    peopleChanges.removeEventListener("change", this.#showNames);
+  }
+
+  /** The switcher may learn a name from a chart after this page has loaded. */
+  #showNames = (): void => this.requestUpdate();
 
   override async load(): Promise<void> {
     const { session, patient } = this;
