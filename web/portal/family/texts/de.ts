@@ -24,10 +24,11 @@ export default {
   "bills.ownOnly": "Die Rechnungen von {name} sehen Sie hier nicht, weil sie für die Versichertenkarte verschlüsselt sind. Wenn Sie die Karte haben, fügen Sie sie Ihrem eigenen Konto hinzu.",
   "insurance.ownOnly": "Versichertenkarten bleiben in dem Konto, in dem sie hinzugefügt wurden. Wenn Sie eine Karte für {name} haben, fügen Sie sie Ihrem eigenen Konto hinzu.",
   "earnings.ownOnly": "Prämien gehören dem Konto, das sie verdient hat. Sie können sie für {name} weder sehen noch einlösen.",
+  "genes.ownOnly": "Genetische Daten sind sensibel. Deshalb kann nur {name} diese Seite nutzen.",
   "packs.ownOnly": "Diese Seite nutzt keine Unterlagen. Um eine Packung für {name} zu prüfen, wechseln Sie zu Ihrem eigenen Konto.",
   "invited.ownOnly": "Eine Einladung zu einer Studie kann hier nur {name} beantworten. Wenn Sie als Vertretung entscheiden möchten, wenden Sie sich an das Studienteam.",
   "vaccinations.ownOnly": "Impfzertifikate bleiben in dem Konto, in dem sie hinzugefügt wurden. Die Impfungen von {name} finden Sie in den Unterlagen und auf den Gesundheitskarten.",
-  "visits.ownOnly": "Eine Videosprechstunde gehört zu dem Konto, das sie gebucht hat. Um mit {name} teilzunehmen, buchen Sie in Ihrem eigenen Konto und geben Sie an, für wen der Termin ist.",
+  "visits.ownOnly": "Eine Videosprechstunde gehört zu dem Konto, das sie gebucht hat. Um mit {name} teilzunehmen, buchen Sie in Ihrem eigenen Konto auf diesen Namen. Erlauben Sie der Praxis dabei nicht, Notizen in Ihre eigene Akte zu schreiben.",
 
   "family.add": "Angehörige oder Betreuung hinzufügen",
   "family.code": "Meinen Code zeigen",

@@ -24,10 +24,11 @@ export default {
   "bills.ownOnly": "You cannot see the bills of {name} here, because they are encrypted for the holder of the insurance card. If you hold the card, add it to your own account.",
   "insurance.ownOnly": "Insurance cards stay in the account to which they were added. If you hold a card for {name}, add it to your own account.",
   "earnings.ownOnly": "Rewards belong to the account that earned them, so you cannot see or spend them for {name}.",
+  "genes.ownOnly": "Genetic records are sensitive, so only {name} can use this page.",
   "packs.ownOnly": "This page does not use anyone's records. To check a medicine pack for {name}, switch to your own account.",
   "invited.ownOnly": "Only {name} can answer an invitation to a study here. To decide as their representative, contact the study team.",
   "vaccinations.ownOnly": "Vaccination certificates stay in the account to which they were added. The vaccinations of {name} are in their records and on their health cards.",
-  "visits.ownOnly": "A video visit belongs to the account that booked it. To attend one with {name}, book it from your own account and say whom it is for.",
+  "visits.ownOnly": "A video visit belongs to the account that booked it. To attend one with {name}, book it from your own account under their name. Do not let the clinic write notes into your own records.",
 
   "family.add": "Add a relative or carer",
   "family.code": "Show my code",
