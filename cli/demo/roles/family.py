@@ -54,9 +54,10 @@ def child_chart(institution: str) -> tuple[dict[str, Any], dict[str, str]]:
         "code": {"coding": [{"system": SNOMED, "code": "195967001", "display": "Asthma"}]},
         "onsetDateTime": "2023-10-02",
     }
+    resources: list[dict[str, Any]] = [patient, allergy, asthma]
     entries = [
         {"fullUrl": url, "resource": one, "request": {"method": "POST", "url": one["resourceType"]}}
-        for url, one in zip(urls, (patient, allergy, asthma), strict=True)
+        for url, one in zip(urls, resources, strict=True)
     ]
     return {"resourceType": "Bundle", "type": "transaction", "entry": entries}, identifier
 
