@@ -18,7 +18,7 @@ from consilium.client.rpc.patient_requests import (
     NotificationSettings,
 )
 from consilium.client.session import Session
-from consilium.contracts.people import identity, representation
+from consilium.contracts.people import identity, representation, vital_status
 from consilium.ledger.errors import Refused
 
 NOTIFY_TIMEOUT_S: Final = 5.0
@@ -41,6 +41,9 @@ async def notify(session: Session, patient: bytes, *, representatives: bool = Tr
         async with asyncio.timeout(NOTIFY_TIMEOUT_S):
             account = await session.state(representation.ACCOUNTS, patient) if representatives else None
             others = [] if account is None else account.representatives
+            status = await session.state(vital_status.STATUSES, patient) if others else None
+            if status is not None and status.is_in_effect(session.clock_ms):
+                others = []
             people = [patient, *(one.identity for one in others if session.clock_ms < one.not_after)]
             return all(await asyncio.gather(*(_notify(session, one) for one in people)))
     except (Refused, TimeoutError) as error:

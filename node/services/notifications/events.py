@@ -8,7 +8,7 @@ from typing import Final
 
 from consilium.appkit import plugins
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.people import representation
+from consilium.contracts.people import representation, vital_status
 from consilium.contracts.registry import default_registry
 from consilium.ledger.execution import Event
 from consilium.ledger.state import StateReader
@@ -45,6 +45,6 @@ def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict
     for patient, is_urgent in patients.items():
         account = representation.ACCOUNTS.get(state, patient)
         for one in account.representatives if account else ():
-            if now_ms < one.not_after:
+            if now_ms < one.not_after and not vital_status.has_died(state, patient, now_ms):
                 found[one.identity] = found.get(one.identity, False) or is_urgent
     return found

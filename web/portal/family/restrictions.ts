@@ -11,7 +11,7 @@ import { t } from "./texts.ts";
 
 /** The pages that only read the chart. */
 const READING_PAGES = new Set(["home", "records", "medicines", "download", "measured", "healthcards"]);
-const GUARDIAN_PAGES = new Set(["family", "links", "erase"]);
+const GUARDIAN_PAGES = new Set(["family", "links", "erase", "offline", "recovery"]);
 
 /** Returns whether a page is about the login itself, such as its keys. It is the same whoever is selected. */
 export const isAboutLogin = ({ name, group, isOwn }: Listed): boolean => Boolean(isOwn) && group === "settings" && !has(`${name}.ownOnly`);

@@ -10,6 +10,7 @@ from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.people import representation, vital_status
 from consilium.contracts.registry import SHARED, Registry
 from consilium.node.portal.access import Credentials, may_read_events
+from consilium.node.services.notifications.events import recipients
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
 from tests.unit.contracts import care, golden_erasure_cases
@@ -263,6 +264,22 @@ def test_the_portal_listener_follows_the_same_rules(world: ContractHarness) -> N
     assert admitted() == [PETRA, PAUL, HELPER, SISTER, care.GUEST]
     die(world)
     assert admitted() == [PETRA, EXECUTOR]
+
+
+def test_an_attestation_notifies_urgently_and_representatives_hear_nothing_after_the_death(
+    world: ContractHarness,
+) -> None:
+    world.ok(NORTH, ATTEST)
+    assert recipients(world.events, world.state, world.time_ms) == {
+        PETRA.id: True,
+        PAUL.id: True,
+        HELPER.id: True,
+    }
+    world.ok(SOUTH, ATTEST)
+    world.time_ms += death.VETO_MS
+    world.ok(NORTH, w.anchoring("autopsy", PETRA))
+    completed = [one for one in world.events if one.kind == "records.completed"]
+    assert recipients(completed, world.state, world.time_ms) == {PETRA.id: False}
 
 
 def test_an_ordinary_decision_reads_one_more_entry(world: ContractHarness) -> None:
