@@ -312,13 +312,9 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
         await hospitals.clerks[FIRST].post("/apps/recovery/handovers", claim)
     ).code == "recovery.has_guardian"
 
-    for one in (desk, second_desk):
-        await one.page.goto("about:blank")
-    await recover_through_the_guardian(story, child, mothers_phone)
-
-    desk = await story.desk(FIRST)
     grandfather, number = await hospitals.patient("Eli")
     phone = await story.device()
+    await button(desk, "Find another patient").click()
     await find(desk, number)
     await story.hand_over(desk, "Enrol in the portal", phone)
     await expect_backup(phone)
@@ -335,6 +331,10 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
     await hospitals.cluster.wait_level()
     (guardian,) = (await sdk.representation.account_of(ward, grandfather)).representatives
     assert guardian.capacity == representation.GUARDIAN
+
+    for one in (desk, second_desk, phone):
+        await one.page.goto("about:blank")
+    await recover_through_the_guardian(story, child, mothers_phone)
 
 
 async def recover_through_the_guardian(story, child, guardians_phone):
