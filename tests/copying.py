@@ -49,7 +49,7 @@ def program_with(folder: Path, name: str, *, source: str = "recovery", version: 
             if path.name == "contract.py":
                 text = text.replace(f'name="{name}",\n', f'name="{name}",\n    version={version},\n')
             if path.name == "manifest.py":
-                text = re.sub(r"(?m)^    (errors|routes|demo_data|portal)=.*\n", "", text)
+                text = re.sub(r"(?m)^    (routes|demo_data|portal)=.*\n", "", text)
             path.write_text(text, encoding="utf-8")
     for path in sorted((package / "applications" / name / "golden").iterdir()):
         path.rename(path.with_name(path.name.replace(source, name)))

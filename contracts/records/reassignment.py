@@ -22,7 +22,9 @@ def custody_of(state: StateReader, patient: bytes) -> tuple[list[bytes], int]:
     threshold = 0
     for compartment in compartments_of(state, patient):
         known = records.COMPARTMENTS.get(state, compartment)
-        epoch = known and records.EPOCHS.get(state, compartment, records.epoch_bytes(known.epoch))
+        if known is None:
+            continue
+        epoch = records.EPOCHS.get(state, compartment, records.epoch_bytes(known.epoch))
         if epoch is not None:
             custodians.update(dict.fromkeys(epoch.custodians))
             threshold = max(threshold, epoch.threshold)

@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 
 from consilium.appkit import Context, Request, Response, managed_session
-from consilium.applications.recovery.reception import errors
+from consilium.applications.recovery.errors import BAD_REQUEST_FILE, NOT_ENROLLED
 from consilium.applications.recovery.reception.patients import Id, account_of, require_own_patient
 from consilium.client import drafts, wait_until_visible
 from consilium.contracts.api import is_quarter_day, representation
@@ -46,12 +46,12 @@ def _read(context: Context, request: Request) -> tuple[drafts.Draft, representat
     try:
         draft = drafts.draft_from_json(request.body)
     except Refused as refusal:
-        raise errors.BAD_REQUEST_FILE(refusal.detail) from None
+        raise BAD_REQUEST_FILE(refusal.detail) from None
     if draft.operation != OPERATION or bytes(draft.chain_id) != context.session.chain_id:
-        raise errors.BAD_REQUEST_FILE("it is for another operation or another network")
+        raise BAD_REQUEST_FILE("it is for another operation or another network")
     body = codec.decode(draft.body, representation.Appoint, OPERATION_BODY_BYTES_MAX)
     if body.capacity != representation.GUARDIAN:
-        raise errors.BAD_REQUEST_FILE("it does not appoint a guardian")
+        raise BAD_REQUEST_FILE("it does not appoint a guardian")
     return draft, body
 
 
@@ -68,7 +68,7 @@ async def draft_request(context: Context, request: Request) -> Response:
     if account.manager != context.session.identity:
         raise Refused("representation.not_the_patient", "only the patient can appoint a guardian now")
     if await managed_session(context, guardian) is not None:
-        raise errors.NOT_ENROLLED()
+        raise NOT_ENROLLED()
     if not is_quarter_day(given.until_ms):
         raise Refused("representation.not_a_quarter_day", str(given.until_ms))
     body = representation.Appoint(

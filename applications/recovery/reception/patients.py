@@ -8,7 +8,13 @@ from typing import Annotated, Final
 import msgspec
 
 from consilium.appkit import Context, Request, Response, Retry, RouteError, managed_session
-from consilium.applications.recovery.reception import errors
+from consilium.applications.recovery.errors import (
+    HAS_GUARDIAN,
+    HAS_OWN_KEY,
+    NO_NUMBER_SYSTEM,
+    NO_PATIENT,
+    NUMBER_TAKEN,
+)
 from consilium.client import CertifiedState, Session, events_of, handover
 from consilium.contracts.api import compartments_of, representation, settings
 from consilium.ledger.api import Refused
@@ -73,7 +79,7 @@ async def require_own_patient(context: Context, account: str) -> bytes:
     """Return an account's id. Raises Refused `recovery.no_patient` unless the caller may find the patient here."""
     patient = bytes.fromhex(account)
     if await context.birth_date(patient) is None:
-        raise errors.NO_PATIENT()
+        raise NO_PATIENT()
     return patient
 
 
@@ -111,7 +117,7 @@ async def find(context: Context, request: Request) -> Response:
     patient = await _by_number(context, search.number.strip())
     born = None if patient is None else await context.birth_date(patient)
     if patient is None or born is None or not search.born.isoformat().startswith(born):
-        raise RouteError(errors.NO_PATIENT(), 404, field="number")
+        raise RouteError(NO_PATIENT(), 404, field="number")
     return await _describe(context, patient)
 
 
@@ -120,7 +126,7 @@ async def register(context: Context, request: Request) -> Response:
     new: Registration = request.value
     system, number = context.settings.record_number_system, new.number.strip()
     if not system:
-        raise errors.NO_NUMBER_SYSTEM()
+        raise NO_NUMBER_SYSTEM()
     if (patient := await _by_number(context, number)) is None:
         resource = {
             "resourceType": "Patient",
@@ -135,7 +141,7 @@ async def register(context: Context, request: Request) -> Response:
         raise RouteError(Refused("rpc.timeout", "the new patient is not on the ledger yet"), 503)
     stored = (await context.names([patient])).get(patient), await context.birth_date(patient)
     if stored != (f"{new.given} {new.family}", new.born.isoformat()):
-        raise RouteError(errors.NUMBER_TAKEN(), 409, field="number")
+        raise RouteError(NUMBER_TAKEN(), 409, field="number")
     return await _describe(context, patient)
 
 
@@ -156,9 +162,9 @@ async def hand_over(context: Context, request: Request) -> Response:
         raise Refused("identity.bad_proof", "the claim is for another patient")
     if claim.key not in (await session.identity_of(patient)).keys:
         if (managed := await managed_session(context, patient)) is None:
-            raise errors.HAS_OWN_KEY()
+            raise HAS_OWN_KEY()
         account = await account_of(session, patient)
         if representation.current(account, representation.GUARDIAN, await session.tip_ms()):
-            raise errors.HAS_GUARDIAN()
+            raise HAS_GUARDIAN()
         await handover.hand_over(managed, claim)
     return Response(patients=[patient])

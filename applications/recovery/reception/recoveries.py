@@ -13,7 +13,7 @@ import msgspec
 
 from consilium.appkit import Context, JobContext, Request, Response, RouteError, managed_session
 from consilium.applications.recovery import client, contract
-from consilium.applications.recovery.reception import errors
+from consilium.applications.recovery.errors import NOT_ENROLLED, WRONG_NUMBER
 from consilium.applications.recovery.reception.patients import Id, require_own_patient
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, events_of
 
@@ -115,7 +115,7 @@ async def start(context: Context, request: Request) -> Response:
     given: Proposal = request.value
     patient = await require_own_patient(context, given.patient)
     if await managed_session(context, patient) is not None:
-        raise errors.NOT_ENROLLED()
+        raise NOT_ENROLLED()
     key, encryption_key, proof = map(bytes.fromhex, (given.key, given.encryption_key, given.proof))
     if all(one.key != key for one in await client.proposals(context.session, patient)):
         await client.propose(context.session, contract.ProposeRecovery(patient, key, encryption_key, proof))
@@ -128,7 +128,7 @@ async def approve(context: Context, request: Request) -> Response:
     number = "".join(filter(str.isdigit, request.value.number))
     matching = [one for one in await client.proposals(session, patient) if recovery_number(one.key) == number]
     if len(matching) != 1:
-        raise RouteError(errors.WRONG_NUMBER(), 422, field="number")
+        raise RouteError(WRONG_NUMBER(), 422, field="number")
     if session.identity not in matching[0].approved_by:
         await client.approve(session, patient, matching[0].key)
     return Response(patients=[patient])

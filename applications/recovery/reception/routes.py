@@ -7,7 +7,8 @@ from typing import Final
 import msgspec
 
 from consilium.appkit import Job, Role, Route, Routes
-from consilium.applications.recovery.reception import errors, guardians, patients, recoveries
+from consilium.applications.recovery.errors import HAS_GUARDIAN, HAS_OWN_KEY, NO_PATIENT
+from consilium.applications.recovery.reception import guardians, patients, recoveries
 from consilium.client import drafts
 
 COMPLETION_INTERVAL_S: Final = 2.0
@@ -30,7 +31,7 @@ ROUTES: Final = Routes(
     },
     roles={"receptionist": Role("Receptionist", ("enrol", "appoint", "recover"))},
     settings=Settings,
-    statuses={errors.NO_PATIENT.code: 404, errors.HAS_OWN_KEY.code: 409, errors.HAS_GUARDIAN.code: 409},
+    statuses={NO_PATIENT.code: 404, HAS_OWN_KEY.code: 409, HAS_GUARDIAN.code: 409},
     jobs=(Job("complete", COMPLETION_INTERVAL_S, recoveries.complete_due),),
     routes=(
         Route(

@@ -58,7 +58,8 @@ async def hand_over(managed: Session, claim: Claim) -> None:
     Raises Refused `takeover.*`, `identity.*`, `records.*`, and as `Session.submit`.
     """
     class_map = await class_map_from(managed, managed.wallet)
-    epochs, commitments = [], []
+    epochs: list[records.BeginEpoch] = []
+    commitments: list[bytes] = []
     parcels: dict[bytes, list[bytes]] = {}
     for one in claim.compartments:
         compartment = bytes(one.compartment)
