@@ -27,8 +27,7 @@ NOTICE: Final = (
 )
 """The text is the same for every patient, so that it does not reveal whether a record is withheld."""
 OWN_RECORDS_ONLY: Final = (
-    "The patient has not shared all general records with you, so an allergy or a medication that another institution "
-    "recorded may be missing."
+    "The patient has not shared all general records with you, so other institutions' records may be missing."
 )
 MISSING_RECORDS: Final = "Some records that you may read could not be retrieved."
 NO_ACCESS: Final = "The patient is not known here, or you may not read the chart."

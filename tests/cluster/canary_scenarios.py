@@ -32,6 +32,7 @@ from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.runtime.net.ports import LOOPBACK, reserve_port
+from tests.cluster.application_gateway import Caller
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.test_application_privacy import claim
 from tests.cluster.test_database_faults import acknowledgement
@@ -102,6 +103,10 @@ class Journey(Walker):
             return [{"patient": self.id}]
         if words[0] in LINKED_BY and LINKED_BY[words[0]] in words:
             words = (*words, "--patient", self.id)
+            if (
+                words[0] == "prescription"
+            ):  # The walkthrough prescribes amoxicillin, and she is allergic to it.
+                words = (*words, "--override", self.word("reason for an override"))
         return await super().type(*(self._replacements.get(word, word) for word in words))
 
     async def _lay_out_study(self, text):
@@ -183,7 +188,27 @@ async def send_to_gateway(journey):
             await anchored(endpoint, f"Condition/{made['id']}")
             assert word("fhir rest") in json.dumps(await endpoint.get(f"Patient/{journey.id}/$everything"))
             await endpoint.get(f"Patient?family={word('name')}")
+            await override_alert(journey, endpoint)
     assert await journey.at(CLINIC, "review", "list")
+
+
+async def override_alert(journey, endpoint):
+    """Order a medication twice, and override the card about the duplicate."""
+    ehr = Caller(endpoint.http, endpoint.url.removesuffix("/fhir"), endpoint.token)
+    medication = {"text": f"Ibuprofen {journey.word('draft order')}"}
+    entry = {"resource": {"resourceType": "MedicationRequest", "medicationCodeableConcept": medication}}
+    context = {"patientId": journey.id, "draftOrders": {"resourceType": "Bundle", "entry": [entry, entry]}}
+    reply = await ehr.post(
+        "/cds-services/order-sign", {"hook": "order-sign", "hookInstance": "1", "context": context}
+    )
+    (card,) = [one["uuid"] for one in reply.json["cards"] if one["source"]["topic"]["code"] == "duplicate"]
+    outcome = {"card": card, "outcome": "overridden", "outcomeTimestamp": "2026-01-05T10:00:00Z"}
+    reason = {"overrideReason": {"userComment": journey.word("override")}}
+    assert (
+        await ehr.post("/cds-services/order-sign/feedback", {"feedback": [outcome | reason]})
+    ).status == 200
+    found = await endpoint.get(f"DetectedIssue?patient={journey.id}")
+    await anchored(endpoint, f"DetectedIssue/{found['entry'][0]['resource']['id']}")
 
 
 async def follow_hospital(journey):

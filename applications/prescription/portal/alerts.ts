@@ -101,10 +101,10 @@ export class Alerts extends Part {
   }
 
   override render(): unknown {
-    if (this.#state === "checking") return html`<p role="status">${t("alerts.checking")}</p>`;
+    if (this.#state === "checking") return html`<p role="status">${t("cds.checking")}</p>`;
     const critical = this.#cards.find((card) => card.indicator === "critical");
-    return html`<section class="alerts" aria-label=${t("alerts.title")}>
-        <h3>${t("alerts.title")}</h3>
+    return html`<section class="cds-cards" aria-label=${t("cds.title")}>
+        <h3>${t("cds.title")}</h3>
         ${this.#patient ? this.#checked(this.#patient) : this.#notChecked()}
       </section>
       ${critical && !this.#override ? this.#overrideForm(critical.overrideReasons ?? []) : this.signing}`;
@@ -112,40 +112,40 @@ export class Alerts extends Part {
 
   #checked(patient: Candidate): unknown {
     const limits = this.#cards.flatMap((card) => card.extension["consilium.card"].limits ?? []);
-    return html`<p>${t("alerts.chartOf", { patient: describe(patient) })}
-        <button class="link" @click=${() => this.#run(async () => null)}>${t("alerts.otherPatient")}</button></p>
+    return html`<p>${t("cds.chartOf", { patient: describe(patient) })}
+        <button class="link" @click=${() => this.#run(async () => null)}>${t("cds.otherPatient")}</button></p>
       <div role="alert">${this.#cards.map(cardView)}</div>
       <div class="limits soft" lang="en">${bullets(limits)}</div>`;
   }
 
   #notChecked(): unknown {
     const isFailure = this.#state === "failed";
-    return html`<div class="alert-card tone-warning" role="alert">
-        <h4>${tag(t("alerts.warning"), "warning")} ${t("alerts.notChecked")}</h4>
-        <p>${t(isFailure ? "alerts.failed" : "alerts.noPatient")}</p>
-        ${isFailure ? html`<p><button class="link" @click=${() => this.#start()}>${t("alerts.retry")}</button></p>` : nothing}
+    return html`<div class="cds-card tone-warning" role="alert">
+        <h4>${tag(t("cds.warning"), "warning")} ${t("cds.notChecked")}</h4>
+        <p>${t(isFailure ? "cds.failed" : "cds.noPatient")}</p>
+        ${isFailure ? html`<p><button class="link" @click=${() => this.#start()}>${t("cds.retry")}</button></p>` : nothing}
       </div>
       ${this.#candidates.length ? html`<ul>${this.#candidates.map((one) => html`<li>
-        <button class="link" @click=${() => this.#run(async () => one)}>${t("alerts.checkChartOf", { patient: describe(one) })}</button></li>`)}</ul>` : nothing}
-      <details><summary>${t("alerts.findChart")}</summary>${form({
-        button: t("alerts.search"),
-        fields: [{ name: "query", label: t("alerts.query"), maxLength: 200 }],
+        <button class="link" @click=${() => this.#run(async () => one)}>${t("cds.checkChartOf", { patient: describe(one) })}</button></li>`)}</ul>` : nothing}
+      <details><summary>${t("cds.findChart")}</summary>${form({
+        button: t("cds.search"),
+        fields: [{ name: "query", label: t("cds.query"), maxLength: 200 }],
         submit: async (values) => {
           this.#candidates = await search(this.#api, values.text("query"));
           this.requestUpdate();
-          if (!this.#candidates.length) throw new InputError(t("alerts.nobody"), "query");
+          if (!this.#candidates.length) throw new InputError(t("cds.nobody"), "query");
         },
       })}</details>`;
   }
 
   #overrideForm(reasons: Reason[]): unknown {
     const offered = reasons.filter((one) => one.code !== "patient-declined");
-    const choices = offered.map(({ code }) => ({ value: code, label: t(`alerts.reason.${code}`) }));
-    const comment = { name: "comment", type: "textarea", label: t("alerts.comment"), hint: t("alerts.commentHint"), optional: choices.length > 0, maxLength: COMMENT_CHARS_MAX } as const;
+    const choices = offered.map(({ code }) => ({ value: code, label: t(`cds.reason.${code}`) }));
+    const comment = { name: "comment", type: "textarea", label: t("cds.comment"), hint: t("cds.commentHint"), optional: choices.length > 0, maxLength: COMMENT_CHARS_MAX } as const;
     return form({
-      button: t("alerts.override"),
+      button: t("cds.override"),
       isDestructive: true,
-      fields: choices.length ? [{ name: "reason", type: "radios", label: t("alerts.why"), choices }, comment] : [comment],
+      fields: choices.length ? [{ name: "reason", type: "radios", label: t("cds.why"), choices }, comment] : [comment],
       submit: async (values) => {
         this.#override = { reason: offered.find((one) => one.code === values.text("reason")), userComment: values.text("comment") || undefined };
         this.requestUpdate();
@@ -155,19 +155,19 @@ export class Alerts extends Part {
     });
   }
 }
-customElements.define("cs-alerts", Alerts);
+customElements.define("cs-cds-cards", Alerts);
 
 const describe = ({ name, born, number }: Candidate): string =>
-  [name, born && t("alerts.born", { date: formatDate(born) }), number && t("alerts.number", { number })].filter(Boolean).join(", ");
+  [name, born && t("cds.born", { date: formatDate(born) }), number && t("cds.number", { number })].filter(Boolean).join(", ");
 
 function cardView({ summary, indicator, extension }: Card): unknown {
   const { paragraphs = [], records = [], rule } = extension["consilium.card"];
   const sources = records.map(({ reference, institution = "", recorded }) =>
-    t("alerts.source", { type: reference.split("/")[0], institution, date: recorded ? formatDate(recorded) : "" }));
-  const version = [rule.name, rule.row && t("alerts.row", { row: rule.row }), rule.digest && t("alerts.version", { version: rule.digest.slice(0, 12) })];
-  return html`<div class="alert-card tone-${TONES[indicator]}">
-    <h4>${tag(t(`alerts.${indicator}`), TONES[indicator])} <span lang="en">${summary}</span></h4>
+    t("cds.source", { type: reference.split("/")[0], institution, date: recorded ? formatDate(recorded) : "" }));
+  const version = [rule.name, rule.row && t("cds.row", { row: rule.row }), rule.digest && t("cds.version", { version: rule.digest.slice(0, 12) })];
+  return html`<div class="cds-card tone-${TONES[indicator]}">
+    <h4>${tag(t(`cds.${indicator}`), TONES[indicator])} <span lang="en">${summary}</span></h4>
     ${paragraphs.map((text) => html`<p lang="en">${text}</p>`)}
-    <p class="soft">${sources.map((text) => html`${text}<br>`)}${t("alerts.rule", { rule: version.filter(Boolean).join(", ") })}</p>
+    <p class="soft">${sources.map((text) => html`${text}<br>`)}${t("cds.rule", { rule: version.filter(Boolean).join(", ") })}</p>
   </div>`;
 }

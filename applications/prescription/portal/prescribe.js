@@ -98,8 +98,8 @@ class Prescribe extends Page {
         ${times > 1 ? t("prescribe.says.often", { count: times }) : nothing}<br>${saidOf(says).how}</p>
       ${limits.rules.at(-1)?.startsWith("Not a duplicate: ") ? html`<p>${limits.rules.at(-1)}</p>` : nothing}
       <p class="soft">${t("prescribe.unchecked")}</p>
-      <cs-alerts .shift=${this.shift} .order=${order} .signing=${html`<p class="soft">${t("prescribe.own")}</p>
-        <cs-own-key .session=${this.session} .button=${t("prescribe.sign")} .act=${(wallet) => this.#sign(wallet)}></cs-own-key>`}></cs-alerts>
+      <cs-cds-cards .shift=${this.shift} .order=${order} .signing=${html`<p class="soft">${t("prescribe.own")}</p>
+        <cs-own-key .session=${this.session} .button=${t("prescribe.sign")} .act=${(wallet) => this.#sign(wallet)}></cs-own-key>`}></cs-cds-cards>
       <p><button class="link" @click=${() => (this.draft = null)}>${t("prescribe.back")}</button></p>`;
   }
 
@@ -107,7 +107,7 @@ class Prescribe extends Page {
   async #sign(wallet) {
     const { slip, task, raw, says } = this.draft;
     require(wallet.identity === this.shift.practitioner && says.doctor === wallet.identity, "prescription.not_signed", wallet.identity);
-    await /** @type {import("./alerts.ts").Alerts} */ (this.querySelector("cs-alerts")).recordOverrides();
+    await /** @type {import("./alerts.ts").Alerts} */ (this.querySelector("cs-cds-cards")).recordOverrides();
     if (task) {
       const token = await issueDraft(this.shift, task, signText(raw, this.session.chainId, wallet));
       [this.slip, this.#waiting] = [token, this.#waiting.filter((one) => one.id !== task)];
