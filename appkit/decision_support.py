@@ -39,7 +39,7 @@ async def advise(
 ) -> list[Card]:
     """Read a patient's chart as a practitioner, and check draft orders against it.
 
-    The patient's access log shows the read. If the chart cannot be read, a card says so and nothing is raised.
+    The patient's access log shows the read. If the chart cannot be read, it returns a `not-checked` card.
 
     Args:
         session: The practitioner's session at their institution's node.

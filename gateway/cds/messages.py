@@ -87,7 +87,7 @@ class HookRequest(msgspec.Struct, frozen=True, rename="camel"):
         if not isinstance(entries, list) or len(entries) != len(resources) or not is_typed:
             raise _bad("context.draftOrders.entry: expected a list in which each entry has a resource")
         if len(resources) > ORDERS_MAX:
-            raise _bad(f"context.draftOrders: at most {ORDERS_MAX} resources can be checked at once")
+            raise _bad(f"context.draftOrders: at most {ORDERS_MAX} resources can be checked in one request")
         return resources
 
     def selected(self) -> set[str] | None:
