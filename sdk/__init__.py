@@ -36,6 +36,7 @@ from consilium.client.operations.charts import (
     own_records,
     patient_data,
     research,
+    scope,
     sensitive,
     unlinking,
 )
@@ -165,6 +166,7 @@ __all__ = [
     "representing",
     "research",
     "rules",
+    "scope",
     "sensitive",
     "sessions",
     "shifts",
@@ -339,6 +341,7 @@ SUBJECTS: Final[dict[str, str]] = {
     "representation": "appoint delegates and guardians, and claim a managed account",
     "research": "read the general category of charts whose patients permit research",
     "rules": "query and upgrade protocol and contract versions",
+    "scope": "predict which of a patient's compartments a reader may read, without requesting them",
     "sensitive": "read the permitted sensitive records without showing which one is wanted",
     "sessions": "authorise session keys for staff",
     "staff": "look up practitioners' display names on behalf of a patient",

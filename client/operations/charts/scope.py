@@ -46,16 +46,40 @@ class Scope:
         )
 
     def permits(self, line: RecordLine) -> bool:
-        """Return whether the reader may read all compartments of a record."""
+        """Return whether the reader may read all compartments of a record.
+
+        Args:
+            line: The record, from `history.records_of`.
+
+        Returns:
+            True if each of its compartments is permitted.
+        """
         return self.permitted.issuperset((line.compartment, *line.also))
 
     def denies(self, line: RecordLine) -> bool:
-        """Return whether the patient has denied one of a record's compartments to the reader by name."""
+        """Return whether the patient has denied one of a record's compartments to the reader by name.
+
+        Args:
+            line: The record, from `history.records_of`.
+
+        Returns:
+            True if one of its compartments is denied.
+        """
         return not self.denied.isdisjoint((line.compartment, *line.also))
 
 
 async def scope_of(session: Session, purpose: str, patient: bytes, *, wait: bool = True) -> Scope:
-    """Predict a reader's scope. With `wait`, it includes a consent that was granted or revoked a moment ago."""
+    """Predict a reader's scope. With `wait`, it includes a consent that was granted or revoked a moment ago.
+
+    Args:
+        session: The reader's session.
+        purpose: The purpose of use code.
+        patient: The patient's id.
+        wait: Whether to wait until the state includes the newest block.
+
+    Returns:
+        The patient's compartments, and those that the reader may read.
+    """
     if wait:
         with suppress(Refused):  # Without a quorum, the older state is the best that there is.
             await wait_until_visible(session.rpc, timeout_s=CERTIFIED_WAIT_S)
