@@ -137,7 +137,7 @@ async def permit(
         report.note(f"{plural(len(unreached), 'custodian')} did not confirm it, and may release nothing.")
     return Answer(
         {**_permission_value(permission), "unreached": [one.hex() for one in unreached], **committed(done)},
-        f"{reader.hex()} may read {', '.join(permission.genes)} until {when(until)}. "
+        f"{reader.hex()} may read {_genes_text(permission)} until {when(until)}. "
         f"The consent is {permission.consent.hex()}.",
     )
 
@@ -153,7 +153,7 @@ async def permissions(session: Session) -> Answer:
         (
             one.consent.hex(),
             one.reader.hex() if one.reader else "everybody",
-            ", ".join(one.genes),
+            _genes_text(one),
             when(one.until_ms),
         )
         for one in found
@@ -230,11 +230,15 @@ def _calls_table(title: str, calls: Sequence[client.Call]) -> Any:
     return table(title, ("gene", "phenotype", "diplotypes", "reason"), rows)
 
 
+def _genes_text(one: client.Permission) -> str:
+    return ", ".join(one.genes or ["unknown"])
+
+
 def _permission_value(one: client.Permission) -> dict[str, Any]:
     return {
         "consent": one.consent.hex(),
         "reader": one.reader and one.reader.hex(),
-        "genes": list(one.genes),
+        "genes": one.genes,
         "purposes": list(one.purposes),
         "until_ms": one.until_ms,
     }

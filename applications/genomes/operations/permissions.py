@@ -10,16 +10,17 @@ from consilium.applications.genomes.model.naming import LABEL_PREFIX, label_of
 from consilium.applications.genomes.operations.reading import read_genomes
 from consilium.client import Committed, Session, conditions_of, consent, consents_of
 from consilium.contracts.api import Condition, Provision
+from consilium.ledger.api import Refused
 
 OWN_PURPOSE: Final = "PATRQT"
 
 
 class Permission(NamedTuple):
-    """An active consent for genes. `until_ms` is its exclusive end."""
+    """An active consent for genes. `until_ms` is its exclusive end. `genes` is None if its condition cannot be read."""
 
     consent: bytes
     reader: bytes | None
-    genes: Sequence[str]
+    genes: Sequence[str] | None
     purposes: Sequence[str]
     until_ms: int
 
@@ -90,16 +91,23 @@ async def permissions(session: Session) -> list[Permission]:
 
     Returns:
         The permissions, oldest first.
-
-    Raises:
-        Refused: `vault.unknown` if no custodian returns a consent's condition.
     """
     found, now_ms = [], await session.tip_ms()
     for line in await consents_of(session.rpc, session.identity):
         if line.is_conditional and line.effect == "permit" and line.standing(now_ms) == "active":
-            labels = [
-                label for one in await conditions_of(session, line.consent) for label in one.labels or ()
-            ]
-            if genes := [one.removeprefix(LABEL_PREFIX) for one in labels if one.startswith(LABEL_PREFIX)]:
+            genes = await _genes_of(session, line.consent)
+            if genes != []:
                 found.append(Permission(line.consent, line.grantee, genes, line.purposes, line.not_after_ms))
     return found
+
+
+async def _genes_of(session: Session, identifier: bytes) -> list[str] | None:
+    """Return the genes that a consent names, or None if its condition is unavailable or was for an earlier wallet."""
+    try:
+        conditions = await conditions_of(session, identifier)
+    except Refused as refusal:
+        if refusal.code not in ("vault.unknown", "sealing.wrong_key"):
+            raise
+        return None
+    labels = (label for one in conditions for label in one.labels or ())
+    return [one.removeprefix(LABEL_PREFIX) for one in labels if one.startswith(LABEL_PREFIX)]

@@ -48,12 +48,14 @@ class GenesPage extends Page {
     if (chosen) return this.#shareForm(chosen);
     return html`<cs-chart-status .source=${source}></cs-chart-status>
       ${this.#wider.map((who) => html`<p>${t("genes.wider", { who })} <a href="#/sharing">${t("genes.wider.change")}</a></p>`)}
+      ${this.#permissions.filter((one) => !one.genes).map((one) => html`<p>${t("genes.unknown", { who: this.#reader(one) })}
+        <a href="#/sharing">${t("genes.wider.change")}</a></p>`)}
       ${genes.length > 0 ? html`<p>${t("genes.advice")}</p><ul class="rows">${genes.map((gene) => this.#gene(gene))}</ul>` : nothing}
       ${genes.length === 0 && !source.loading && !source.failure ? html`<p>${t("genes.none")}</p>` : nothing}`;
   }
 
   #gene(gene: Gene): unknown {
-    const permissions = this.#permissions.filter((one) => one.genes.includes(gene.name));
+    const permissions = this.#permissions.filter((one) => one.genes?.includes(gene.name));
     return html`<li data-gene=${gene.name}>
       <h2>${gene.name}</h2>
       ${result(gene)}
@@ -69,7 +71,7 @@ class GenesPage extends Page {
 
   #sentence(permission: Permission): string {
     const { consent, genes } = permission;
-    return t("genes.permitted", { who: this.#reader(permission), gene: genes.join(", "), why: whyText(consent.purposes), until: untilText(consent.until) });
+    return t("genes.permitted", { who: this.#reader(permission), gene: (genes ?? []).join(", "), why: whyText(consent.purposes), until: untilText(consent.until) });
   }
 
   #shareForm(gene: Gene): unknown {

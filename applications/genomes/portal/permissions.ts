@@ -28,7 +28,8 @@ export type Consent = NonNullable<Awaited<ReturnType<typeof consents>>[number]>;
 
 export interface Permission {
   consent: Consent;
-  genes: string[];
+  /** Null if the condition is unavailable, or was encrypted for an earlier wallet. */
+  genes: string[] | null;
 }
 
 export interface Grant {
@@ -50,11 +51,15 @@ export async function permissionsOf(session: Session, granted: Consent[]): Promi
   const conditional = granted.filter((one) => one.standing === "active" && one.effect === "permit" && one.provisions[0].conditional);
   const found = await Promise.all(conditional.map(async (consent) => {
     const { obligations } = await session.state("consent", consent.consent);
-    const conditions = (await conditionsOf(session, consent.consent, obligations, consent.parent)) as { labels: string[] | null }[];
+    const conditions = (await conditionsOf(session, consent.consent, obligations, consent.parent).catch((error: unknown) => {
+      if (error instanceof Refused && ["vault.unknown", "sealing.wrong_key"].includes(error.code)) return null;
+      throw error;
+    })) as { labels: string[] | null }[] | null;
+    if (!conditions) return { consent, genes: null };
     const labels = conditions.flatMap((one) => one.labels ?? []).filter((label) => label.startsWith(LABEL_PREFIX));
     return { consent, genes: labels.map((label) => label.slice(LABEL_PREFIX.length)) };
   }));
-  return found.filter((one) => one.genes.length > 0);
+  return found.filter((one) => one.genes?.length !== 0);
 }
 
 /** Grants a consent for one gene. If too few custodians receive its condition, it revokes the consent and throws. */

@@ -1,6 +1,7 @@
 """Imports and consents on a shared cluster, because sensitive records need several custodians."""
 
 import json
+from unittest import mock
 
 import pytest
 from fhir.resources.R4B.observation import Observation
@@ -9,9 +10,11 @@ from consilium.appkit import advise
 from consilium.applications.genomes import client, sample
 from consilium.applications.genomes.demo_data import import_sample
 from consilium.applications.genomes.formats.panels import parse_panel
+from consilium.applications.genomes.operations import permissions
 from consilium.applications.genomes.tests.files import data_lines
 from consilium.client import consent, read_sensitive, records, records_of
 from consilium.contracts.kernel.classes import GENETICS
+from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, staff
 
 pytestmark = pytest.mark.cluster
@@ -60,6 +63,8 @@ async def test_a_reader_gets_one_gene_with_its_results_until_it_is_revoked(clust
     granted = await client.permit(cluster.patient, doctor.identity, ["cyp2c19"], consent.FOREVER)
     await cluster.wait_level()
     assert [one.genes for one in await client.permissions(cluster.patient)] == [["CYP2C19"]]
+    with mock.patch.object(permissions, "conditions_of", side_effect=Refused("sealing.wrong_key")):
+        assert [one.genes for one in await client.permissions(cluster.patient)] == [None]
     assert len((await read_sensitive(doctor, "TREAT", patient)).opened) == 3
     (genome,) = await client.read_genomes(doctor, "TREAT", patient)
     assert (list(genome.regions), genome.is_whole) == (["CYP2C19"], False)

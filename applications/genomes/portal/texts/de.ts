@@ -13,6 +13,7 @@ export default {
   "genes.meaning.rapid-metabolizer": "Das Enzym dieses Gens ist verstärkt aktiv.",
   "genes.meaning.ultrarapid-metabolizer": "Das Enzym dieses Gens ist besonders stark aktiv.",
   "genes.meaning.indeterminate": "Es ist noch nicht bekannt, wie sich Ihre Form dieses Gens auf Medikamente auswirkt.",
+  "genes.unknown": "{who} darf einige Ihrer Daten lesen. Dieses Gerät kann nicht anzeigen, ob Gene dazugehören.",
   "genes.wider": "{who} darf alle Ihre genetischen Daten lesen.",
   "genes.wider.change": "Ändern, wer Ihre Akte lesen darf",
   "genes.permitted": "{who} darf {gene} {why} lesen, {until}.",

@@ -13,6 +13,7 @@ export default {
   "genes.meaning.rapid-metabolizer": "The enzyme from this gene has increased activity.",
   "genes.meaning.ultrarapid-metabolizer": "The enzyme from this gene has greatly increased activity.",
   "genes.meaning.indeterminate": "It is not yet known how your form of this gene affects medicines.",
+  "genes.unknown": "{who} may read some of your records. This device cannot show whether they include genes.",
   "genes.wider": "{who} may read all your genetic records.",
   "genes.wider.change": "Change who can read your records",
   "genes.permitted": "{who} may read {gene} {why}, {until}.",
