@@ -3,7 +3,7 @@
 /** Of what patients are told here. */
 export const KINDS = ["access.decided", "access.notice", "consent.granted", "death.attested", "death.reversed", "death.vetoed", "disclosure.opened", "emergency.declared", "emergency.reviewed",
   "emergency.review_overdue", "mandate.issued", "records.completed", "recovery.proposed", "representation.appointed",
-  "treatment.attested", "writing.confirmed", "writing.hidden", "writing.unfounded"];
+  "takeover.completed", "treatment.attested", "writing.confirmed", "writing.hidden", "writing.unfounded"];
 
 const HOUR_MS = 3_600_000;
 const ACCESS = { href: "#/access", text: "access" };
@@ -31,7 +31,10 @@ export function noticesOf(events, patient, self, general) {
   const decisions = events.filter(({ kind }) => kind === "writing.confirmed" || kind === "writing.hidden");
   const latest = new Map(decisions.map((event) => [`${event.data.author}/${event.data.bundle}`, event]));
   // A relative or guardian is also a subject of the events about another patient's consents and death.
-  const own = events.filter(({ kind, subjects }) => subjects[0] === patient || !/^(consent|death)\./.test(kind));
+  const concerning = events.filter(({ kind, subjects }) => subjects[0] === patient || !/^(consent|death|recovery|takeover)\./.test(kind));
+  // An account claim ends all earlier appointments.
+  const claimedAt = concerning.findLastIndex(({ kind }) => kind === "takeover.completed");
+  const own = concerning.filter(({ kind, subjects }, at) => at > claimedAt || subjects[0] !== patient || !/^(representation|takeover)\./.test(kind));
   const others = own.filter(({ kind, data }) => kind !== "access.decided" || ![patient, self].includes(data.reader));
   const told = others.flatMap((event) => {
     const found = event.kind.startsWith("writing.") ? written(event, latest)
