@@ -326,6 +326,14 @@ async def prescription(journey):
 async def questions(journey):
     append("patients-0", journey.id)
     await journey.walk("questions", {})
+    # A secure table stores its rows. A patient can be in tables of only one mode per institution.
+    columns = {"title": "Notes", "columns": {"note": {}}}
+    append("secure.json", json.dumps(columns))
+    append("secure.csv", f"patient,note\n{journey.id},{journey.word('secure table value')}")
+    secure = (await journey.at(BANK, "questions", "publish", "secure.json"))["document"]
+    await journey.at(
+        BANK, "questions", "open-secure", "Notes", secure, "--data", "secure.csv", "--until", "1y"
+    )
     yield
     study = journey.variables["questions"]["STUDY"]
     await journey.at(
