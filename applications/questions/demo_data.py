@@ -103,8 +103,9 @@ async def seed(demo: DemoNetwork) -> None:
     async def ask_more() -> None:
         for questions in WAITING:
             await client.ask(university, [table.id], json.dumps(questions).encode(), COST)
+        await demo_models.seed(demo)  # The university can publish only one document at a time.
 
-    await asyncio.gather(answer(), ask_more(), demo_models.seed(demo))
+    await asyncio.gather(answer(), ask_more())
 
 
 async def run(demo: DemoNetwork) -> None:
