@@ -94,7 +94,7 @@ class Regression:
         flags = [[holds(self.study, one, row) for row in rows] for one in self._binary.values()]
         for first, second in combinations(flags, 2):
             cells = Counter(zip(first, second, strict=True))
-            counts += [cells[cell] for cell in product((False, True), repeat=2)]
+            counts += [cells[cell] for cell in product((False, True), (False, True))]
         return counts
 
     def step(
