@@ -80,6 +80,18 @@ async def test_every_reader_sees_the_mark_and_an_erasure_completes(consilium_clu
             await asyncio.sleep(0.2)
 
 
+async def test_the_largest_file_reaches_the_custodians_from_another_node(consilium_cluster, tmp_path):
+    cluster, content = consilium_cluster, bytes(10_000_000)
+    await cluster.wait_level()
+    ada = cluster.session(3, cluster.patient.wallet)
+    record = await sdk.contributions.contribute(
+        ada, ada.identity, Payload(content, HeaderFields("Binary", "", "image/jpeg"))
+    )
+    await Desk(cluster, tmp_path).run(
+        "records", "status", record.hex(), "--node", str(cluster.nodes[0].path), "--wait", "120"
+    )
+
+
 async def test_who_may_send_which_request(consilium_cluster, tmp_path):
     cluster, ada, desk = consilium_cluster, consilium_cluster.patient, Desk(consilium_cluster, tmp_path)
     hospital, stranger = cluster.session(0), await cluster.new_patient()

@@ -155,6 +155,19 @@ async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visito
     await guest.page.keyboard.press("Enter")
     await expect((await open_document(guest.page, "Letter from Lisbon")).locator(MARK)).to_be_visible()
     await expect(guest.page.get_by_text("Low mood")).to_have_count(0)
+    await guest.page.close()
+
+    await (
+        page.locator("cs-entry", has_text="Letter from Lisbon")
+        .get_by_role("link", name="Have it erased")
+        .click()
+    )
+    await page.locator("cs-erase button.danger").click()
+    await page.locator("dialog input[type=checkbox]").check()
+    await page.locator("dialog button.danger").click()
+    await page.locator("cs-erase .rows").wait_for()
+    erased = [line.record for line in await own_records(cluster) if line.erased]
+    assert (len(erased), file.record in erased) == (2, True)
 
 
 async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_cluster, visitor):
@@ -224,7 +237,9 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
 async def test_the_emergency_card_opens_offline_until_it_is_removed(consilium_cluster, visitor):
     cluster, page = consilium_cluster, visitor.page
     await import_chart(cluster, allergy("Penicillin"), medication("Ramipril"), SENSITIVE)
-    await visitor.log_in(cluster, cluster.patient.wallet, "offline")
+    await visitor.go(cluster, 3)
+    await visitor.open_file(cluster.patient.wallet)
+    await visitor.turn_to("offline")
     stored = "() => localStorage.getItem('consilium.emergency-cards')"
     assert await page.evaluate(stored) is None
     await visitor.look("emergency-card")
@@ -236,35 +251,35 @@ async def test_the_emergency_card_opens_offline_until_it_is_removed(consilium_cl
     assert await page.evaluate(stored) is None
     await press(page, "Save on this device")
     await page.get_by_text("The card is saved").wait_for()
+    await visitor.turn_to("wallet")
+    await press(page, "Forget it on this device")
+    await page.locator("dialog input[type=checkbox]").check()
+    await press(page, "Forget it")
+    await visitor.open_file(cluster.patient.wallet)
+    assert await page.evaluate(stored) is None
+    await visitor.turn_to("offline")
+    await press(page, "Save on this device")
+    await page.get_by_text("The card is saved").wait_for()
 
     manifest = await (await page.context.new_cdp_session(page)).send("Page.getAppManifest")
     assert manifest["errors"] == []
     for icon in json.loads(manifest["data"])["icons"]:
-        width = "async (src) => { const image = Object.assign(new Image(), { src }); await image.decode(); return image.width; }"
+        width = "async (src) => (await createImageBitmap(await (await fetch(src)).blob())).width"
         assert icon["sizes"].startswith(f"{await page.evaluate(width, icon['src'])}x")
 
     await import_chart(cluster, allergy("Latex"))
     await visitor.turn_to("home")
     await page.wait_for_function(f"() => ({stored})().includes('Latex')")
-    await visitor.turn_to("wallet")
-
-    helper = await visitor.another_window()
-    await page.context.route("**/*", lambda route: route.abort())
-    await page.context.set_offline(True)
-    await helper.page.goto(page.url.partition("#")[0])
-    await helper.page.get_by_text("The portal cannot be reached").wait_for()
-    text = await helper.page.locator(".emergency-card").inner_text()
+    portal = page.url.partition("#")[0]
+    await page.goto("about:blank")
+    await cluster.stop_node(3)
+    await page.goto(portal)
+    await page.get_by_text("The portal cannot be reached").wait_for()
+    text = await page.locator(".emergency-card").inner_text()
     assert [one in text for one in ("Ada Byron", "Penicillin", "Ramipril", "HIV")] == [
         True,
         True,
         True,
         False,
     ]
-    await helper.look("offline")
-    await page.context.set_offline(False)
-    await page.context.unroute_all()
-
-    await press(page, "Forget it on this device")
-    await page.locator("dialog input[type=checkbox]").check()
-    await press(page, "Forget it")
-    await helper.page.get_by_text("No emergency card is saved").wait_for()
+    await visitor.look("offline")

@@ -55,7 +55,15 @@ class ErasePage extends Page {
     if (!this.entry) return html`<p>${t("erase.gone")}</p>`;
     return html`<h2>${t("erase.one")}</h2>
       <div class="card"><ul class="lines">${entryLine(this.context, this.entry)}</ul></div>
-      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: [this.entry.recordId] }, "one")}>${t("erase.one.button")}</button></div>`;
+      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: this.#chosenRecords() }, "one")}>${t("erase.one.button")}</button></div>`;
+  }
+
+  // An upload is erased with its file, and a health card with the vaccinations that came from it.
+  #chosenRecords() {
+    const { record } = this.entry;
+    if (!record.isPatientSupplied) return [record.recordId];
+    const { records, large } = walletSource(this);
+    return [...records, ...large].filter((one) => one.isPatientSupplied && one.bundleId === record.bundleId).map((one) => one.recordId);
   }
 
   /** @param {{records?: string[]}} what @param {"one" | "all"} scope */

@@ -46,6 +46,7 @@ export interface LargeRecord {
   recordedMs: number;
   confirmed: boolean;
   isPatientSupplied?: boolean;
+  bundleId?: string;
   categories: readonly string[];
 }
 

@@ -54,7 +54,7 @@ class UploadsPage extends Page {
     return html`<p>${t("uploads.intro")}</p>
       <ul class="rows">${KINDS.map((kind) => html`<li><a href="#/uploads/${kind}">${t(`uploads.${kind}`)}</a>
         ${this.#drafted.includes(kind) ? tag(t("uploads.draft"), "warning") : nothing}<p class="soft">${t(`uploads.${kind}.about`)}</p></li>`)}</ul>
-      <p class="told">${t("uploads.notMonitored")}</p>`;
+      <p class="told care">${t("uploads.notMonitored")}</p>`;
   }
 
   #edit(draft: Draft, discard: unknown): unknown {
