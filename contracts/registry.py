@@ -22,7 +22,7 @@ from consilium.contracts.access import (
     summaries,
     treatment,
 )
-from consilium.contracts.custody import members_attest, resharing
+from consilium.contracts.custody import members_attest, patient_authors, resharing
 from consilium.contracts.erasure import (
     erasure,
     retention,
@@ -140,7 +140,7 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
 _CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = (
     relatives.CONSENT,  # consents that name a relative, or the share link of a guardian
-    contributions.ERASURE,  # a patient who supplied records is not one of their holders
+    patient_authors.ERASURE,  # a patient who supplied records is not one of their holders
 )
 """The contracts that replace version 5's contracts of the same name."""
 _NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (

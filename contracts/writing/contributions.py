@@ -8,16 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-import msgspec
-
-from consilium.contracts.custody import members_attest
-from consilium.contracts.erasure.erasure_types import ERASURES, ErasureVerdict, RequestErasure
 from consilium.contracts.kernel import weights
 from consilium.contracts.kernel.operation import Contract, OperationSpec
 from consilium.contracts.people import representation
 from consilium.contracts.records import records, tombstones
 from consilium.contracts.writing import writing
-from consilium.contracts.writing.amended import amended
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -25,10 +20,6 @@ from consilium.ledger.weight import Weight
 
 CAPACITIES: Final = (representation.PATIENT, representation.GUARDIAN, representation.DELEGATE)
 """The capacities in which a sender may add a patient-supplied record."""
-
-_REQUEST_IN_FIFTH: Final = next(
-    one.handler for one in members_attest.ERASURE.operations if one.name == "erasure.request"
-)
 
 
 class Contribute(records.AnchorRecord, frozen=True):
@@ -71,21 +62,9 @@ def _contribute(body: Contribute, context: OperationContext) -> None:
         )
 
 
-def _request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
-    """Request an erasure as in version 5. The patient is no holder, although other authors store their records."""
-    verdict: ErasureVerdict = _REQUEST_IN_FIFTH(body, context)
-    known = ERASURES.get(context.state, body.erasure)
-    if known is None or body.patient not in known.holders:
-        return verdict
-    holders = [one for one in known.holders if one != body.patient]
-    ERASURES.put(context.state, msgspec.structs.replace(known, holders=holders), body.erasure)
-    return msgspec.structs.replace(verdict, holders=holders)
-
-
 CONTRACT: Final = Contract(
     name="contributions",
     operations=(
         OperationSpec("contributions.add", Contribute, _contribute, weight=Weight(fixed=100, each=1)),
     ),
 )
-ERASURE: Final = amended(members_attest.ERASURE, {"erasure.request": _request_erasure})

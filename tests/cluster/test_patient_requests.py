@@ -47,7 +47,10 @@ async def test_every_reader_sees_the_mark_and_an_erasure_completes(consilium_clu
     guardian, doctor = await appoint(cluster, "guardian"), Wallet.create("Kim", "practitioner")
     await sdk.records.enrol(cluster.session(0), "practitioner", doctor)
     await sdk.consent.grant(ada, doctor.identity, ["TREAT"], not_after_ms=await ada.tip_ms() + 86_400_000)
-    pulse = await sdk.contributions.contribute(guardian, ada.identity, PULSE)
+    measured = json.loads(PULSE.raw) | {"subject": {"reference": f"Patient/{ada.identity.hex()}"}}
+    pulse = await sdk.contributions.contribute(
+        guardian, ada.identity, Payload(json.dumps(measured).encode(), PULSE.header)
+    )
     (tmp_path / "ada.wallet").write_bytes(ada.wallet.sealed(PASSPHRASE, CHEAP))
     (tmp_path / "diary.txt").write_text("Slept badly.")
     who = (*desk.by("ada"), "--patient", ada.identity.hex())
@@ -66,6 +69,7 @@ async def test_every_reader_sees_the_mark_and_an_erasure_completes(consilium_clu
     }
     async with endpoint_of(cluster, 0, doctor.identity) as endpoint:
         found = await endpoint.get(f"Observation?patient={ada.identity.hex()}&_revinclude=Provenance:target")
+    assert len(found["entry"]) == 2, found
     observation, provenance = (one["resource"] for one in found["entry"])
     assert [one["code"] for one in observation["meta"]["tag"]] == ["patient-supplied"]
     assert provenance["agent"][0]["who"] == {"reference": f"Patient/{ada.identity.hex()}"}
