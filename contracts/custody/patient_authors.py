@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
@@ -18,7 +18,7 @@ _REQUEST_IN_FIFTH: Final = next(
 
 def _request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     """Request an erasure as in version 5. The patient is no holder, although other authors store their records."""
-    verdict: ErasureVerdict = _REQUEST_IN_FIFTH(body, context)
+    verdict = cast(ErasureVerdict, _REQUEST_IN_FIFTH(body, context))
     known = ERASURES.get(context.state, body.erasure)
     if known is None or body.patient not in known.holders:
         return verdict

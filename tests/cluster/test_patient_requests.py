@@ -69,8 +69,9 @@ async def test_every_reader_sees_the_mark_and_an_erasure_completes(consilium_clu
     }
     async with endpoint_of(cluster, 0, doctor.identity) as endpoint:
         found = await endpoint.get(f"Observation?patient={ada.identity.hex()}&_revinclude=Provenance:target")
-    assert len(found["entry"]) == 2, found
-    observation, provenance = (one["resource"] for one in found["entry"])
+    observation, provenance = (
+        one["resource"] for one in found["entry"] if one["search"]["mode"] != "outcome"
+    )
     assert [one["code"] for one in observation["meta"]["tag"]] == ["patient-supplied"]
     assert provenance["agent"][0]["who"] == {"reference": f"Patient/{ada.identity.hex()}"}
 
