@@ -38,7 +38,6 @@ if TYPE_CHECKING:
         moment,
         open_wallet,
         passphrase,
-        purpose_code,
         time_from_now,
         wall_ms,
     )
@@ -80,9 +79,8 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.cli.start_time import began_s
     from consilium.appkit.cli.stores import LazyStore, StoreLocation
-    from consilium.appkit.cli.terminology import load_table, terminology_of
+    from consilium.appkit.cli.terminology import terminology_of
     from consilium.appkit.cli.timestamps import when
-    from consilium.appkit.decision_support import advise
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
     from consilium.appkit.demo_output import Stage, Teller
@@ -107,7 +105,6 @@ if TYPE_CHECKING:
         TakeVoucher,
         Waits,
     )
-    from consilium.appkit.managed_sessions import managed_session
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.route_context import Caller, Context, JobContext
@@ -211,7 +208,6 @@ __all__ = [
     "Waits",
     "Whole",
     "active_items_of",
-    "advise",
     "anybody",
     "argument",
     "began_s",
@@ -241,11 +237,9 @@ __all__ = [
     "lazy_group",
     "lazy_module",
     "listing",
-    "load_table",
     "local_clock",
     "local_day",
     "local_times",
-    "managed_session",
     "moment",
     "monotonic_s",
     "names_in",
@@ -262,7 +256,6 @@ __all__ = [
     "plain_value",
     "plugins",
     "plural",
-    "purpose_code",
     "qr",
     "read_bounded",
     "reported",

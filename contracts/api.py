@@ -5,11 +5,9 @@ The names in `__all__` are part of the application API (docs/reference/applicati
 
 from typing import Final
 
-from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel import classes, facts, fields, settings, weights
 from consilium.contracts.kernel.calendar import DAY_MS, day_of, is_quarter_day
 from consilium.contracts.kernel.classes import GENERAL, ClassCode
-from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.counts import SMALLEST
 from consilium.contracts.kernel.earning import about_key, grant, programme_of
 from consilium.contracts.kernel.expiring import ExpiringList
@@ -50,8 +48,6 @@ from consilium.contracts.people.attestation import (
 )
 from consilium.contracts.people.carried import CarriedAct
 from consilium.contracts.people.identity import IDENTITIES
-from consilium.contracts.people.vital_status import has_died
-from consilium.contracts.records.reassignment import compartments_of, custody_of, replace_class_commitments
 from consilium.contracts.records.takeover import check_new_key, replace_keys
 
 __all__ = [
@@ -69,7 +65,6 @@ __all__ = [
     "Attestation",
     "CarriedAct",
     "ClassCode",
-    "Condition",
     "Contract",
     "Document",
     "EventKind",
@@ -80,7 +75,6 @@ __all__ = [
     "MediaType",
     "Move",
     "OperationSpec",
-    "Provision",
     "Publish",
     "Quota",
     "Rank",
@@ -96,9 +90,7 @@ __all__ = [
     "carried",
     "check_new_key",
     "classes",
-    "compartments_of",
     "credentials",
-    "custody_of",
     "day_of",
     "declared",
     "document_digest",
@@ -106,7 +98,6 @@ __all__ = [
     "facts",
     "fields",
     "grant",
-    "has_died",
     "identity",
     "institution_of",
     "is_quarter_day",
@@ -114,7 +105,6 @@ __all__ = [
     "payment",
     "pledge",
     "programme_of",
-    "replace_class_commitments",
     "replace_keys",
     "representation",
     "require_attested",
@@ -126,7 +116,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "attestation": ("institution_of",),
     "carried": ("CarriedAct", "require"),
-    "classes": ("CLASSES_MAX", "GENERAL", "GENETICS", "NAMES"),
+    "classes": ("GENERAL", "NAMES"),
     "credentials": ("LICENCE", "problem_of", "require_held"),
     "documents": (
         "DOCUMENTS",
@@ -150,7 +140,6 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "Identity",
         "KEYS",
         "KeyEntry",
-        "MANAGER",
         "PATIENT",
         "PRACTITIONER",
         "Suspend",
@@ -158,13 +147,10 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "key_standing",
         "require",
         "require_institution",
-        "require_lasting_key",
         "require_role",
         "standing",
     ),
     "representation": (
-        "Account",
-        "Appoint",
         "GUARDIAN",
         "REPRESENTATIVES_MAX",
         "account_of",

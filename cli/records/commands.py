@@ -13,7 +13,7 @@ MODULES: Final = {
     "read": ("read",),
     "move": ("move",),
     "writing": ("order", "confirm", "hide", "correct"),
-    "files": ("send", "contribute"),
+    "files": ("send",),
 }
 """The commands of each module."""
 

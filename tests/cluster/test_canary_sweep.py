@@ -24,7 +24,6 @@ from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Jo
 from tests.cluster.canary_search import ENCRYPTED_RECORD, Canaries, Institution, Recovery, readable
 from tests.cluster.founded_network import command
 from tests.cluster.test_own_records import PASSPHRASE
-from tests.notification_servers import notification_servers
 
 DISCLOSURES = {
     ("claims", "HPAYMT"),
@@ -36,12 +35,9 @@ DISCLOSURES = {
 }
 EXPORTED = (
     "booking name",
-    "correction request",
-    "email address",
     "name on a slip",
     "participant",
     "payment note",
-    "push endpoint",
     "trial entry",
     "vaccine lot",
     "volunteer contact",
@@ -120,10 +116,7 @@ def plant(institution, canaries):
 @pytest.mark.timeout(900)
 async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tmp_path, monkeypatch, capfd):
     monkeypatch.chdir(tmp_path)
-    async with (
-        notification_servers() as servers,
-        LocalCluster(nodes=4, settings={"notifications": servers.settings}) as cluster,
-    ):
+    async with LocalCluster(nodes=4) as cluster:
         canaries = Canaries()
         journey = Journey(cluster, tmp_path, canaries)
         monkeypatch.setenv("CONSILIUM_NODE", str(journey.folders[CLINIC]))

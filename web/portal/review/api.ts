@@ -3,7 +3,7 @@
 import type { Fhir } from "../../client/fhir.js";
 
 export type State = "open" | "resolved" | "discarded";
-export type Action = "assign" | "edit" | "confirm" | "reject" | "replay" | "discard" | "accept" | "decline";
+export type Action = "assign" | "edit" | "confirm" | "reject" | "replay" | "discard";
 
 export interface Summary {
   id: number;

@@ -1,1 +1,0 @@
-"""Genomes with consent by gene, and pharmacogenomic phenotypes."""

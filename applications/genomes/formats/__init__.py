@@ -1,1 +1,0 @@
-"""The file formats of the genomes application: panels, VCF, FHIR and Crypt4GH."""

@@ -1,1 +1,0 @@
-"""Panels, genotypes and the calling of phenotypes. These modules do no input or output."""

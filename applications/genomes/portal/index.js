@@ -1,3 +1,0 @@
-// The portal's pages for genomes (web/portal/areas.js).
-
-export default { patient: () => import("./patient.ts") };

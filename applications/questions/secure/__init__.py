@@ -1,1 +1,0 @@
-"""Secure aggregation of counts and regression models across three or more institutions."""

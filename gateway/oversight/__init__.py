@@ -1,1 +1,0 @@
-"""The routes behind the operator's console and the auditor's workspace (ADR 154)."""
