@@ -135,10 +135,10 @@ async def fill(desk: Desk, asked: Filling) -> Shown:
     return await _shown(here, slip)
 
 
-async def pack(desk: Desk, asked: ScannedPack) -> PackDescription:
+async def pack(context: Desk, request: ScannedPack) -> PackDescription:
     """Describe a scanned pack without selling it."""
-    here = await _counter(desk)
-    async with pack_sale(here.session, _database(desk), [asked.code]) as sale:
+    here = await _counter(context)
+    async with pack_sale(here.session, _database(context), [request.code]) as sale:
         return PackDescription(", ".join(await sale.product_names()), sale.has_serial_numbers)
 
 
@@ -192,10 +192,10 @@ async def _counter(desk: Desk) -> DispensingPoint:
     return await portal_dispensing_point(desk, "dispense")
 
 
-def _database(desk: Desk) -> Database:
-    if desk.database is None:
+def _database(context: Desk) -> Database:
+    if context.database is None:
         raise Refused("application.not_offered", "packs cannot be sold without the institution's database")
-    return desk.database
+    return context.database
 
 
 def _require_newest(found: SlipStatus, number: int) -> None:

@@ -6,7 +6,6 @@ of a team, an institution or everybody does not count, because an institution mu
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -14,64 +13,44 @@ import msgspec
 
 from consilium.contracts.access import consent
 from consilium.contracts.access.decision import Question, decide, opinion_of
-from consilium.contracts.access.facts import Facts, gather
+from consilium.contracts.access.facts import gather
 from consilium.contracts.records import records
 from consilium.ledger.state import StateReader
 
 OVERRIDING_BASES: Final = ("break-glass", "legal-mandate")
 """The bases that precede a denial in the decision table."""
-_ANY_COMPARTMENT: Final = bytes(16)
+NO_CHART: Final = bytes(16)
+"""A placeholder for the compartments of a patient who has none. Only a denial of everything covers it."""
 
 
 def denied_compartments(
-    state: StateReader, reader: bytes, patient: bytes, purpose: str, time_ms: int
+    state: StateReader,
+    reader: bytes,
+    patient: bytes,
+    purpose: str,
+    time_ms: int,
+    *,
+    even_without_chart: bool = False,
 ) -> frozenset[bytes]:
     """Return the compartments that the patient has denied to this person by name.
 
     The author may not have a denial's encrypted conditions, so a conditional denial covers its whole compartments.
+    With `even_without_chart`, the result can be `NO_CHART`, because applications hold data about such patients too.
     """
-    denials = _denials(state, reader, patient)
-    known = records.PATIENTS.get(state, patient) if denials else None
-    if known is None:
-        return frozenset()
-    return _denied(
-        denials, gather(state, reader, patient, time_ms), reader, known.compartments, purpose, time_ms
-    )
-
-
-def is_denied_without_chart(
-    state: StateReader, reader: bytes, patient: bytes, purpose: str, time_ms: int
-) -> bool:
-    """Return whether a patient who has no compartments has denied everything to this person by name.
-
-    Applications can hold data about such a patient, such as their insurance claims.
-    """
-    denials = _denials(state, reader, patient)
-    if not denials or records.PATIENTS.get(state, patient) is not None:
-        return False
-    facts = gather(state, reader, patient, time_ms)
-    return bool(_denied(denials, facts, reader, (_ANY_COMPARTMENT,), purpose, time_ms))
-
-
-def _denials(state: StateReader, reader: bytes, patient: bytes) -> list[consent.Consent]:
-    return [
+    denials = [
         _naming(one, reader)
         for _, one in consent.consents_between(state, patient, reader)
         if any(_denies_by_name(provision, reader) for provision in one.provisions)
         and consent.stands(state, one)
     ]
-
-
-def _denied(
-    denials: Sequence[consent.Consent],
-    facts: Facts,
-    reader: bytes,
-    compartments: Sequence[bytes],
-    purpose: str,
-    time_ms: int,
-) -> frozenset[bytes]:
+    if not denials:
+        return frozenset()
+    known = records.PATIENTS.get(state, patient)
+    if known is None and not even_without_chart:
+        return frozenset()
+    facts = gather(state, reader, patient, time_ms)
     denied = []
-    for compartment in compartments:
+    for compartment in (NO_CHART,) if known is None else known.compartments:
         # Neither a denial nor an overriding basis depends on whether the compartment is the general one.
         question = Question(facts, compartment, False, purpose, time_ms)
         personal = replace(question, facts=replace(facts, parties=(reader,)))

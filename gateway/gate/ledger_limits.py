@@ -18,7 +18,7 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.events import wait_until_visible
 from consilium.client.session import Session
 from consilium.contracts.access.consent import GRANTS
-from consilium.contracts.access.personal_denials import denied_compartments, is_denied_without_chart
+from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
 from consilium.gateway.core.requester import FhirRequester
@@ -192,9 +192,10 @@ def _requester_limit(requester: FhirRequester, time_ms: int, state: StateReader)
 def _patient_limit(requester: FhirRequester, patient: bytes, time_ms: int, state: StateReader) -> Limit:
     if tombstones.patient_erased(state, patient):
         return Limit("erasure.erased")
-    question = (requester.session.identity, patient, requester.purpose, time_ms)
-    if is_denied_without_chart(state, *question):
+    denied = denied_compartments(
+        state, requester.session.identity, patient, requester.purpose, time_ms, even_without_chart=True
+    )
+    if NO_CHART in denied:
         return Limit(is_general_denied=True)
-    denied = denied_compartments(state, *question)
     compartments = [records.COMPARTMENTS.get(state, one) for one in denied]
     return Limit("", denied, any(one is not None and one.general for one in compartments))

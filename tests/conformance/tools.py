@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import fcntl
 import hashlib
+import json
 import os
 import re
 import shutil
@@ -77,6 +78,22 @@ def node_modules() -> Path:
 def node_environment() -> dict[str, str]:
     """Return an environment in which `require` finds the packages of package-lock.json."""
     return {**os.environ, "NODE_PATH": str(node_modules())}
+
+
+def run_script(node_tools, name, value):
+    """Pass a value as JSON to one of this folder's Node.js scripts, and return its JSON output."""
+    node, environment = node_tools
+    done = subprocess.run(
+        [node, HERE / name],
+        input=json.dumps(value),
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr[-2_000:]
+    return json.loads(done.stdout)
 
 
 def profiles() -> Path:

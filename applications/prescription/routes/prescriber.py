@@ -66,7 +66,7 @@ async def create(context: Context, request: Request) -> Response:
     """Store a draft for each MedicationRequest of a document, all or none. A repeated document gets the same drafts."""
     given = messages.Parameters(request, _DRAFT_PARAMETERS)
     prescriber, is_for_chart = _prescriber(context, given.get("prescriber")), bool(given.get("chart"))
-    await _practice(context, prescriber)
+    here = await _practice(context, prescriber)
     session, review = context.session, order_marks.Review(given.get("not-duplicate"))
     raw = encode_document(await _with_patient(context, given.require("request"), is_for_chart))
     tables, time_ms = await terminology_of(context.database), await session.tip_ms()
@@ -113,7 +113,7 @@ async def create(context: Context, request: Request) -> Response:
         return [drafts.get(transaction, one.id) or one for one in found]
 
     saved = await _store(context).run(save, write=True)
-    await _replace_earlier_drafts(context, prescriber, saved, time_ms)
+    await _replace_earlier_drafts(context, here, prescriber, saved, time_ms)
     tasks = [await _task(context, one, await _issued(context, one)) for one in saved]
     return Response(messages.bundle(tasks), 201 if new else 200, patients=_patients(*saved))
 
@@ -153,7 +153,7 @@ async def status(context: Context, request: Request) -> Response:
     """Return the Task of a draft or of the prescription that it became, and update its entry in the chart."""
     draft = await _require(context, request)
     if (found := await _issued(context, draft)) is not None and found.text is not None:
-        await _file(context, draft, found)
+        await _file(context, draft, found, await context.session.tip_ms())
     return Response(messages.with_notes(await _task(context, draft, found)), patients=_patients(draft))
 
 
@@ -164,10 +164,8 @@ async def cancel(context: Context, request: Request) -> Response:
     async with exclusive(context, slip):
         draft = await _require(context, request)
         here = DispensingPoint.at(context.desk)
-        found = await here.resume(slip) or await _issued(context, draft)
-        if found is None:
+        if (found := await _cancel_if_unsigned(context, here, draft)) is None:
             draft = replace(draft, state="cancelled")
-            await _store(context).run(lambda transaction: drafts.put(transaction, draft), write=True)
         else:
             if found.state.state != "cancelled":
                 found = await client.cancel(context.session, found)
@@ -234,7 +232,7 @@ async def _load(context: Context, identifier: str) -> Draft | None:
 
 
 async def _replace_earlier_drafts(
-    context: Context, prescriber: bytes, saved: list[Draft], time_ms: int
+    context: Context, here: DispensingPoint, prescriber: bytes, saved: list[Draft], time_ms: int
 ) -> None:
     """Cancel the waiting drafts of earlier versions of these orders, so that the prescriber cannot sign them."""
     current, ids = [one for one in saved if one.state == "draft"], {one.id for one in saved}
@@ -243,22 +241,24 @@ async def _replace_earlier_drafts(
         others = (one for one in drafts.waiting_for(transaction, prescriber, time_ms) if one.id not in ids)
         return [(other, relation(other, current)) for other in others]
 
+    async def is_cancelled(draft: Draft) -> bool:
+        async with exclusive(context, slips.read(draft.code)):
+            return await _cancel_if_unsigned(context, here, draft) is None
+
     for other, related in await _store(context).run(compare):
-        if related is Relation.EARLIER_VERSION and await _cancel_unsigned(context, other):
+        if related is Relation.EARLIER_VERSION and await is_cancelled(other):
             strict.note(f"Task/{other.id} was an earlier draft of the same order, and has been cancelled.")
         elif related is not Relation.NONE:
             strict.note(f"Task/{other.id} may be the same order. Cancel it if this one replaces it.")
 
 
-async def _cancel_unsigned(context: Context, draft: Draft) -> bool:
-    """Cancel a draft and return True, unless the prescriber has signed it in the meantime."""
-    slip = slips.read(draft.code)
-    async with exclusive(context, slip):
-        if await DispensingPoint.at(context.desk).resume(slip) or await _issued(context, draft):
-            return False
+async def _cancel_if_unsigned(context: Context, here: DispensingPoint, draft: Draft) -> SlipStatus | None:
+    """Cancel a draft, or return its prescription if it has been issued. The caller holds the slip's lock."""
+    found = await here.resume(slips.read(draft.code)) or await _issued(context, draft)
+    if found is None:
         cancelled = replace(draft, state="cancelled")
         await _store(context).run(lambda transaction: drafts.put(transaction, cancelled), write=True)
-    return True
+    return found
 
 
 async def _require(context: Context, request: Request) -> Draft:
@@ -288,13 +288,12 @@ async def _record(context: Context, here: DispensingPoint, draft: Draft, found: 
     if draft.state != "issued":
         draft = replace(draft, state="issued", until_ms=time_ms + TOKEN_KEPT_MS)
         await _store(context).run(lambda transaction: drafts.put(transaction, draft), write=True)
-    await _file(context, draft, found)
+    await _file(context, draft, found, time_ms)
     return draft
 
 
-async def _file(context: Context, draft: Draft, found: SlipStatus) -> None:
+async def _file(context: Context, draft: Draft, found: SlipStatus, time_ms: int) -> None:
     if draft.is_for_chart and draft.patient is not None:
-        time_ms = await context.session.tip_ms()
         await file_in_chart(context, [chart_entries.request(found, draft.text, draft.patient, time_ms)])
 
 
