@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         moment,
         open_wallet,
         passphrase,
+        purpose_code,
         time_from_now,
         wall_ms,
     )
@@ -79,8 +80,9 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.cli.start_time import began_s
     from consilium.appkit.cli.stores import LazyStore, StoreLocation
-    from consilium.appkit.cli.terminology import terminology_of
+    from consilium.appkit.cli.terminology import load_table, terminology_of
     from consilium.appkit.cli.timestamps import when
+    from consilium.appkit.decision_support import advise
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
     from consilium.appkit.demo_output import Stage, Teller
@@ -105,6 +107,7 @@ if TYPE_CHECKING:
         TakeVoucher,
         Waits,
     )
+    from consilium.appkit.managed_sessions import managed_session
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.route_context import Caller, Context, JobContext
@@ -208,6 +211,7 @@ __all__ = [
     "Waits",
     "Whole",
     "active_items_of",
+    "advise",
     "anybody",
     "argument",
     "began_s",
@@ -237,9 +241,11 @@ __all__ = [
     "lazy_group",
     "lazy_module",
     "listing",
+    "load_table",
     "local_clock",
     "local_day",
     "local_times",
+    "managed_session",
     "moment",
     "monotonic_s",
     "names_in",
@@ -256,6 +262,7 @@ __all__ = [
     "plain_value",
     "plugins",
     "plural",
+    "purpose_code",
     "qr",
     "read_bounded",
     "reported",

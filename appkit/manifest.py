@@ -57,6 +57,7 @@ class Application:
         portal: The folder with the application's portal pages.
         public_events: The kinds of event that anyone may list at the portal listener, even under an institution. They
             must reveal nothing about a patient.
+        urgent_events: The kinds of event of which their first subject, a patient, is notified by Web Push and email.
         demo: The module that `consilium demo <name>` runs.
         demo_data: The module that adds roles and data to `consilium demo` (`appkit.demo_network`).
     """
@@ -76,6 +77,7 @@ class Application:
     converter: str | None = None
     portal: str | None = None
     public_events: tuple[str, ...] = ()
+    urgent_events: tuple[str, ...] = ()
     demo: str | None = None
     demo_data: str | None = None
 

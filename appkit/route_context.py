@@ -26,6 +26,8 @@ class Caller:
         session: Signs as that person with a session key, which is not the person's own key.
         permissions: The caller's permissions in this application, without the application's prefix.
         patient: The only patient whom the token covers, if it is limited to one.
+        purpose: The request's purpose of use code.
+        application: The ledger id of the SMART client, which the access log names.
     """
 
     person: bytes
@@ -35,6 +37,8 @@ class Caller:
     permissions: frozenset[str]
     is_service: bool = False
     patient: bytes | None = None
+    purpose: str = "TREAT"
+    application: bytes | None = None
 
 
 class JobContext(Protocol):
@@ -109,6 +113,9 @@ class Context(JobContext, Protocol):
 
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names of the institution's patients. Unknown patients and those not `visible` are left out."""
+
+    async def birth_date(self, account: bytes) -> str | None:
+        """Return a patient's FHIR birth date, "" if none is recorded, or None if the patient is unknown or hidden."""
 
     async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
         """Return the patients whom a list may show: those who are not erased and have not denied the caller.

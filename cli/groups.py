@@ -35,6 +35,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "access": "Show the access log and the accounting of disclosures.",
         "preferences": "Show and set a patient's emergency and opt-out preferences.",
         "representation": "Manage delegates and guardians, and claim a managed account.",
+        "death": "Attest, veto and reverse a death, and name an executor.",
         "delegation": "Delegate a transferable consent.",
     },
     "Operations": {
@@ -76,6 +77,7 @@ MODULES: Final = {
     "consent": "consent.commands",
     "credentials": "identity.credentials",
     "database": "node.database",
+    "death": "consent.death",
     "delegation": "consent.delegation",
     "documents": "network.documents",
     "emergency": "emergency.commands",

@@ -16,27 +16,40 @@ if TYPE_CHECKING:
     from consilium.client.crypto.texts import OPEN_BYTES_MAX
     from consilium.client.events import Bookmark, EventCursor, first_position, wait_until_visible
     from consilium.client.format_version import refuse_newer
-    from consilium.client.operations.charts import charts, research
+    from consilium.client.operations.charts import charts, files, research
     from consilium.client.operations.charts.patient_data import (
+        conditions_of,
         erased_patients,
         is_erased,
         log_disclosure,
         require_not_erased,
     )
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
-    from consilium.client.operations.consent import consent
+    from consilium.client.operations.charts.sensitive import read_sensitive
+    from consilium.client.operations.consent import consent, handover
     from consilium.client.operations.consent.representation import new_key_proof
-    from consilium.client.operations.identity import carried, enrolment_tags, patients
+    from consilium.client.operations.identity import attestation as drafts, carried, enrolment_tags, patients
     from consilium.client.operations.identity.carried import Carried
     from consilium.client.operations.identity.carrying import carry
     from consilium.client.operations.identity.keys import former_keys
     from consilium.client.operations.identity.patients import Member
     from consilium.client.operations.network import credentials, documents as published_documents
-    from consilium.client.operations.network.history import events_of, in_parts
+    from consilium.client.operations.network.history import (
+        RecordLine,
+        consents_of,
+        events_of,
+        in_parts,
+        records_of,
+    )
     from consilium.client.operations.network.rules import contract_version, shared_version
     from consilium.client.operations.records import corrections, records
     from consilium.client.operations.records.erasure import require_linkable, retain_by_default
-    from consilium.client.operations.records.records import Payload, general_compartment, import_records
+    from consilium.client.operations.records.records import (
+        Payload,
+        class_map_from,
+        general_compartment,
+        import_records,
+    )
     from consilium.client.operations.records.writing import lacks_reason
     from consilium.client.private_data import (
         BEHIND_RETRY,
@@ -63,11 +76,14 @@ if TYPE_CHECKING:
         read_bounded,
         read_given,
         read_json,
+        whole_file,
         write_json,
         write_new,
         write_over,
     )
     from consilium.client.wallet import Wallet, save
+    from consilium.client.wallet.classes import ClassMap, recommit_classes
+    from consilium.client.wallet.derived_ids import own_id
     from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity, parse_subject
     from consilium.client.wallet.pseudonyms import institutions_of
     from consilium.contracts import registry
@@ -89,6 +105,7 @@ __all__ = [
     "Bookmark",
     "Carried",
     "CertifiedState",
+    "ClassMap",
     "Committed",
     "Cursor",
     "Disclosure",
@@ -104,6 +121,7 @@ __all__ = [
     "OutboxStore",
     "Outcome",
     "Payload",
+    "RecordLine",
     "RefusedByLedger",
     "Registry",
     "Remembering",
@@ -119,7 +137,10 @@ __all__ = [
     "chart_for",
     "charts",
     "check_of",
+    "class_map_from",
+    "conditions_of",
     "consent",
+    "consents_of",
     "contract_version",
     "corrections",
     "credentials",
@@ -127,15 +148,18 @@ __all__ = [
     "deliver",
     "deposits",
     "did_of_identity",
+    "drafts",
     "encode_json",
     "enrolment_tags",
     "erased_patients",
     "events_of",
+    "files",
     "first_position",
     "former_keys",
     "free_path",
     "general_compartment",
     "group",
+    "handover",
     "import_records",
     "in_parts",
     "institutions_of",
@@ -148,6 +172,7 @@ __all__ = [
     "new_id",
     "new_key_proof",
     "operation",
+    "own_id",
     "parse_subject",
     "patients",
     "private_data",
@@ -156,8 +181,11 @@ __all__ = [
     "read_bounded",
     "read_given",
     "read_json",
+    "read_sensitive",
     "reading_private_data",
+    "recommit_classes",
     "records",
+    "records_of",
     "refuse_newer",
     "refused_by",
     "registry",
@@ -172,6 +200,7 @@ __all__ = [
     "slices",
     "texts",
     "wait_until_visible",
+    "whole_file",
     "write_json",
     "write_new",
     "write_over",
@@ -195,11 +224,20 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "unlock",
     ),
     "carried": ("Carried", "FILE_BYTES_MAX", "UNSIGNED", "hand_in", "read", "sign", "write"),
-    "charts": ("read_chart",),
-    "consent": ("FOREVER", "grant", "revoke"),
-    "corrections": ("can_correct", "correct"),
+    "charts": ("Asker", "BY_HAND", "read_chart"),
+    "consent": ("FOREVER", "grant", "grant_provisions", "revoke"),
+    "corrections": ("can_correct", "correct", "correction_operations"),
     "credentials": ("issue", "licence_of"),
     "deposits": ("DELETED", "Deposit", "pointer", "resolve", "store"),
+    "drafts": (
+        "DRAFT_BYTES_MAX",
+        "Draft",
+        "draft_from_json",
+        "draft_to_json",
+        "drafted",
+        "sign_draft",
+        "submit_draft",
+    ),
     "enrolment_tags": (
         "Scope",
         "TagReport",
@@ -209,6 +247,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "obtain",
         "unlink",
     ),
+    "files": ("read", "send"),
     "group": (
         "hash_to_point",
         "hash_to_scalar",
@@ -217,10 +256,11 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "prove_equality",
         "verify_equality",
     ),
+    "handover": ("hand_over", "open_claim"),
     "patients": ("Member", "all_members", "member_of", "tag"),
     "private_data": ("LETTER_BYTES_MAX", "fetch", "leave", "letter_digest"),
     "published_documents": ("fetch", "fetch_adopted", "find", "publish", "withdraw"),
-    "records": ("enrol",),
+    "records": ("class_map_from", "enrol"),
     "registry": ("CONTRACTS", "Registry", "operation"),
     "research": ("RESEARCH", "consenting_patients", "exclusions", "kept_out", "record_use", "rules"),
     "texts": ("LENGTHS", "OPEN_BYTES_MAX", "seal", "unseal"),

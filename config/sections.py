@@ -565,6 +565,53 @@ class RoomsSection(Section, frozen=True):
             raise ValueError("relay_only needs a TURN server in relay_urls")
 
 
+class NotificationsSection(Section, frozen=True):
+    """Web Push and email notifications for the institution's patients (docs/guides/operators/notifications.md)."""
+
+    sender: Annotated[
+        str,
+        Meta(
+            max_length=254,
+            pattern=r"\A([A-Za-z0-9._+-]+@[A-Za-z0-9.-]+)?\Z",
+            description="The address from which emails come. Push services get it as the operator's contact.",
+        ),
+    ] = ""
+    portal_url: Annotated[
+        str, Meta(max_length=1_024, description="The portal's public URL, which emails show. Empty: no link.")
+    ] = ""
+    push_hosts: Annotated[
+        list[Annotated[str, Meta(max_length=260, pattern=r"\A(\*\.)?[a-z0-9.-]+(:[0-9]{1,5})?\Z")]],
+        Meta(
+            max_length=64,
+            description='The only push services that the node contacts, such as "fcm.googleapis.com" or '
+            '"*.push.apple.com". Empty: no Web Push.',
+        ),
+    ] = []
+    smtp_host: Annotated[str, Meta(max_length=253, description="The mail server. Empty: no email.")] = ""
+    smtp_port: Annotated[Port, Meta(description="The mail server's port.")] = 587
+    smtp_security: Annotated[
+        Literal["starttls", "tls", "none"],
+        Meta(description="How the connection is encrypted. Use none only for a relay on a trusted network."),
+    ] = "starttls"
+    smtp_ca_file: Annotated[
+        str, Meta(max_length=1_024, description="A PEM file of the mail server's CAs. Empty: the public CAs.")
+    ] = ""
+    smtp_user: Annotated[
+        str, Meta(max_length=255, pattern=r"\A[ -~]*\Z", description="The SMTP user. Empty: no login.")
+    ] = ""
+    smtp_password_file: Annotated[
+        Text, Meta(description="The file with that user's password; mode 0600.")
+    ] = "smtp.secret"
+
+    def __post_init__(self) -> None:
+        if (self.push_hosts or self.smtp_host) and not self.sender:
+            raise ValueError('push_hosts and smtp_host need a sender, such as "portal@st-anna.example"')
+        if self.portal_url and not _URL.fullmatch(self.portal_url):
+            raise ValueError('Expected a URL as portal_url, such as "https://records.st-anna.example/"')
+        if self.smtp_user and self.smtp_security == "none":
+            raise ValueError("smtp_user needs an encrypted connection: set smtp_security to starttls or tls")
+
+
 class Hl7Sender(Section, frozen=True):
     """The profile of the systems whose HL7 v2 messages match `application` and `facility`."""
 
@@ -939,6 +986,7 @@ class Config(Section, frozen=True):
     patients: PatientsSection
     carrying: CarryingSection
     rooms: RoomsSection
+    notifications: NotificationsSection
     intake: IntakeSection
     gateway: GatewaySection
     follow: FollowSection
@@ -992,6 +1040,7 @@ SECTIONS: Final[dict[str, type[Section]]] = {
     "patients": PatientsSection,
     "carrying": CarryingSection,
     "rooms": RoomsSection,
+    "notifications": NotificationsSection,
     "intake": IntakeSection,
     "gateway": GatewaySection,
     "follow": FollowSection,

@@ -5,9 +5,11 @@ The names in `__all__` are part of the application API (docs/reference/applicati
 
 from typing import Final
 
+from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel import classes, facts, fields, settings, weights
 from consilium.contracts.kernel.calendar import DAY_MS, day_of, is_quarter_day
 from consilium.contracts.kernel.classes import GENERAL, ClassCode
+from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.counts import SMALLEST
 from consilium.contracts.kernel.earning import about_key, grant, programme_of
 from consilium.contracts.kernel.expiring import ExpiringList
@@ -48,6 +50,8 @@ from consilium.contracts.people.attestation import (
 )
 from consilium.contracts.people.carried import CarriedAct
 from consilium.contracts.people.identity import IDENTITIES
+from consilium.contracts.people.vital_status import has_died
+from consilium.contracts.records.reassignment import compartments_of, custody_of, replace_class_commitments
 from consilium.contracts.records.takeover import check_new_key, replace_keys
 
 __all__ = [
@@ -65,6 +69,7 @@ __all__ = [
     "Attestation",
     "CarriedAct",
     "ClassCode",
+    "Condition",
     "Contract",
     "Document",
     "EventKind",
@@ -75,6 +80,7 @@ __all__ = [
     "MediaType",
     "Move",
     "OperationSpec",
+    "Provision",
     "Publish",
     "Quota",
     "Rank",
@@ -90,7 +96,9 @@ __all__ = [
     "carried",
     "check_new_key",
     "classes",
+    "compartments_of",
     "credentials",
+    "custody_of",
     "day_of",
     "declared",
     "document_digest",
@@ -98,6 +106,7 @@ __all__ = [
     "facts",
     "fields",
     "grant",
+    "has_died",
     "identity",
     "institution_of",
     "is_quarter_day",
@@ -105,6 +114,7 @@ __all__ = [
     "payment",
     "pledge",
     "programme_of",
+    "replace_class_commitments",
     "replace_keys",
     "representation",
     "require_attested",
@@ -116,7 +126,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "attestation": ("institution_of",),
     "carried": ("CarriedAct", "require"),
-    "classes": ("GENERAL", "NAMES"),
+    "classes": ("CLASSES_MAX", "GENERAL", "GENETICS", "NAMES"),
     "credentials": ("LICENCE", "problem_of", "require_held"),
     "documents": (
         "DOCUMENTS",
@@ -140,6 +150,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "Identity",
         "KEYS",
         "KeyEntry",
+        "MANAGER",
         "PATIENT",
         "PRACTITIONER",
         "Suspend",
@@ -147,10 +158,13 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "key_standing",
         "require",
         "require_institution",
+        "require_lasting_key",
         "require_role",
         "standing",
     ),
     "representation": (
+        "Account",
+        "Appoint",
         "GUARDIAN",
         "REPRESENTATIVES_MAX",
         "account_of",

@@ -20,6 +20,7 @@ from consilium.contracts.kernel.calendar import (
     day_of,
 )
 from consilium.contracts.registry import Registry, default_registry
+from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.contracts.writing.reasons import NONE
 from consilium.contracts.writing.writing import Written
 from consilium.ledger import codec
@@ -36,10 +37,12 @@ _SHARED: Final = default_registry()
 BASES: Final[dict[str, str]] = {
     "break-glass": "in an emergency that was declared",
     "consent": "on the patient's consent",
+    "deceased": "the patient or the reader has died",
     "denied": "the patient denied it",
     "unlicensed": "the reader's licence is revoked or expired",
     "emergency-deny": "the patient's emergency denial",
     "erased": "it was erased",
+    "executor": "to the executor whom the patient named",
     "legal-mandate": "on a legal mandate",
     "no-basis": "nothing permits it",
     "policy": "on the network's policy",
@@ -101,6 +104,12 @@ def describe_written(written: Written | None) -> str:
     """Describe a record's basis for writing, and whether it was confirmed or hidden."""
     if written is None:
         return "recorded before the network required a basis for writing"
+    if is_patient_supplied(written):
+        return (
+            "supplied by the patient"
+            if written.practitioner is None
+            else "supplied by the patient's representative"
+        )
     if written.is_hidden:
         return "not confirmed, and hidden by the patient or a representative"
     if written.reason == NONE and written.is_confirmed:

@@ -12,15 +12,17 @@ from typing import Any, Final
 from consilium.contracts.access import (
     access,
     consent,
+    death,
     delegation,
     disclosures,
     emergency,
     mandates,
     readings,
+    relatives,
     summaries,
     treatment,
 )
-from consilium.contracts.custody import members_attest, resharing
+from consilium.contracts.custody import members_attest, patient_authors, resharing
 from consilium.contracts.erasure import (
     erasure,
     retention,
@@ -66,7 +68,7 @@ from consilium.contracts.records import (
     records,
     takeover,
 )
-from consilium.contracts.writing import amended, corrections, writing
+from consilium.contracts.writing import amended, contributions, corrections, writing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX, OperationContext
@@ -136,6 +138,16 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
+_CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = (
+    relatives.CONSENT,  # consents that name a relative, or the share link of a guardian
+    patient_authors.ERASURE,  # a patient who supplied records is not one of their holders
+)
+"""The contracts that replace version 5's contracts of the same name."""
+_NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (
+    death.CONTRACT,  # deaths and executors
+    contributions.CONTRACT,  # patient-supplied records
+)
+_SIXTH: Final = tuple({one.name: one for one in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values())
 
 SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     1: _FIRST,
@@ -143,6 +155,7 @@ SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     3: _THIRD,
     4: _FOURTH,
     5: _FIFTH,
+    6: _SIXTH,
 }
 """The shared contracts by protocol version. Old versions must remain, so that old blocks can be replayed."""
 CONTRACTS: Final = SHARED[max(SHARED)]

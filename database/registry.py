@@ -37,6 +37,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.node.services.patient_index.tag_table",
     "consilium.node.services.patient_data.tables",
     "consilium.node.services.patient_data.deposits",
+    "consilium.node.services.notifications.store",
     "consilium.node.membership.keys.renewal_store",
     # Applications
     "consilium.database.terminology",

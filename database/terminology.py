@@ -1,4 +1,4 @@
-"""The store of the value sets and drug tables that the institution has loaded."""
+"""The store of the value sets, drug tables and decision support rules that the institution has loaded."""
 
 from __future__ import annotations
 
@@ -30,6 +30,11 @@ def save(transaction: DatabaseTransaction, table: Table) -> bool:
 def remove(transaction: DatabaseTransaction, name: str) -> bool:
     """Delete a table. Return whether it existed."""
     return bool(transaction.execute(TABLES.delete().where(TABLES.c.name == name.casefold())).rowcount)
+
+
+def version(transaction: DatabaseTransaction) -> tuple[int, ...]:
+    """Return a value that changes whenever a table is loaded or removed."""
+    return tuple(transaction.execute(sa.select(TABLES.c.number).order_by(TABLES.c.number)).scalars())
 
 
 def load(transaction: DatabaseTransaction) -> Tables:

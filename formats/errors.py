@@ -58,7 +58,7 @@ AREAS: Final = {
     },
     "Terminology": {
         "terminology.bad_table": CatalogueEntry(
-            "The file is not a valid value set or drug table.",
+            "The file is not a valid value set, drug table or table of decision support rules.",
             "Correct the line or element that the message names. Nothing was loaded.",
         ),
     },

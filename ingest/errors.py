@@ -135,7 +135,7 @@ AREAS: Final = {
         ),
         "review.not_a_reviewer": CatalogueEntry(
             "Only the staff whom the institution has named may use the review queue.",
-            "Ask the operator to add your practitioner id to `[gateway] reviewers`.",
+            "Ask the operator for the role `console.reviewer`, or to add you to `[gateway] reviewers`.",
         ),
         "review.unknown_item": CatalogueEntry(
             "The review queue has no item with this number, or the item was erased with its patient.",

@@ -1612,6 +1612,40 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "single-use and expires within minutes.",
         ),
     },
+    "Deaths and executors": {
+        "death.already_attested": _entry(
+            "This institution has already attested the death, or two others have.",
+            "No further attestation is needed from you. `consilium death show` lists the attestations.",
+        ),
+        "death.already_disputed": _entry(
+            "This institution has already asked to reverse the death.",
+            "Ask an institution that attested it, or any other institution, to reverse it too.",
+        ),
+        "death.bad_executor": _entry(
+            "The executor is not another person with a patient account on this network.",
+            "Ask the executor to join the network, and use the id of their own account.",
+        ),
+        "death.in_effect": _entry(
+            "The patient is recorded as deceased, so their permissions and keys cannot change.",
+            "If the patient is alive, they can veto the death, or an institution that attested it can reverse it.",
+        ),
+        "death.no_executor": _entry(
+            "The patient has no executor.",
+            "Check the patient's id. `consilium death show` names the executor.",
+        ),
+        "death.not_attested": _entry(
+            "No institution attests this patient's death, so there is nothing to cancel.",
+            "Check the patient's id. Someone may already have vetoed or reversed the death.",
+        ),
+        "death.not_yours": _entry(
+            "The sender may not veto this death or remove this executor.",
+            "Sign as the patient. A guardian can veto only once, and only before the death takes effect.",
+        ),
+        "death.veto_first": _entry(
+            "The executor cannot change while an institution attests the patient's death.",
+            "Veto the attestation first, with `consilium death veto` or in the portal.",
+        ),
+    },
     "Share links": {
         "guest.bad_link": _entry(
             "This is not a patient's share link, or the link is incomplete.",
@@ -1807,9 +1841,13 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "No consent has this id.",
             "Check the id. If it was granted a moment ago, wait for its receipt.",
         ),
+        "consent.relative_not_allowed": _entry(
+            "Only the patient, or a guardian whom the patient has not blocked, can share with a relative or by link.",
+            "Ask the patient to grant the consent.",
+        ),
         "consent.unknown_grantee": _entry(
-            "The grantee is not an eligible institution, practitioner or team of this network. A patient "
-            "can name only guests that they invited.",
+            "The grantee is not an eligible institution, practitioner, team or relative on this network. A "
+            "sender can name only guests that they invited. Relatives need protocol version 6.",
             "Check the grantee's id.",
         ),
         "consent.unknown_purpose": _entry(
@@ -2038,6 +2076,54 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "corrections.outdated": _entry(
             "The record has already been superseded by a correction.",
             "Correct the newest version, which the message names.",
+        ),
+        "corrections.cannot_request": _entry(
+            "This correction cannot be requested.",
+            "Ask the record's author, as the patient or as a guardian who can read the record.",
+        ),
+        "corrections.too_many_requests": _entry(
+            "Too many correction requests are waiting for this institution's answer.",
+            "Wait until it has answered some of them.",
+        ),
+        "notifications.bad_address": _entry(
+            "This is not a valid email address.",
+            "Enter an address such as name@example.com.",
+        ),
+        "notifications.bad_subscription": _entry(
+            "The institution cannot use this browser's push subscription.",
+            "Use another browser, or ask the operator to add its push service to `push_hosts`.",
+        ),
+        "notifications.code_expired": _entry(
+            "The confirmation code has expired, or too many wrong codes were entered.",
+            "Enter the email address again to get a new code.",
+        ),
+        "notifications.not_allowed": _entry(
+            "The node does not accept this request about notifications.",
+            "Check who signs it, and the section `[notifications]` of the node's configuration.",
+        ),
+        "notifications.too_many_codes": _entry(
+            "Too many confirmation codes were requested today.",
+            "Try again tomorrow.",
+        ),
+        "notifications.too_many_devices": _entry(
+            "Notifications are turned on for too many devices.",
+            "Turn them off for all devices, and then on for those that you still use.",
+        ),
+        "notifications.wrong_code": _entry(
+            "The confirmation code is wrong.",
+            "Enter the code from the most recent email.",
+        ),
+        "records.cannot_contribute": _entry(
+            "Only the patient, a guardian or a delegate can add a patient-supplied record.",
+            "Sign as one of them. Institutions use `consilium records import`.",
+        ),
+        "uploads.too_much": _entry(
+            "The sender has reached the daily limit for uploads at this node.",
+            "Try again later.",
+        ),
+        "uploads.unavailable": _entry(
+            "This node accepts no uploads, because it is not an institution's validator.",
+            "Use the portal of a member institution.",
         ),
         "corrections.too_many": _entry(
             "The record has reached its version limit.",

@@ -17,6 +17,7 @@ sys.path.insert(0, str(ROOT))
 
 from scripts.benchmark import (  # noqa: E402
     access,
+    advice,
     bulk,
     claims,
     cometbft,
@@ -24,6 +25,7 @@ from scripts.benchmark import (  # noqa: E402
     devices,
     fhir,
     files,
+    genomes,
     observers,
     overload,
     patients,
@@ -45,6 +47,7 @@ COUNTED = (
     "nodes",
     "rounds",
     "claims",
+    "calls",
     "clients",
     "batch",
     "operations",
@@ -70,7 +73,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|claims|patients|state",
+        metavar="cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|patients|state",
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -89,7 +92,9 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     _sync(commands.add_parser("sync", help="catching up: by blocks, and by a snapshot of the state"))
     _observers(commands.add_parser("observers", help="what observers cost the validators that they follow"))
     devices.options(commands.add_parser("devices", help="many home devices, with realistic faults"))
+    genomes.options(commands.add_parser("genomes", help="a whole-genome VCF: time and peak memory"))
     claims.options(commands.add_parser("claims", help="one large X12 file of claims, sent over HTTP"))
+    advice.options(commands.add_parser("advice", help="decision support on an open chart"))
     patients.options(commands.add_parser("patients", help="a million patients, compared with a thousand"))
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
@@ -307,8 +312,12 @@ def main() -> int:
         found = asyncio.run(bulk.run(options, progress))
     elif options.command == "devices":
         found = asyncio.run(devices.run(options, progress))
+    elif options.command == "genomes":
+        found = asyncio.run(genomes.run(options, progress))
     elif options.command == "claims":
         found = asyncio.run(claims.run(options, progress))
+    elif options.command == "advice":
+        found = asyncio.run(advice.run(options, progress))
     elif options.command == "patients":
         found = asyncio.run(patients.run(options, progress))
     elif options.command == "steps":

@@ -36,10 +36,13 @@ from consilium.client.operations.charts import (
     own_records,
     patient_data,
     research,
+    scope,
+    sensitive,
     unlinking,
 )
 from consilium.client.operations.consent import (
     consent,
+    death,
     emergency,
     linked_denials,
     mandates,
@@ -69,6 +72,7 @@ from consilium.client.operations.network import (
     rules,
 )
 from consilium.client.operations.records import (
+    contributions,
     copies,
     corrections,
     custody,
@@ -113,12 +117,14 @@ __all__ = [
     "consent",
     "consenting",
     "contradictions",
+    "contributions",
     "copies",
     "corrections",
     "credentialing",
     "credentials",
     "custodians",
     "custody",
+    "death",
     "decisions",
     "did_document",
     "disclosures",
@@ -160,6 +166,8 @@ __all__ = [
     "representing",
     "research",
     "rules",
+    "scope",
+    "sensitive",
     "sessions",
     "shifts",
     "staff",
@@ -192,6 +200,11 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "credential.issue": credentials.issue,
     "credential.revoke": credentials.revoke,
     "custody.leave": custody.announce_leaving,
+    "death.attest": death.attest,
+    "death.name_executor": death.name_executor,
+    "death.remove_executor": death.remove_executor,
+    "death.reverse": death.reverse,
+    "death.veto": death.veto,
     "delegation.pass_on": consent.pass_on,
     "disclosure.consult": disclosures.consult,
     "documents.adopt": documents.adopt,
@@ -227,6 +240,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "preferences.set": preferences.set_preferences,
     "records.anchor": records.import_records,
     "records.begin_epoch": epochs.begin_epoch,
+    "contributions.add": contributions.contribute,
     "records.open_compartments": records.open_compartments,
     "research.propose": governance.propose_research,
     "allowance.propose": governance.propose_allowance,
@@ -287,10 +301,12 @@ SUBJECTS: Final[dict[str, str]] = {
     "charts": "read any number of records, such as a patient's chart or a ward round",
     "consent": "grant, revoke and delegate consents, with optional conditions",
     "contradictions": "list the ledger's evidence of validator equivocation",
+    "contributions": "add patient-supplied records",
     "copies": "detect records from different institutions that duplicate one document",
     "corrections": "supersede a record with a corrected version, and notify its readers",
     "credentials": "issue and revoke licences and other credentials",
     "custody": "announce that an institution leaves, so that its compartments move",
+    "death": "attest, veto and reverse a death, and name an executor",
     "decisions": "store access decisions, so that a read can resume after a crash",
     "did_document": "represent identities as DIDs and DID documents",
     "disclosures": "fetch a patient's accounting of disclosures, with proof of completeness",
@@ -325,6 +341,8 @@ SUBJECTS: Final[dict[str, str]] = {
     "representation": "appoint delegates and guardians, and claim a managed account",
     "research": "read the general category of charts whose patients permit research",
     "rules": "query and upgrade protocol and contract versions",
+    "scope": "predict which of a patient's compartments a reader may read, without requesting them",
+    "sensitive": "read the permitted sensitive records without showing which one is wanted",
     "sessions": "authorise session keys for staff",
     "staff": "look up practitioners' display names on behalf of a patient",
     "studies": "write large files and read them back as their author",
@@ -343,6 +361,7 @@ if TYPE_CHECKING:
     from consilium.applications.claims import client as claims
     from consilium.applications.datasets import client as datasets
     from consilium.applications.devices import client as devices
+    from consilium.applications.genomes import client as genomes
     from consilium.applications.prescription import client as prescription
     from consilium.applications.questions import client as questions
     from consilium.applications.recovery import client as recovery
@@ -358,6 +377,7 @@ if TYPE_CHECKING:
         "claims",
         "datasets",
         "devices",
+        "genomes",
         "prescription",
         "questions",
         "recovery",

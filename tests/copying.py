@@ -7,6 +7,7 @@ shared file is touched: the copy works because nothing else names an application
 from __future__ import annotations
 
 import io
+import re
 import shutil
 import subprocess
 import tarfile
@@ -39,12 +40,16 @@ def program_with(folder: Path, name: str, *, source: str = "recovery", version: 
             (package / one.name).symlink_to(one.resolve())
     hidden = shutil.ignore_patterns("__pycache__")
     shutil.copytree(PROJECT / "applications", package / "applications", ignore=hidden)
-    shutil.copytree(PROJECT / "applications" / source, package / "applications" / name, ignore=hidden)
+    # Page names and demo roles are global, so the copy has no reception desk.
+    desk = shutil.ignore_patterns("__pycache__", "portal", "*reception*")
+    shutil.copytree(PROJECT / "applications" / source, package / "applications" / name, ignore=desk)
     for path in (package / "applications" / name).rglob("*"):
         if path.is_file():
             text = path.read_text(encoding="utf-8").replace(source, name)
             if path.name == "contract.py":
                 text = text.replace(f'name="{name}",\n', f'name="{name}",\n    version={version},\n')
+            if path.name == "manifest.py":
+                text = re.sub(r"(?m)^    (routes|demo_data|portal)=.*\n", "", text)
             path.write_text(text, encoding="utf-8")
     for path in sorted((package / "applications" / name / "golden").iterdir()):
         path.rename(path.with_name(path.name.replace(source, name)))

@@ -12,6 +12,7 @@ from consilium.formats.terminology import Tables
 if TYPE_CHECKING:
     from consilium.client.session import Session
     from consilium.database import Database
+    from consilium.formats.terminology.tables import Table
 
 _SCHEMA: Final = "consilium.database.terminology"
 
@@ -37,3 +38,10 @@ async def terminology_of(source: Node | Database, session: Session | None = None
     from consilium.database.terminology import load
 
     return await LazyStore(place, _SCHEMA).run(load)
+
+
+async def load_table(database: Database, table: Table) -> None:
+    """Store a table, as `consilium terminology load` does. It replaces a table of the same name."""
+    from consilium.database.terminology import save
+
+    await LazyStore(database, _SCHEMA).run(lambda transaction: save(transaction, table), write=True)

@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Final
 
 from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite
-from consilium.applications.prescription import client, contract
+from consilium.applications.prescription import client, contract, demo_alerts
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import orders
 from consilium.applications.prescription.formats.typed_orders import Amount, Order
@@ -42,7 +42,7 @@ PRESCRIPTIONS: Final = (
 
 async def seed(demo: DemoNetwork) -> None:
     """Issue the prescriptions. The visitor's patient keeps hers, and the others order theirs at the pharmacy."""
-    await _accredit(demo)
+    await asyncio.gather(_accredit(demo), demo_alerts.seed(demo))
     issued = await asyncio.gather(*(_issue(demo, demo.patients[one[0]], *one[1:]) for one in PRESCRIPTIONS))
     own = []
     for (index, medication, *_), status in zip(PRESCRIPTIONS, issued, strict=True):

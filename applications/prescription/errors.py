@@ -113,6 +113,11 @@ SUSPECTED_DUPLICATE: Final = Refusal(
     "Check it with `consilium prescription list`. If the patient needs both, the prescriber repeats the command with "
     "--not-duplicate and a reason.",
 )
+CRITICAL_ALERT: Final = Refusal(
+    "prescription.critical_alert",
+    "The patient's chart has an allergy or another serious reason against this medication. Nothing was issued.",
+    "Choose another medication. If it is needed, the prescriber repeats the command with --override and a reason.",
+)
 TEXT_DIFFERS: Final = Refusal(
     "prescription.text_differs",
     "The encrypted prescription is damaged or does not match the ledger.",
@@ -147,6 +152,7 @@ REFUSALS: Final = declared(
     BAD_PERMIT,
     BAD_PRODUCT_NUMBER,
     BAD_RULES,
+    CRITICAL_ALERT,
     DUPLICATE_ORDER,
     GIVEN_ALREADY,
     GIVEN_MEANWHILE,

@@ -7,6 +7,13 @@
     await client.reveal(hospital, asked, shelf)                                   # after all have committed
     (told, *_) = (await queries.inquiry(university, asked)).told
 
+Secure aggregation adds up three or more institutions' counts, or fits a regression model, and hides each one's part:
+
+    table, _ = await client.open_secure(hospital, "Heart", listed, until_ms, rows, shelf)
+    fit = await client.aggregate(university, [table, …], model)
+    await client.join(hospital, fit, shelf)
+    report = await client.contribute(hospital, fit, shelf, wait_s=600)            # all institutions at the same time
+
 Every operation is dry-run before it is sent, because a rejected transaction stays in the chain permanently.
 """
 
@@ -16,11 +23,19 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
-from consilium.applications.questions import contract
+from consilium.applications.questions import contract, contract_v2
 from consilium.applications.questions.contract import EXACT, NOISY, Way
-from consilium.applications.questions.errors import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
+from consilium.applications.questions.errors import (
+    BAD_QUESTIONS,
+    NO_RESULT,
+    NOT_ACTIVE,
+    NOT_ANONYMOUS,
+    SHELF,
+    SINGLES_OUT,
+)
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.matching import report_sensitive_terms, unknown_counts
@@ -35,6 +50,15 @@ from consilium.applications.questions.operations.queries import (
     table as table_of,
     tables as tables,
 )
+from consilium.applications.questions.secure import reports, site, snapshots
+from consilium.applications.questions.secure.analysis import StopAggregation
+from consilium.applications.questions.secure.reports import (
+    AggregationReport,
+    aggregation as aggregation,
+    aggregations as aggregations,
+    secure_tables as secure_tables,
+)
+from consilium.applications.questions.secure.values import Missing
 from consilium.applications.questions.store import Answer, AnswerStore
 from consilium.client import (
     RESEARCH as RESEARCH,
@@ -42,6 +66,8 @@ from consilium.client import (
     Committed,
     Disclosure,
     Session,
+    boxes,
+    contract_version,
     new_id,
     published_documents as documents,
     registry,
@@ -60,7 +86,7 @@ OPEN_MS: Final = 7 * DAY_MS
 """The default length of the reveal phase, which follows the commit phase."""
 SALT_BYTES: Final = 32
 
-_RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
+_RULES: Final = registry.Registry((*registry.CONTRACTS, contract_v2.CONTRACT))
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +131,10 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
         Refused: `questions.bad_questions` if the content is invalid, and as `documents.publish`.
     """
     await asyncio.to_thread(report_sensitive_terms, design.read_file(content, about))
+    return await _publish_document(session, content)
+
+
+async def _publish_document(session: Session, content: bytes) -> bytes:
     content = text_files.decode(content).encode()  # publish UTF-8 whatever the source encoding
     found = await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
@@ -422,7 +452,176 @@ async def reveal(
     return await _submit(session, "questions.reveal", body)
 
 
+# --- secure aggregation -----------------------------------------------------------------------------------------------
+
+
+async def open_secure(
+    session: Session,
+    name: str,
+    document: bytes,
+    until_ms: int,
+    rows: Sequence[Row],
+    shelf: AnswerStore,
+    *,
+    askers: Sequence[bytes] = (),
+) -> tuple[bytes, list[Missing]]:
+    """Open a table that answers only through secure aggregation, and store its rows in the institution's database.
+
+    Args:
+        name: The institution's name for the table, which cannot be reused.
+        document: The digest from `publish`.
+        until_ms: The end time, in milliseconds since 1970.
+        rows: The patients' data. Each aggregation checks their consent when it starts.
+        shelf: The institution's store of tables and answers.
+        askers: The institutions that may request an aggregation. An empty list allows all.
+
+    Returns:
+        The table's id, and the numbers of absent and out-of-range values in each column.
+
+    Raises:
+        Refused: `questions.not_active`, `questions.both_ways` or other `questions.*` codes.
+    """
+    await _require_version_2(session)
+    table = contract.table_id(session.identity, name)
+    body = contract_v2.OpenSecure(table, document, list(askers), until_ms)
+    await _dry_run(session, "questions.open_secure", body)
+    missing = await snapshots.save(
+        session, shelf, table, document, await read_document(session, document), rows
+    )
+    await _send_operation(session, "questions.open_secure", body)
+    return table, missing
+
+
+async def aggregate(
+    session: Session,
+    asked: Sequence[bytes],
+    model: bytes | None = None,
+    *,
+    within_ms: int = COMMIT_MS,
+    identifier: bytes | None = None,
+) -> bytes:
+    """Request a regression model, or the study's counts, over the secure tables of three or more institutions.
+
+    Args:
+        asked: The tables' ids.
+        model: The JSON file of a model. Pass None for the counts that the study lists.
+        within_ms: How long the institutions have to join and finish, in milliseconds.
+        identifier: A random 16-byte id for the aggregation. A retry with the same id has no second effect.
+
+    Returns:
+        The aggregation's 16-byte id.
+
+    Raises:
+        Refused: `questions.exposes_site`, `questions.bad_model`, `questions.not_active` or other `questions.*` codes.
+    """
+    await _require_version_2(session)
+    earlier = await session.state(contract_v2.AGGREGATIONS, identifier) if identifier else None
+    if identifier and earlier is not None and earlier.asker == session.identity:
+        return identifier
+    if not 0 < len(asked) <= contract.TABLES_MAX:
+        raise contract_v2.EXPOSES_SITE(f"name {contract_v2.SITES_MIN} to {contract.TABLES_MAX} tables")
+    first = await reports.secure_table(session, asked[0])
+    until_ms = await session.tip_ms() + within_ms
+    body = contract_v2.Aggregate(identifier or new_id(), first.about.document, list(asked), until_ms)
+    await _dry_run(session, "questions.aggregate", body)
+    await asyncio.to_thread(reports.analysis_of, first.design, model)
+    if model is not None:
+        document = await _publish_document(session, model)
+        body = contract_v2.Aggregate(body.aggregation, document, body.tables, until_ms)
+    await _submit(session, "questions.aggregate", body)
+    return body.aggregation
+
+
+async def join(session: Session, identifier: bytes, shelf: AnswerStore) -> None:
+    """Approve an aggregation for this institution's table. It starts when all have joined. This is idempotent.
+
+    Args:
+        identifier: The aggregation's id.
+        shelf: The institution's store of tables and answers.
+
+    Raises:
+        Refused: `questions.not_on_shelf` if the store lacks the table, `questions.no_result` if the institution has
+            stopped the aggregation because it conflicts with an earlier one, or other `questions.*` codes.
+    """
+    report = await reports.aggregation(session, identifier)
+    own = site.own_participant(session, report.about)
+    if own.key is None:
+        await _dry_run(session, "questions.join", contract_v2.Join(identifier, boxes.new_box_key().public))
+        try:
+            await shelf.aggregations(lambda tables: snapshots.check_earlier(tables, own.table, report.about))
+        except StopAggregation as stop:
+            await _submit(
+                session, "questions.decline", contract_v2.Decline(identifier, stop.reason, stop.about)
+            )
+            raise NO_RESULT(reports.REASONS[stop.reason]) from None
+        key = await site.create_key(shelf, identifier, own.table)
+        await _send_operation(session, "questions.join", contract_v2.Join(identifier, key))
+
+
+async def contribute(
+    session: Session, identifier: bytes, shelf: AnswerStore, wait_s: float = 0.0
+) -> AggregationReport:
+    """Compute and send this institution's part of each round. A later call resumes where this one stopped.
+
+    The first round checks each patient's consent and fixes the rows. If the model does not converge or would expose
+    a patient, the institution stops the aggregation with the reason.
+
+    Args:
+        identifier: The id of an aggregation that the institution has joined.
+        shelf: The institution's store of tables and answers.
+        wait_s: How long to keep waiting for the other institutions, in seconds.
+
+    Returns:
+        The aggregation when it has ended or the time is over.
+
+    Raises:
+        Refused: `questions.not_on_shelf` if the institution has not joined with this store, and as `Session.submit`.
+    """
+    send, stop = (
+        partial(_submit, session, "questions.contribute"),
+        partial(_submit, session, "questions.decline"),
+    )
+    await site.Site(session, shelf, identifier, send, stop).run(wait_s)
+    return await reports.aggregation(session, identifier)
+
+
+async def decline(session: Session, identifier: bytes) -> Committed:
+    """Stop an aggregation, as one of its institutions or as its requester.
+
+    Args:
+        identifier: The aggregation's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `questions.unknown`, `questions.not_yours`, or `questions.not_now` if it has ended.
+    """
+    await _require_version_2(session)
+    return await _submit(session, "questions.decline", contract_v2.Decline(identifier, "declined", []))
+
+
+async def _require_version_2(session: Session) -> None:
+    if await contract_version(session, contract_v2.CONTRACT.name) < contract_v2.CONTRACT.version:
+        raise NOT_ACTIVE()
+
+
 # --- extracts ---------------------------------------------------------------------------------------------------------
+
+
+async def consenting_rows(session: Session, rows: Sequence[Row]) -> list[Row]:
+    """Return the rows of the patients who currently consent to research, for the institution's own program.
+
+    The use appears in each of these patients' accounting.
+
+    Args:
+        rows: The patients' data.
+
+    Returns:
+        The remaining rows.
+    """
+    out = await research.kept_out(session, [one.patient for one in rows])
+    return [one for one in rows if one.patient not in out]
 
 
 async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> list[Row]:

@@ -328,23 +328,14 @@ def answer_status(inquiry: Inquiry, said: Said | None, time_ms: int) -> AnswerSt
 
 def _open(body: Open, context: OperationContext) -> None:
     state, owner = context.state, context.sender
-    _require_institution(context)
-    if body.table[_OWN_BYTES:] != _OWNER.digest(owner)[:_OWN_BYTES]:
-        raise NOT_YOURS(f"{body.table.hex()} is not a valid table id for {owner.hex()}")
-    if TABLES.get(state, body.table) is not None:
-        raise DONE_ALREADY(f"table {body.table.hex()}")
-    if not context.time_ms < body.until_ms <= context.time_ms + TABLE_MS_MAX:
-        raise BAD_TIME(f"until {body.until_ms} ms")
+    require_new_table(body.table, body.until_ms, context)
     if (body.way == NOISY) != (body.budget > 0):
         raise BUDGET_SPENT("a noisy table has a budget, and an exact one has none")
     documents.keep(context, body.document)
     opened = AskedTable(owner, body.document, body.way, body.budget, body.budget, body.askers, body.until_ms)
     TABLES.put(state, opened, body.table)
     OWN.add(context, body.table, body.until_ms, owner)
-    others = openers(state)
-    if owner not in others and len(others) < OPENERS_MAX:
-        OPENERS.put(state, Openers([*others, owner]))
-    OPENED.emit(context, [body.table, owner], TableChanged(body.table))
+    announce_table(body.table, context)
 
 
 def _close(body: Close, context: OperationContext) -> None:
@@ -358,7 +349,7 @@ def _close(body: Close, context: OperationContext) -> None:
 
 def _ask(body: Ask, context: OperationContext) -> None:
     state, asker = context.state, context.sender
-    _require_institution(context)
+    require_institution(context)
     if INQUIRIES.get(state, body.inquiry) is not None:
         raise DONE_ALREADY(f"inquiry {body.inquiry.hex()}")
     if not context.time_ms < body.commit_until_ms < body.until_ms <= context.time_ms + INQUIRY_MS_MAX:
@@ -372,7 +363,7 @@ def _ask(body: Ask, context: OperationContext) -> None:
         _spend(table, way, body, context)
         LISTED.add(context, body.inquiry, listed_until, table)
     if way == NOISY:
-        _keep_questions(body.document, context)
+        keep_questions(body.document, context)
     asked = Inquiry(asker, body.document, way, body.tables, body.cost, body.commit_until_ms, body.until_ms, 0)
     INQUIRIES.put(state, asked, body.inquiry)
     LISTED.add(context, body.inquiry, listed_until, asker)
@@ -414,10 +405,31 @@ def _reveal(body: Reveal, context: OperationContext) -> None:
     _tell(ANSWERED if fits else DEPARTED, body, context)
 
 
-# --- internal ---------------------------------------------------------------------------------------------------------
+# --- helpers, of which version 2 uses the public ones -----------------------------------------------------------------
 
 
-def _require_institution(context: OperationContext) -> None:
+def require_new_table(table: bytes, until_ms: int, context: OperationContext) -> None:
+    """Check that the sender may open a table with this id until this time."""
+    owner = context.sender
+    require_institution(context)
+    if table[_OWN_BYTES:] != _OWNER.digest(owner)[:_OWN_BYTES]:
+        raise NOT_YOURS(f"{table.hex()} is not a valid table id for {owner.hex()}")
+    if TABLES.get(context.state, table) is not None:
+        raise DONE_ALREADY(f"table {table.hex()}")
+    if not context.time_ms < until_ms <= context.time_ms + TABLE_MS_MAX:
+        raise BAD_TIME(f"until {until_ms} ms")
+
+
+def announce_table(table: bytes, context: OperationContext) -> None:
+    """Add the sender to the index of table owners, and emit `questions.opened`."""
+    owner, others = context.sender, openers(context.state)
+    if owner not in others and len(others) < OPENERS_MAX:
+        OPENERS.put(context.state, Openers([*others, owner]))
+    OPENED.emit(context, [table, owner], TableChanged(table))
+
+
+def require_institution(context: OperationContext) -> None:
+    """Check that the sender is an institution."""
     if identity.require(context.state, context.sender).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", context.sender.hex())
 
@@ -449,7 +461,7 @@ def _spend(table: bytes, way: str, body: Ask, context: OperationContext) -> None
     TABLES.put(context.state, msgspec.structs.replace(known, left=known.left - body.cost), table)
 
 
-def _keep_questions(document: bytes, context: OperationContext) -> None:
+def keep_questions(document: bytes, context: OperationContext) -> None:
     """Pin the questions document so that it stays readable for as long as the answers."""
     if documents.served(context.state, document).publisher != context.sender:
         raise NOT_YOURS(f"document {document.hex()}")

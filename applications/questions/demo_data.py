@@ -10,7 +10,7 @@ import json
 from typing import Any, Final
 
 from consilium.appkit import DemoNetwork, DemoRole, DemoSite
-from consilium.applications.questions import client
+from consilium.applications.questions import client, demo_models
 from consilium.applications.questions.operations import engine
 from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import RESEARCH, consent
@@ -37,8 +37,8 @@ ROLES: Final = (
         staff_roles=("questions.researcher", "datasets.researcher"),
         title={"en": "Researcher", "de": "Forschung"},
         description={
-            "en": "Count another hospital's patients, propose a study, and request a dataset.",
-            "de": "Fragen Sie Fallzahlen ab, schlagen Sie eine Studie vor und beantragen Sie einen Datensatz.",
+            "en": "Count another hospital's patients, fit a model across three hospitals, and request a dataset.",
+            "de": "Fragen Sie Fallzahlen ab, schätzen Sie ein Modell über drei Kliniken und beantragen Sie Daten.",
         },
     ),
 )
@@ -103,5 +103,11 @@ async def seed(demo: DemoNetwork) -> None:
     async def ask_more() -> None:
         for questions in WAITING:
             await client.ask(university, [table.id], json.dumps(questions).encode(), COST)
+        await demo_models.seed(demo)  # The university can publish only one document at a time.
 
     await asyncio.gather(answer(), ask_more())
+
+
+async def run(demo: DemoNetwork) -> None:
+    """Play the data stewards of the other hospitals, who approve every joint analysis."""
+    await demo_models.approve_requests(demo)

@@ -11,6 +11,12 @@ BAD_DATA: Final = Refusal(
     "The data is not a table with the columns that the questions use.",
     "Provide a CSV file with a `patient` column of ledger ids and the columns that the message names.",
 )
+BAD_MODEL: Final = Refusal(
+    "questions.bad_model",
+    "The file is not a valid regression model for the study's columns.",
+    'Correct the part that the message names. An example is {"model": "logistic", "outcome": "num > 0", '
+    '"terms": ["age", "sex"]}.',
+)
 BAD_QUESTIONS: Final = Refusal(
     "questions.bad_questions",
     "The file is not a valid description of columns and questions.",
@@ -20,6 +26,16 @@ BUSY: Final = Refusal(
     "questions.too_long",
     "The query exceeded its time or memory limit.",
     "Use fewer questions, or columns with fewer values.",
+)
+NO_RESULT: Final = Refusal(
+    "questions.no_result",
+    "The aggregation was refused or has expired, so it has no result.",
+    "The message gives the reason, or names the institutions that did not respond. Request a new aggregation.",
+)
+NOT_ACTIVE: Final = Refusal(
+    "questions.not_active",
+    "Secure aggregation needs version 2 of the questions contract, which this network has not activated.",
+    "The members activate it by vote, with `consilium governance switch`.",
 )
 NOT_ANONYMOUS: Final = Refusal(
     "questions.not_anonymous",
@@ -50,5 +66,15 @@ SINGLES_OUT: Final = Refusal(
 )
 
 REFUSALS: Final = declared(
-    BAD_DATA, BAD_QUESTIONS, BUSY, NOT_ANONYMOUS, NOT_INSTALLED, OTHER_LIST, SHELF, SINGLES_OUT
+    BAD_DATA,
+    BAD_MODEL,
+    BAD_QUESTIONS,
+    BUSY,
+    NO_RESULT,
+    NOT_ACTIVE,
+    NOT_ANONYMOUS,
+    NOT_INSTALLED,
+    OTHER_LIST,
+    SHELF,
+    SINGLES_OUT,
 )

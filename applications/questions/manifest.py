@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store
 APPLICATION = Application(
     name="questions",
     summary="Federated queries: institutions share counts, and records stay with them.",
-    contracts=("contract",),
+    contracts=("contract", "contract_v2"),
     client="client",
     commands="cli.commands",
     errors="errors",

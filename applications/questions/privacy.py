@@ -1,20 +1,24 @@
-"""The privacy hooks of the answer store. `client.commit` logs the disclosures, and the store shows none."""
+"""The privacy hooks of the answer store. The client logs the disclosures, and the store shows none."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from consilium.appkit import PrivacyHooks
-from consilium.applications.questions.database.schema import MEMBERS, USED_VALUES
+from consilium.applications.questions.database.schema import MEMBERS, SECURE_ROWS, USED_VALUES
+from consilium.applications.questions.database.values import UsedRow
 from consilium.database import DatabaseTransaction
 
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the tables that include the patient, and the patient's values from which a mean was released."""
+    """Yield the tables that include the patient, and the patient's values behind means and secure aggregations."""
     for row in transaction.rows_of(MEMBERS, patient):
         yield "tables", {"table": row.table_id}
     for row in transaction.rows_of(USED_VALUES, patient):
         yield "values", {"table": row.table_id, "values": transaction.unpack(row.used, dict[str, object])}
+    for row in transaction.rows_of(SECURE_ROWS, patient):
+        _, used = transaction.unpack(row.content, tuple[bytes, UsedRow])
+        yield "aggregated", {"source": row.source, "values": used.values}
 
 
 PRIVACY = PrivacyHooks(erase=None, export=export, account=None)

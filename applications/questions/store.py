@@ -6,18 +6,20 @@ are saved before the commitment is sent. Earlier answers are used to audit later
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from consilium.appkit import LazyStore, StoreLocation
-from consilium.applications.questions.contract import BOTH_WAYS, EXACT, Way
+from consilium.applications.questions.contract import BOTH_WAYS, EXACT
 from consilium.applications.questions.database.values import FOLDER as FOLDER, Answer as Answer
 from consilium.applications.questions.model.rows import Value
 from consilium.client import private_folder
 
 if TYPE_CHECKING:
+    from consilium.applications.questions.database.aggregations import AggregationTables
     from consilium.applications.questions.database.tables import AnswerTables
     from consilium.database import Database
 
@@ -45,7 +47,7 @@ class AnswerStore:
             location = replace(location, path=self.folder / FOLDER)
         self._store = LazyStore(database or location, SCHEMA_MODULE, self.folder)
 
-    def beside(self, table: bytes, way: Way, patients: Iterable[bytes]) -> list[bytes]:
+    def beside(self, table: bytes, way: str, patients: Iterable[bytes]) -> list[bytes]:
         """Return the document digests of other exact tables that share patients with this one.
 
         Raises:
@@ -60,7 +62,7 @@ class AnswerStore:
                 )
         return list(dict.fromkeys(other.document for other in others if way == EXACT))
 
-    def place(self, table: bytes, way: Way, document: bytes, patients: Iterable[bytes]) -> None:
+    def place(self, table: bytes, way: str, document: bytes, patients: Iterable[bytes]) -> None:
         """Store a table, adding these patients to all who were ever in it."""
         self._transact(lambda tables: tables.place(table, way, document, patients), write=True)
 
@@ -98,6 +100,20 @@ class AnswerStore:
     def used_values(self, patients: Iterable[bytes]) -> list[dict[bytes, dict[str, Value]]]:
         """Return these patients' values in each dataset from which a mean has been released."""
         return self._transact(lambda tables: tables.used_values(patients))
+
+    def modes(self, patients: Iterable[bytes]) -> dict[bytes, str]:
+        """Return the mode of the tables that each of these patients is in. Patients without a table are left out."""
+        return self._transact(lambda tables: tables.modes(patients))
+
+    async def aggregations(self, work: Callable[[AggregationTables], _T], *, write: bool = False) -> _T:
+        """Run a function on the tables of secure aggregation, in one transaction. This method does not block."""
+
+        def run(tables: AnswerTables) -> _T:
+            from consilium.applications.questions.database.aggregations import AggregationTables
+
+            return work(AggregationTables(tables.transaction))
+
+        return await asyncio.to_thread(self._transact, run, write=write)
 
     def _transact(self, work: Callable[[AnswerTables], _T], *, write: bool = False) -> _T:
         from consilium.applications.questions.database.tables import AnswerTables

@@ -83,7 +83,7 @@ async def offer(
 )
 @signed(by=anybody)
 async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_offered)]) -> Answer:
-    """Propose the patient's new key, as a guardian. Check first that the file really comes from the patient."""
+    """Propose the patient's new key, as a guardian or an institution. Check first who sent the file."""
     done = await client.propose(session, offered)
     return Answer(
         {"patient": offered.patient.hex(), "key": offered.key.hex(), **committed(done)},
@@ -97,7 +97,7 @@ async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_of
 )
 @signed(by=anybody)
 async def approve(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
-    """Approve a proposed key, as another guardian. The waiting period starts when more than half have approved."""
+    """Approve a proposed key, as another guardian or institution. The waiting period starts when enough have."""
     done = await client.approve(session, patient, key)
     return Answer(
         {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is approved"
@@ -123,6 +123,39 @@ async def veto(session: Session, key: KeyArgument) -> Answer:
     """Veto a recovery of your account, with any of your keys that is still valid."""
     done = await client.veto(session, key)
     return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} will not become yours")
+
+
+@app.command(
+    "cancel",
+    epilog=example("consilium recovery cancel 3a… --node demo/node-0 --patient 5b0c… --wallet bob.wallet"),
+)
+@signed(by=anybody)
+async def cancel(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
+    """Withdraw a recovery that you proposed."""
+    done = await client.cancel(session, patient, key)
+    return Answer(
+        {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is withdrawn"
+    )
+
+
+def _former(
+    former_file: Annotated[Path, argument("FORMER", "A wallet that knows the categories.")],
+    passphrase_file: options.PassphraseFile = None,
+) -> Wallet:
+    return open_wallet(former_file, passphrase_file)
+
+
+@app.command(
+    "recommit",
+    epilog=example(
+        "consilium recovery recommit old.wallet --node demo/node-0 --wallet fresh.wallet --as 5b0c…"
+    ),
+)
+@signed(by=person)
+async def recommit(session: Session, former: Annotated[Wallet, Made(_former)]) -> Answer:
+    """Transfer the categories of your records from a former wallet to your new one."""
+    done = await client.recommit(session, former)
+    return Answer(committed(done), "your wallet now knows the categories of your records")
 
 
 @app.command("list", epilog=example("consilium recovery list --node demo/node-0 --patient 5b0c…"))

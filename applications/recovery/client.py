@@ -1,12 +1,20 @@
-"""The recovery SDK: guardians give a patient a new key, after a waiting period in which any valid key can veto.
+"""The recovery SDK: guardians or institutions give a patient a new key, unless a valid key vetoes it in time.
 
 Each operation is certified before it returns, so the next read sees it.
 """
 
 from __future__ import annotations
 
-from consilium.applications.recovery import contract
-from consilium.client import CertifiedState, Committed, Session, Wallet, new_key_proof
+from consilium.applications.recovery import contract, contract_v2
+from consilium.client import (
+    CertifiedState,
+    Committed,
+    Session,
+    Wallet,
+    class_map_from,
+    new_key_proof,
+    recommit_classes,
+)
 
 
 async def offer(session: Session, patient: bytes, fresh: Wallet) -> contract.ProposeRecovery:
@@ -27,7 +35,7 @@ async def offer(session: Session, patient: bytes, fresh: Wallet) -> contract.Pro
 
 
 async def propose(session: Session, offered: contract.ProposeRecovery) -> Committed:
-    """Propose the patient's new key, as a guardian. This counts as the guardian's approval.
+    """Propose the patient's new key, as a guardian or an institution. This counts as the sender's approval.
 
     Args:
         offered: The result of `offer`.
@@ -42,7 +50,7 @@ async def propose(session: Session, offered: contract.ProposeRecovery) -> Commit
 
 
 async def approve(session: Session, patient: bytes, key: bytes) -> Committed:
-    """Approve a proposed key, as another guardian.
+    """Approve a proposed key, as another guardian or institution.
 
     Args:
         patient: The patient's id.
@@ -73,7 +81,7 @@ async def veto(session: Session, key: bytes) -> Committed:
 
 
 async def complete(session: Session, patient: bytes, key: bytes) -> Committed:
-    """Replace the patient's keys with the approved `key`, as a guardian, after the waiting period.
+    """Replace the patient's keys with the approved `key`, as a guardian or an institution, after the waiting period.
 
     Args:
         patient: The patient's id.
@@ -86,6 +94,39 @@ async def complete(session: Session, patient: bytes, key: bytes) -> Committed:
         Refused: `recovery.not_ready`, `recovery.too_few_approvals`, `recovery.unknown`.
     """
     return await session.act("recovery.complete", contract.CompleteRecovery(patient, key), certified=True)
+
+
+async def cancel(session: Session, patient: bytes, key: bytes) -> Committed:
+    """Withdraw the session's own proposal. This needs version 2 of the contract.
+
+    Args:
+        patient: The patient's id.
+        key: The proposed public signing key.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `recovery.unknown`, `recovery.not_the_proposer`.
+    """
+    return await session.act("recovery.cancel", contract_v2.CancelRecovery(patient, key), certified=True)
+
+
+async def recommit(session: Session, former: Wallet) -> Committed:
+    """Let the session's wallet recognise the categories of the patient's compartments. This needs version 2.
+
+    Args:
+        former: A wallet that knows the categories. Its keys may have been revoked.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `records.class_map_wrong` if `former` does not know the categories.
+    """
+    known = await class_map_from(session, former.speaking_for(session.identity))
+    commitments = recommit_classes(session.chain_id, session.wallet.speaking_for(session.identity), known)
+    return await session.act("recovery.recommit", contract_v2.Recommit(commitments), certified=True)
 
 
 async def proposals(session: Session, patient: bytes) -> list[contract.Recovery]:

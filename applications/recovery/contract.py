@@ -41,9 +41,9 @@ The two are counted separately because a network's waiting period may be longer 
 
 
 class ProposeRecovery(codec.Wire, frozen=True):
-    """`recovery.propose`: a guardian proposes and thereby approves a new key.
+    """`recovery.propose`: a guardian, or from version 2 an institution, proposes and thereby approves a new key.
 
-    `proof` is as in `takeover.complete`. It replaces the guardian's own earlier proposal if no other guardian has
+    `proof` is as in `takeover.complete`. It replaces the sender's own earlier proposal if nobody else has
     approved that.
     """
 
@@ -54,7 +54,7 @@ class ProposeRecovery(codec.Wire, frozen=True):
 
 
 class ApproveRecovery(codec.Wire, frozen=True):
-    """`recovery.approve`: another guardian approves the proposal for `key`."""
+    """`recovery.approve`: another guardian or institution approves the proposal for `key`."""
 
     patient: fields.Patient
     key: fields.SigningKey
@@ -67,7 +67,7 @@ class VetoRecovery(codec.Wire, frozen=True):
 
 
 class CompleteRecovery(codec.Wire, frozen=True):
-    """`recovery.complete`: a guardian replaces the patient's keys after the waiting period."""
+    """`recovery.complete`: a guardian or institution replaces the patient's keys after the waiting period."""
 
     patient: fields.Patient
     key: fields.SigningKey
@@ -110,8 +110,8 @@ APPROVED_ALREADY: Final = Refusal(
 )
 NOT_A_GUARDIAN: Final = Refusal(
     "recovery.not_a_guardian",
-    "Only a current guardian of the patient can take part in a recovery.",
-    "Ask one of the patient's guardians.",
+    "The sender may not take this part in the patient's recovery.",
+    "Ask one of the patient's guardians. From version 2, the hospital that enrolled the patient can also start one.",
 )
 NOT_READY: Final = Refusal(
     "recovery.not_ready",
@@ -126,9 +126,8 @@ PENDING: Final = Refusal(
 )
 TOO_FEW_APPROVALS: Final = Refusal(
     "recovery.too_few_approvals",
-    "The recovery does not have enough approvals from current guardians. Former guardians' approvals do not "
-    "count.",
-    "Ask the current guardians to approve it.",
+    "The recovery does not have enough approvals. Former guardians' approvals do not count.",
+    "Ask the current guardians to approve it. From version 2, a second institution can also approve it.",
 )
 UNKNOWN: Final = Refusal(
     "recovery.unknown",

@@ -4,8 +4,13 @@ from consilium.appkit import Application
 
 APPLICATION = Application(
     name="recovery",
-    summary="Recovery of a patient's account by guardians.",
-    contracts=("contract",),
+    summary="Recovery of a patient's account by guardians or two institutions, and the reception desk.",
+    contracts=("contract", "contract_v2"),
     client="client",
     commands="cli",
+    errors="errors",
+    routes="reception.routes",
+    demo_data="reception.demo_data",
+    portal="portal",
+    urgent_events=("recovery.proposed", "recovery.completed"),
 )

@@ -26,6 +26,7 @@ from consilium.appkit.cli.signing import Made, onlooker, person, signed
 from consilium.cli.consent import application_disclosures
 from consilium.cli.context.display_names import load_display_names
 from consilium.client.documents import accounting_files
+from consilium.client.documents.package_files import open_package
 from consilium.client.operations.charts import accounting_export, disclosures, own_records
 from consilium.client.operations.charts.disclosures import PROOF_BYTES_MAX, Accounting
 from consilium.client.operations.charts.own_records import Reading
@@ -35,6 +36,7 @@ from consilium.client.session import Session
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.contracts.descriptions import BASES
 from consilium.gateway.consent import audit_events
+from consilium.gateway.oversight import audit_export
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
@@ -357,6 +359,31 @@ def check(
         report.note(
             f"{name} was written by another version; these parts were not compared: {', '.join(places)}"
         )
+
+
+@app.command(
+    "verify-export", epilog=example("consilium access verify-export audit.zip --genesis demo/genesis.json")
+)
+@reported
+def verify_export(
+    report: Report,
+    path: Annotated[Path, argument("FILE", "The ZIP file from the portal's audit workspace, or its folder.")],
+    genesis: options.Genesis,
+) -> None:
+    """Verify an auditor's export offline.
+
+    Checks every row of the table against its proof. It needs only the genesis file. Exit status 1 means that
+    verification failed. The export does not prove that no access is missing from it.
+    """
+    document = ceremony.read_genesis(genesis)
+    with open_package(path) as files:
+        manifest = audit_export.verify(files, document)
+    unproved = audit_export.UNPROVED_COLUMNS
+    value = {"entries": manifest.entries, "gaps": manifest.gaps, "unproved_columns": unproved}
+    report.answer(Answer(value, f"All {manifest.entries} entries match their proofs."))
+    report.note(f"These columns come from the exporter and are not verified: {', '.join(unproved)}.")
+    if manifest.gaps:
+        report.note(f"The workspace had not loaded everything: {', '.join(manifest.gaps)}.")
 
 
 def _write_all(out: Path, found: Accounting) -> None:

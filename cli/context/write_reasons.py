@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from consilium.contracts.descriptions import describe_written
+from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.contracts.writing.writing import Written
 
 
@@ -13,6 +14,7 @@ def reason_value(written: Written | None) -> dict[str, Any]:
     return {
         "confirmed": None if written is None else written.is_confirmed,
         "hidden": written is not None and written.is_hidden,
+        "patient_supplied": is_patient_supplied(written),
         "reason": None if written is None else written.reason,
         "why": describe_written(written),
     }

@@ -121,6 +121,13 @@ def add(
             "Put the notice in its search results into Bundle.meta.tag instead of an entry.",
         ),
     ] = False,
+    cds_issuer: Annotated[
+        str,
+        option(
+            "--cds-issuer ISS",
+            "Accept its CDS Hooks tokens with this issuer, and trust it to name the staff member who reads.",
+        ),
+    ] = "",
 ) -> Answer:
     """Register a client application with a node's FHIR gateway. The change takes effect without a restart."""
     is_address = keys.startswith(("http://", "https://"))
@@ -141,6 +148,7 @@ def add(
         secret_digest=digest_secret(read_secret(secret_file)) if secret_file else "",
         offline=offline,
         outcome_as_tag=outcome_as_tag,
+        cds_issuer=cds_issuer,
     )
     with _clients(node) as clients:
         clients.add(client)

@@ -56,8 +56,9 @@ def _require_declared(roles: Sequence[str]) -> None:
     if not roles:
         return
     from consilium.gateway.applications.roles import declared_roles
+    from consilium.gateway.oversight.routes import with_built_in
 
-    known = declared_roles(plugins.routes())
+    known = declared_roles(with_built_in(plugins.routes()))
     for name in roles:
         if name not in known:
             raise Refused("cli.bad_value", f"{name} is not a role; the roles are {', '.join(known)}")

@@ -1,4 +1,4 @@
-"""`consilium terminology`: load, list and remove the institution's value sets and drug tables."""
+"""`consilium terminology`: load, list and remove the institution's value sets, drug tables and rules."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.client.user_files import read_given
-from consilium.formats.terminology import DrugTable, ValueSet, system_name, table_files
+from consilium.formats.terminology import DrugTable, system_name, table_files
+from consilium.formats.terminology.tables import RuleTable, Table
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -28,12 +29,13 @@ app = group()
     epilog=example(
         "consilium terminology load drugs.csv --node demo/node-0",
         "consilium terminology load ValueSet-asthma.json --name asthma --node demo/node-0",
+        "consilium terminology load interactions.csv --node demo/node-0",
     ),
 )
 @reported
 def load(
     file: Annotated[
-        Path, argument("FILE", "A FHIR ValueSet or a Bundle of them, or a CSV file of codes or drugs.")
+        Path, argument("FILE", "A FHIR ValueSet or a Bundle of them, or a CSV file of codes, drugs or rules.")
     ],
     node: options.NodeFolder,
     name: Annotated[
@@ -44,20 +46,22 @@ def load(
         str, option("--system SYSTEM", "The code system of the CSV rows that name none, such as `rxnorm`.")
     ] = "",
 ) -> Answer:
-    """Load a value set or a drug table into the institution's database.
+    """Load a value set, a drug table or decision support rules into the institution's database.
 
     It replaces a table of the same name. A CSV file is a drug table if it has one of the columns ingredients,
-    strength, form, atc and schedule. The node need not be running.
+    strength, form, atc and schedule. The header also identifies an interaction table (first, second), a drug-gene
+    table (drug, gene1) and a schedule of screening and vaccinations (codes, from_age). The node need not be running.
     """
     from consilium.database import terminology
+    from consilium.formats.decision_support import read_rules
 
     raw = read_given(file, table_files.FILE_BYTES_MAX)
-    tables = table_files.read_tables(raw, file.name, name.strip(), system)
+    rules = read_rules(raw, file.name, name.strip())
+    tables = [rules] if rules else table_files.read_tables(raw, file.name, name.strip(), system)
     with _transaction(node, write=True) as transaction:
         value = [{**_summary(one), "replaced": terminology.save(transaction, one)} for one in tables]
     lines = [
-        f"{'Replaced' if one['replaced'] else 'Loaded'} the {one['kind']} {one['name']}: "
-        f"{plural(one['codes'], 'code')} of {', '.join(one['systems'])}."
+        f"{'Replaced' if one['replaced'] else 'Loaded'} the {one['kind']} {one['name']}: {_contents(one)}."
         for one in value
     ]
     return Answer(value, "\n".join(lines))
@@ -66,15 +70,15 @@ def load(
 @app.command("list", epilog=example("consilium terminology list --node demo/node-0"))
 @reported
 def list_(node: options.NodeFolder) -> Answer:
-    """List the institution's value sets and drug tables, in the order in which they were loaded."""
+    """List the institution's value sets, drug tables and rules, in the order in which they were loaded."""
     from consilium.database import terminology
 
     with _transaction(node, write=False) as transaction:
         value = [_summary(one) for one in terminology.load(transaction).tables]
     if not value:
         return Answer(value, "No value set or drug table is loaded.")
-    rows = [(one["name"], one["kind"], one["codes"], ", ".join(one["systems"]), one["url"]) for one in value]
-    return Answer(value, table("Terminology", ("name", "kind", "codes", "systems", "url"), rows))
+    rows = [(one["name"], one["kind"], _contents(one), one["url"]) for one in value]
+    return Answer(value, table("Terminology", ("name", "kind", "contents", "url"), rows))
 
 
 @app.command("remove", epilog=example("consilium terminology remove drugs --node demo/node-0"))
@@ -82,7 +86,7 @@ def list_(node: options.NodeFolder) -> Answer:
 def remove(
     name: Annotated[str, argument("NAME", "A table's name, as shown by `list`.")], node: options.NodeFolder
 ) -> Answer:
-    """Remove a value set or a drug table."""
+    """Remove a value set, a drug table or a table of rules."""
     from consilium.database import terminology
 
     with _transaction(node, write=True) as transaction:
@@ -104,7 +108,15 @@ def _transaction(folder: Path, *, write: bool) -> Iterator[DatabaseTransaction]:
             yield transaction
 
 
-def _summary(one: ValueSet | DrugTable) -> dict[str, Any]:
+def _contents(summary: dict[str, Any]) -> str:
+    if "rules" in summary:
+        return f"{plural(summary['rules'], 'rule')}, version {summary['digest'][:12]}"
+    return f"{plural(summary['codes'], 'code')} of {', '.join(summary['systems'])}"
+
+
+def _summary(one: Table) -> dict[str, Any]:
+    if isinstance(one, RuleTable):
+        return {"name": one.name, "kind": one.kind, "rules": len(one.rows), "digest": one.digest, "url": ""}
     if isinstance(one, DrugTable):
         kind, url, systems = "drug table", "", [drug.system for drug in one.drugs]
     else:

@@ -16,7 +16,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, time_from_now, wall_ms, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import committed, person, signed
 from consilium.cli.consent.commands import class_codes
@@ -66,6 +66,9 @@ async def invite(
         str | None,
         option("--name TEXT", "Your name as the recipient sees it.", show_default="the wallet's label"),
     ] = None,
+    patient: Annotated[
+        bytes | None, variant(options.Patient, "The patient, if a guardian signs.", show_default="the signer")
+    ] = None,
     *,
     chosen: Node,
 ) -> Answer:
@@ -82,6 +85,7 @@ async def invite(
         classes=CLASSES if codes is None else codes,
         name=name,
         passcode=None if passcode else "",
+        patient=patient,
     )
     link = f"{await _portal(chosen, report)}{share_link.PAGE}{made.token}"
     value = {

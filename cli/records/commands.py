@@ -13,7 +13,7 @@ MODULES: Final = {
     "read": ("read",),
     "move": ("move",),
     "writing": ("order", "confirm", "hide", "correct"),
-    "files": ("send",),
+    "files": ("send", "contribute"),
 }
 """The commands of each module."""
 

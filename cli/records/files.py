@@ -1,4 +1,4 @@
-"""`consilium records send`, and the large-file part of `consilium records read`.
+"""`consilium records send` and `contribute`, and the large-file part of `consilium records read`.
 
 Transfers are chunked and resumable.
 """
@@ -21,8 +21,12 @@ from consilium.client.operations.charts.access import Asked
 from consilium.client.operations.charts.charts import Asker
 from consilium.client.operations.charts.decisions import KeptDecisions
 from consilium.client.operations.charts.files import Progress, ReadFile
+from consilium.client.operations.records import contributions
+from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
+from consilium.client.rpc.patient_requests import UPLOAD_BYTES_MAX
 from consilium.client.session import Session
+from consilium.client.user_files import read_given
 from consilium.contracts.kernel.classes import GENERAL, NAMES
 from consilium.ledger.errors import Refused
 
@@ -98,6 +102,35 @@ async def send(
         "height": sent.height,
     }
     return Answer(value, f"record {sent.record.hex()}: {file}, {sent.size} bytes")
+
+
+@app.command(
+    "contribute",
+    epilog=example(
+        "consilium records contribute letter.pdf --node demo/node-0 --patient 5b0c… --class general --wallet ada.wallet"
+    ),
+)
+@signed(by=anybody)
+async def contribute(
+    session: Session,
+    file: Annotated[Path, argument("FILE", "A file of up to 10 MB.")],
+    patient: options.Patient,
+    kind: Annotated[
+        int,
+        option(
+            "--class NAME",
+            f"Its sensitivity category: {', '.join(NAMES.values())}.",
+            parser=class_code,
+            autocompletion=completion.classes,
+        ),
+    ],
+) -> Answer:
+    """Add a file to a chart as the patient, a guardian or a delegate. Readers see it as patient-supplied."""
+    raw = await asyncio.to_thread(read_given, file, UPLOAD_BYTES_MAX)
+    record = await contributions.contribute(session, patient, Payload(raw, files.header_of(file), (kind,)))
+    return Answer(
+        {"record": record.hex(), "bytes": len(raw)}, f"record {record.hex()}: {file}, {len(raw)} bytes"
+    )
 
 
 async def read_file(

@@ -395,7 +395,7 @@ def _show_reading(console: Console, found: _ReadResults, out: Path, *, denials: 
         total = sum(one["bytes"] for one in found.files)
         say(console, f"{len(found.files)} records, {total} bytes, in {out}")
     for one in found.files:
-        if one["confirmed"] is False:
+        if one["confirmed"] is False or one["patient_supplied"]:
             say(console, f"{Path(one['file']).name} is {one['why']}")
     for notice in dict.fromkeys(one["notice"] for one in found.files if one["notice"]):
         count = sum(one["notice"] == notice for one in found.files)

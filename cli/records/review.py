@@ -181,6 +181,36 @@ def correct(
     return Answer(view, _result_line(view) + advice)
 
 
+@app.command(
+    "answer",
+    epilog=example(
+        'consilium review answer 9 --node demo/node-0 --accept --reason "We have corrected the date."'
+    ),
+)
+@reported
+def answer(
+    number: Number,
+    node: options.NodeFolder,
+    reason: Annotated[str, variant(Reason, "Your answer, which the patient reads.")],
+    accept: Annotated[bool, option("--accept", "Agree to correct the record.")] = False,
+    decline: Annotated[bool, option("--decline", "Leave the record as it is.")] = False,
+    by: By = "",
+) -> Answer:
+    """Answer a patient's request to correct a record. The answer does not change the record itself."""
+    if accept == decline:
+        raise typer.BadParameter("give either --accept or --decline")
+
+    async def run() -> dict[str, Any]:
+        async with _connected(node) as at_node:
+            service = await asyncio.to_thread(_service, at_node.database, by)
+            return await service.view(
+                await service.answer(number, reason, at_node.institution, accepts=accept)
+            )
+
+    view = asyncio.run(run())
+    return Answer(view, _result_line(view))
+
+
 @app.command("replay", epilog=example("consilium review replay 7 8 --node demo/node-0"))
 @reported
 def replay(

@@ -57,18 +57,21 @@ def _page(files: PackageFiles, index: Index, sections: Mapping[str, object], nam
     in_order = sorted(index.records, key=lambda one: (one.resource_type, one.recorded_ms))
     for kind, entries in groupby(in_order, key=lambda one: one.resource_type):
         yield f"<h2>Records: {escape(kind or 'files')}</h2>\n"
-        yield from (_record(files, entry, names) for entry in entries)
+        yield from (_record(files, entry, index.patient, names) for entry in entries)
     for heading, value in sections.items():
         yield f"<h2>{heading}</h2>{_html(value, names) if value else '<p>None in this export.</p>'}\n"
 
 
-def _record(files: PackageFiles, entry: Entry, names: Names) -> str:
+def _record(files: PackageFiles, entry: Entry, patient: str, names: Names) -> str:
     resource = (resource_in(files, entry.file) if entry.resource_type else None) or {}
     concepts = (
         display.concept_text(resource[one]) for one in _SUBJECTS if isinstance(resource.get(one), dict)
     )
     title = next(concepts, "") or entry.resource_type or entry.media_type
-    origin = f"recorded by {names(bytes.fromhex(entry.author)) or entry.author} at {display.date_at(entry.recorded_ms)}"
+    author = f"recorded by {names(bytes.fromhex(entry.author)) or entry.author}"
+    origin = (
+        f"{'patient-supplied' if entry.author == patient else author} at {display.date_at(entry.recorded_ms)}"
+    )
     summary = display.qualified(f"Entry about {title}", _STATUSES[entry.status], origin)
     link = f'<p><a href="{entry.file.partition("/")[2]}">Open the original file</a></p>'
     notice = "" if entry.notice is None else f"<p>{escape(entry.notice)}</p>"

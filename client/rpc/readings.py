@@ -27,6 +27,22 @@ class LinesValue(msgspec.Struct, frozen=True):
     lines: list[bytes]
 
 
+class ReadsPage(msgspec.Struct, frozen=True):
+    """The result of `readings.list`: encoded `OwnReading` entries, oldest first.
+
+    `next` is the `after` value of the next page, or None on the last. `missing` counts the log's lost entries.
+    """
+
+    entries: list[bytes]
+    next: int | None
+    missing: int
+
+
+async def list_reads(rpc: RpcClient, since_ms: int, after: int) -> ReadsPage:
+    """Fetch a page of the institution's log of local reads. Privileged."""
+    return await rpc.ask("readings.list", {"since_ms": since_ms, "after": after}, ReadsPage, privileged=True)
+
+
 async def open_readings(rpc: RpcClient, asked: LocalAccessRequest) -> bytes:
     """Ask the node to log the read and return the records' encrypted data keys. Privileged."""
     params = {

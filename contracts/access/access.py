@@ -66,6 +66,7 @@ from consilium.contracts.kernel.purposes import (
 from consilium.contracts.people import (
     identity,
     representation,
+    vital_status,
 )
 from consilium.contracts.records import (
     records,
@@ -344,6 +345,8 @@ def _give_notice(decision: Decision, context: OperationContext) -> None:
         general = all(one is not None and one.general for one in found)
         account = representation.account_of(context.state, verdict.patient)
         proxies = [one.identity for one in account.representatives if context.time_ms < one.not_after]
+        if vital_status.has_died(context.state, verdict.patient, context.time_ms):
+            proxies = []
         subjects = [verdict.patient, *(proxies[: EVENT_SUBJECTS_MAX - 1] if general else [])]
         NOTICE.emit(context, subjects, AccessNotice(decision.reader, verdict.basis, verdict.ground))
 

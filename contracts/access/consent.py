@@ -20,6 +20,10 @@ employs none of them and created none of their teams. Denials are unrestricted. 
 if the patient appointed it as a delegate. A session key cannot act as a representative, because employers can
 create session keys for all their staff.
 
+From protocol version 6, an actor may be a *relative*: another patient, who reads with their own account. A guardian may
+name a relative, or a guest whom the guardian invited, and those permits end with the guardianship. No other
+representative may permit a relative.
+
 To avoid searching, `GRANTS` indexes up to CONSENTS_PER_GRANTEE_MAX live consents per patient and actor. At most
 CONSENTS_OF_OTHERS_MAX of them come from representatives or delegation, which leaves space for the patient's own
 denial. Revoked consents leave the index immediately, and expired or lapsed ones at the next grant. All remain in
@@ -28,6 +32,7 @@ state, so their history can be proved.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Annotated, Final, Literal
 
@@ -247,20 +252,23 @@ def without_permits(consent: Consent) -> Consent:
 # --- handlers -------------------------------------------------------------------------------------------------------
 
 
-def _grant(body: GrantConsent, context: OperationContext) -> None:
-    """Apply version 1's checks, and also reject a managing organisation that the patient has not appointed."""
-    _grant_released(body, context)
+def grant(body: GrantConsent, context: OperationContext, eligible: Collection[bytes] = ()) -> None:
+    """Apply version 1's checks, and also reject a managing organisation that the patient has not appointed.
+
+    `eligible` are actors that the caller has already checked.
+    """
+    _grant_released(body, context, eligible)
     if representation.speaks_as(context, body.patient) != representation.MANAGER:
         return
     if representation.lease_end(context.state, context.sender, body.patient, context.time_ms) is None:
         raise Refused("consent.not_appointed", body.patient.hex())
 
 
-def _grant_released(body: GrantConsent, context: OperationContext) -> None:
+def _grant_released(body: GrantConsent, context: OperationContext, eligible: Collection[bytes] = ()) -> None:
     state = context.state
     representation.require_patient(state, body.patient)
     _require_may_speak(body, context)
-    check_provisions(body.provisions, body.patient, context)
+    check_provisions(body.provisions, body.patient, context, eligible)
     if (body.obligations is not None) != any(one.conditional for one in body.provisions):
         raise Refused("consent.conditions_incomplete", body.consent.hex())
     if body.source is not None:
@@ -314,7 +322,9 @@ def keep(identifier: bytes, consent: Consent, context: OperationContext) -> None
         GRANTS.put(state, Grants([*(one for one, _ in current), identifier]), consent.patient, actor)
 
 
-def check_provisions(provisions: list[Provision], patient: bytes, context: OperationContext) -> None:
+def check_provisions(
+    provisions: list[Provision], patient: bytes, context: OperationContext, eligible: Collection[bytes] = ()
+) -> None:
     """Validate the provisions' depths, actors, purposes, compartments and periods. Raises Refused `consent.*`."""
     state = context.state
     depths = [provision.depth for provision in provisions]
@@ -324,7 +334,7 @@ def check_provisions(provisions: list[Provision], patient: bytes, context: Opera
         raise Refused("consent.too_many_actors", f"the limit is {ACTORS_PER_CONSENT_MAX} actors per consent")
     for provision in provisions:
         for actor in provision.actors or []:
-            if not _is_actor(state, actor, patient):
+            if actor not in eligible and not _is_actor(state, actor, patient):
                 raise Refused("consent.unknown_grantee", actor.hex())
         for purpose in provision.purposes or []:
             require_purpose(purpose)
@@ -400,7 +410,8 @@ def _beyond_bounds(body: GrantConsent, capacity: str, context: OperationContext)
     return None
 
 
-def _revoke(body: RevokeConsent, context: OperationContext) -> None:
+def revoke(body: RevokeConsent, context: OperationContext) -> None:
+    """Execute `consent.revoke`: mark the consent as revoked, and remove it from the index."""
     state = context.state
     consent = CONSENTS.get(state, body.consent)
     if consent is None:
@@ -437,7 +448,7 @@ RELEASED_CONTRACT: Final = Contract(
     operations=(
         OperationSpec("consent.grant", GrantConsent, _grant_released),
         OperationSpec(
-            "consent.revoke", RevokeConsent, _revoke, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
+            "consent.revoke", RevokeConsent, revoke, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
         ),
     ),
     slots=(CONSENTS, GRANTS),
@@ -447,5 +458,5 @@ RELEASED_CONTRACT: Final = Contract(
 
 CONTRACT: Final = replace(
     RELEASED_CONTRACT,
-    operations=(OperationSpec("consent.grant", GrantConsent, _grant), *RELEASED_CONTRACT.operations[1:]),
+    operations=(OperationSpec("consent.grant", GrantConsent, grant), *RELEASED_CONTRACT.operations[1:]),
 )

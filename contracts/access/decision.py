@@ -43,7 +43,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 
 BASIS_CHARS_MAX: Final = 16
-TABLE_VERSION: Final = 4
+TABLE_VERSION: Final = 5
 CONSENTS_WEIGHED_MAX: Final = 4_096
 """The limit on consent evaluations per transaction, counted once per compartment, which bounds every node's work."""
 OBLIGATIONS_MAX: Final = 64
@@ -252,6 +252,23 @@ def _matching_deny(question: Question) -> Match | None:
     return None
 
 
+def _executor(question: Question) -> Match | None:
+    """The patient has died, the reader is their executor, the patient's choice covers this compartment and time, and
+    the purpose is `PATRQT` or below (from protocol version 6).
+    """
+    if question.facts.executor is None or not covers(REPRESENTATIVE_PURPOSE, question.purpose):
+        return None
+    choice, until_ms = question.facts.executor
+    is_chosen = choice.compartments is None or question.compartment in choice.compartments
+    return Match(None, until_ms) if is_chosen else None
+
+
+def _deceased(question: Question) -> Match | None:
+    """The reader is not the patient, and the death of either is in effect (from protocol version 6)."""
+    death_ms = question.facts.death_ms
+    return Match() if death_ms is not None and death_ms <= question.time_ms else None
+
+
 def _matching_permit(question: Question) -> Match | None:
     """A consent permits access or may do so.
 
@@ -316,12 +333,16 @@ CONDITIONS: Final[Mapping[str, Callable[[Question], Match | None]]] = {
     "legal_mandate": _legal_mandate,
     "break_glass": _break_glass,
     "matching_deny": _matching_deny,
+    "executor": _executor,
+    "deceased": _deceased,
     "matching_permit": _matching_permit,
     "representative": _representative,
     "network_policy": _network_policy,
     "otherwise": _always,
 }
-AFTER_DENIALS: Final = ("matching_permit", "representative", "network_policy")
+ENDED_BY_DEATH: Final = ("matching_permit", "representative", "network_policy")
+"""The rows whose allows expire when a pending death takes effect."""
+AFTER_DENIALS: Final = ("executor", *ENDED_BY_DEATH)
 """The rows after the denial row, whose allows remain subject to encrypted conditions."""
 
 
@@ -402,7 +423,10 @@ def decide(question: Question) -> Ruling:
         match = CONDITIONS[row.condition](question)
         if match is not None:
             owed = _obligations(question) if row.condition in AFTER_DENIALS else ()
-            return Ruling(row.allow, row.basis, match.ground, match.until_ms, owed)
+            until_ms, death_ms = match.until_ms, question.facts.death_ms
+            if death_ms is not None and row.condition in ENDED_BY_DEATH:
+                until_ms = min(death_ms, until_ms or death_ms)
+            return Ruling(row.allow, row.basis, match.ground, until_ms, owed)
     raise LookupError("no row of the decision table matched, although the last must always match")
 
 

@@ -26,6 +26,7 @@ from consilium.contracts.kernel.purposes import covers
 from consilium.contracts.people import (
     identity,
     representation,
+    vital_status,
 )
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -55,6 +56,7 @@ def _pass_on(body: PassOn, context: OperationContext) -> None:
     if parent is None:
         raise Refused("consent.unknown", body.parent.hex())
     representation.require_patient(state, parent.patient)
+    vital_status.require_living(context, parent.patient)
     root = _root_of(parent, body.parent, context)
     if root.actors is None or context.sender not in root.actors:
         raise Refused("delegation.not_the_grantee", body.parent.hex())

@@ -10,8 +10,10 @@ from dataclasses import dataclass
 
 from consilium.contracts.access import (
     consent,
+    death,
     emergency,
     mandates,
+    relatives,
     treatment,
 )
 from consilium.contracts.access.consent import (
@@ -28,6 +30,7 @@ from consilium.contracts.people import (
     preferences,
     representation,
     teams,
+    vital_status,
 )
 from consilium.contracts.records import tombstones
 from consilium.ledger.state import StateReader
@@ -40,7 +43,8 @@ class Facts:
     `standing` is False if the reader, its employer or the patient is unknown or suspended. `parties` are the ids by
     which a consent may name the reader. `consents`, `mandates`, `glasses` and `relationships` are unrevoked, but
     may not match the time or purpose. `lease_ms` is the end of the reader's guardianship, if any. `unlicensed` means
-    that the reader's last licence has ended.
+    that the reader's last licence has ended. `death_ms` is when the death of the patient or the reader ends the
+    reader's permissions. `executor` is the patient's choice and its end time, if the reader is now the executor.
     """
 
     patient: bytes
@@ -58,6 +62,8 @@ class Facts:
     lease_ms: int | None = None
     erased: bool = False
     unlicensed: bool = False
+    death_ms: int | None = None
+    executor: tuple[death.ExecutorChoice, int] | None = None
 
     @property
     def count(self) -> int:
@@ -73,9 +79,20 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
     chosen = preferences.preferences_of(state, patient)
     if known is None:
         return Facts(patient, reader, False)
+    if known.kind == identity.PATIENT and reader == patient:
+        erased = tombstones.patient_erased(state, patient)
+        return Facts(
+            patient, reader, standing, is_patient=True, emergency_deny=chosen.emergency_deny, erased=erased
+        )
+    death_ms = vital_status.status_of(state, patient).effective_ms
     if known.kind == identity.PATIENT:
-        # Consents never permit a patient, but a denial to everyone also excludes this patient's representatives.
-        shut = () if reader == patient else _consents(state, patient, (EVERYBODY,), is_opened=False)
+        # Only permits that name a relative count, but a denial to everyone excludes relatives and representatives.
+        applicable = relatives.consents_for(state, reader, patient, time_ms)
+        is_named = any(relatives.names(value, reader) for _, value in applicable)
+        is_named = is_named and teams.TEAMS.get(state, reader) is None
+        deaths = [
+            one for one in (death_ms, vital_status.status_of(state, reader).effective_ms) if one is not None
+        ]
         guardians = representation.current(
             representation.account_of(state, patient), representation.GUARDIAN, time_ms
         )
@@ -84,22 +101,24 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
             patient,
             reader,
             standing,
-            parties=() if reader == patient else (EVERYBODY,),
-            consents=shut,
-            is_patient=reader == patient,
+            parties=(reader, EVERYBODY) if is_named else (EVERYBODY,),
+            consents=applicable,
+            death_ms=min(deaths, default=None),
+            executor=death.executor_access(state, reader, patient, time_ms),
             lease_ms=leases[0] if leases else None,
             emergency_deny=chosen.emergency_deny,
             erased=tombstones.patient_erased(state, patient),
         )
     if known.kind == identity.GUEST:
         # Only consents that name the guest can permit, and a denial to everyone still applies.
-        named = _consents(state, patient, (reader,), is_opened=True)
+        named = relatives.guest_consents(state, reader, patient, time_ms)
         return Facts(
             patient,
             reader,
             standing,
             parties=(reader, EVERYBODY),
             consents=named + _consents(state, patient, (EVERYBODY,), is_opened=False),
+            death_ms=death_ms,
             emergency_deny=chosen.emergency_deny,
             erased=tombstones.patient_erased(state, patient),
         )
@@ -128,6 +147,7 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         policy_purposes=tuple(settings.current(state).policy_purposes),
         emergency_deny=chosen.emergency_deny,
         opt_out=chosen.opt_out,
+        death_ms=death_ms,
         unlicensed=employer is not None and licences.has_lapsed(state, reader, time_ms),
         erased=tombstones.patient_erased(state, patient),
     )

@@ -26,7 +26,7 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Slot,
 )
-from consilium.contracts.people import identity
+from consilium.contracts.people import identity, vital_status
 from consilium.contracts.people.attestation import (
     Attestation,
     institution_of,
@@ -115,6 +115,7 @@ def _attest(body: AttestTreatment, context: OperationContext) -> None:
         raise Refused("identity.not_an_institution", institution.hex())
     if identity.require(state, body.patient).kind != identity.PATIENT:
         raise Refused("records.not_a_patient", body.patient.hex())
+    vital_status.require_living(context, body.patient)
     if RELATIONSHIPS.get(state, body.relationship) is not None:
         raise Refused("treatment.id_taken", body.relationship.hex())
     if not context.time_ms < body.not_after <= context.time_ms + RELATIONSHIP_MS_MAX:

@@ -52,7 +52,7 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Slot,
 )
-from consilium.contracts.people import representation
+from consilium.contracts.people import representation, vital_status
 from consilium.contracts.records import (
     records,
     sharings,
@@ -188,6 +188,7 @@ def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
     state, sender = context.state, context.sender
     capacity = representation.speaks_as(context, body.patient)
     if capacity == representation.PATIENT:
+        vital_status.require_living(context, body.patient)
         return False
     named = [records.RECORDS.get(state, one) for one in body.records or []]
     if capacity == representation.GUARDIAN:

@@ -42,9 +42,9 @@ class Things(Protocol):
 class LetterKind:
     """Declares the private data of one slot's state objects. Each attribute names a field of the object.
 
-    `digest` holds the data's digest, or None. `readers` hold an identity, a signing key or None; `last.pharmacy`
-    selects a nested field. `until` holds the expiry in block time, or None. `guarded` are readers that also need
-    the passcode. Unguarded readers keep access for `kept_ms` after expiry. `patient` holds the patient whose
+    `digest` holds the data's digest, or None. `readers` hold an identity, a signing key, a list of them or None;
+    `last.pharmacy` selects a nested field. `until` holds the expiry in block time, or None. `guarded` are readers that
+    also need the passcode. Unguarded readers keep access for `kept_ms` after expiry. `patient` holds the patient whose
     erasure also deletes the data.
     """
 
@@ -89,9 +89,7 @@ class LetterKind:
 
     def readers_of(self, state: StateReader, place: bytes) -> tuple[bytes, ...]:
         """Return the identities and keys that the object at `place` names as readers, in the order of `readers`."""
-        thing = self._at(state, place)
-        found = (None if thing is None else _field(thing, reader) for reader in self.readers)
-        return tuple(one for one in found if one is not None)
+        return _readers(self._at(state, place), self.readers)
 
     def may_try(self, state: StateReader, place: bytes, who: bytes, time_ms: int) -> bool:
         """Return whether the object at `place` names `who` as a guarded reader, who must also give the passcode."""
@@ -103,7 +101,7 @@ class LetterKind:
         thing = self._at(state, place)
         if thing is None or self.named_by(thing, time_ms) is None:
             return False
-        return any(_field(thing, reader) == who for reader in readers)
+        return who in _readers(thing, readers)
 
     def _at(self, state: StateReader, place: bytes) -> Any:
         key, at, parts = self.key(place), len(self.slot.prefix), list[bytes]()
@@ -111,6 +109,15 @@ class LetterKind:
             parts.append(key[at : at + width])
             at += width
         return self.slot.get(state, *parts)
+
+
+def _readers(thing: Any, paths: tuple[str, ...]) -> tuple[bytes, ...]:
+    """Return the identities and keys in these fields of a state object, which may be None."""
+    found: list[bytes] = []
+    for value in (_field(thing, path) for path in paths):
+        if value is not None:
+            found += value if isinstance(value, list) else [value]
+    return tuple(found)
 
 
 def _field(thing: Any, path: str) -> Any:

@@ -27,7 +27,7 @@ from consilium.contracts.kernel.operation import (
     Slot,
 )
 from consilium.contracts.kernel.private_data_kinds import LetterKind
-from consilium.contracts.people import identity
+from consilium.contracts.people import identity, vital_status
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, verify
 from consilium.ledger.errors import Refused
@@ -123,6 +123,7 @@ def _invite(body: Invite, context: OperationContext) -> identity.Enrolled:
     state = context.state
     if identity.require(state, context.sender).kind != identity.PATIENT:
         raise Refused("consent.not_the_patient", context.sender.hex())
+    vital_status.require_living(context, context.sender)
     if not context.time_ms < body.not_after <= context.time_ms + GUEST_MS_MAX:
         raise Refused(
             "guest.bad_period",

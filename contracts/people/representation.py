@@ -32,7 +32,7 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Slot,
 )
-from consilium.contracts.people import identity
+from consilium.contracts.people import identity, vital_status
 from consilium.contracts.people.attestation import (
     Attestation,
     require_other_institution,
@@ -125,10 +125,17 @@ def current(account: Account, capacity: str, time_ms: int) -> list[Representativ
 
 def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> str | None:
     """Return the capacity in which `who` may act for the patient: `patient`, `guardian`, `manager`, `delegate` or
-    None.
+    None. The death of either party ends a representation.
     """
     if who == patient:
         return PATIENT
+    capacity = _appointed_as(state, who, patient, time_ms)
+    if capacity is None or any(vital_status.has_died(state, one, time_ms) for one in (patient, who)):
+        return None
+    return capacity
+
+
+def _appointed_as(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> str | None:
     account = account_of(state, patient)
     if who == account.manager:  # a manager keeps its own rights if it is also appointed
         known = identity.IDENTITIES.get(state, who)
@@ -187,6 +194,7 @@ def _appoint(body: Appoint, context: OperationContext) -> None:
 def _appoint_unless(body: Appoint, context: OperationContext, barred: bytes | None) -> None:
     state = context.state
     require_patient(state, body.patient)
+    vital_status.require_living(context, body.patient)
     account = account_of(state, body.patient)
     _require_may_appoint(body, account, context)
     known = identity.require(state, body.representative)

@@ -29,6 +29,7 @@ from consilium.contracts.kernel.operation import (
 from consilium.contracts.people import (
     identity,
     representation,
+    vital_status,
 )
 from consilium.contracts.records import records
 from consilium.ledger import codec
@@ -81,10 +82,11 @@ def check_new_key(
 ) -> identity.Identity:
     """Verify a new key's proof for a patient and return the patient.
 
-    Raises Refused `identity.bad_proof` or `.key_taken`.
+    Raises Refused `identity.bad_proof`, `identity.key_taken` or `death.in_effect`.
     """
     state = context.state
     known = representation.require_patient(state, patient)
+    vital_status.require_living(context, patient)
     digest = takeover_digest(
         chain_id=context.chain_id,
         patient=patient,

@@ -40,7 +40,7 @@ def facts_of(
         if certainty is Truth.NO:
             continue
         if resource["resourceType"] in MEDICATIONS:
-            found.append(_medication(resource, references, tables, certainty))
+            found.append(medication_fact(resource, references, tables, certainty))
         elif resource["resourceType"] == "Observation":
             found += [Fact(one.concept, certainty) for one in measurements(resource)]
         else:
@@ -49,7 +49,10 @@ def facts_of(
     return found
 
 
-def _medication(resource: Resource, references: References, tables: Tables, certainty: Truth) -> Fact:
+def medication_fact(
+    resource: Resource, references: References, tables: Tables, certainty: Truth = Truth.YES
+) -> Fact:
+    """Return a resource's medication with what the drug tables say about it, whatever its status."""
     product, ingredients, is_resolved = medication_of(resource, references)
     codes = [code for concept in (product, *ingredients) for code in tables.drug_codes(concept.codes)]
     names = [name for concept in (product, *ingredients) for name in concept.names]

@@ -20,7 +20,7 @@ FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 ROWS_MAX: Final = 500_000
 NAME_CHARS_MAX: Final = 200
 
-_BAD_TABLE: Final = Refusal("terminology.bad_table", "", "")
+BAD_TABLE: Final = Refusal("terminology.bad_table", "", "")
 """The cause and the remedy of this code are in `formats.errors`."""
 _COLUMNS: Final = {
     "system": ("system", "code system", "code system oid"),
@@ -75,17 +75,17 @@ def _tables(raw: bytes, file: str, name: str, system: str) -> list[Table]:
     default = file.rpartition(".")[0] or file
     tables: list[Table]
     if as_utf8(raw).lstrip().startswith((b"{", b"<")):
-        resources = Document(raw, _BAD_TABLE).require("ValueSet")
+        resources = Document(raw, BAD_TABLE).require("ValueSet")
         tables = [_value_set(one.value, name, default) for one in resources]
     else:
         try:
             tables = [_csv_table(raw, name or default, system)]
         except ValueError as error:
-            raise _BAD_TABLE(str(error)) from None
+            raise BAD_TABLE(str(error)) from None
     if len({table.name.casefold() for table in tables}) < len(tables):
-        raise _BAD_TABLE("several value sets would have the same name")
+        raise BAD_TABLE("several value sets would have the same name")
     if any(len(table.name) > NAME_CHARS_MAX or not table.name.isprintable() for table in tables):
-        raise _BAD_TABLE(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
+        raise BAD_TABLE(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
     return tables
 
 
@@ -95,7 +95,7 @@ def _tables(raw: bytes, file: str, name: str, system: str) -> list[Table]:
 def _value_set(resource: dict[str, object], name: str, default: str) -> ValueSet:
     is_expanded = bool(resource.get("expansion"))
     harmless = (*_HARMLESS, "compose") if is_expanded else _HARMLESS
-    with read_resource(resource, _BAD_TABLE, harmless) as member:
+    with read_resource(resource, BAD_TABLE, harmless) as member:
         own_name = member["name"].text() or member["id"].text() or default
         name, url = name or own_name, member["url"].text()
         if (status := member["status"].word(("draft", "active", "retired", "unknown"))) in (

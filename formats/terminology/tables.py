@@ -1,4 +1,4 @@
-"""The value sets and drug tables that an institution has loaded. They keep codes as their files spelled them."""
+"""The value sets, drug tables and rules that an institution has loaded. Codes keep their files' spelling."""
 
 from __future__ import annotations
 
@@ -73,7 +73,16 @@ class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
         return members, subtrees, excluded, ancestors, {code.system for code in ancestors}
 
 
-Table = ValueSet | DrugTable
+class RuleTable(msgspec.Struct, frozen=True, tag="rules"):
+    """A table of `formats.decision_support`. `digest` is the SHA-256 digest of its file, in hexadecimal."""
+
+    name: str
+    kind: str
+    digest: str
+    rows: tuple[dict[str, str], ...]
+
+
+Table = ValueSet | DrugTable | RuleTable
 
 
 class Tables:

@@ -28,6 +28,7 @@ from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.routes import AuditLogRoutes
 from consilium.gateway.bulk import wiring
 from consilium.gateway.bulk.wiring import Hospital
+from consilium.gateway.cds.routes import DecisionSupport
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
@@ -43,6 +44,7 @@ from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.ihe import cross_reference
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
+from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import TokenResolver
@@ -57,7 +59,7 @@ from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
 from consilium.gateway.shared.upkeep import periodically
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.staff import actions as desks, chart_status
+from consilium.gateway.staff import actions as desks, chart_status, deaths
 from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
@@ -199,7 +201,18 @@ async def serve(
         exchange.writer,
         hospital.names,
     )
-    applications = await asyncio.to_thread(ApplicationRoutes, own.applications, services, askers)
+    applications = await asyncio.to_thread(
+        ApplicationRoutes, with_built_in(own.applications), services, askers, BUILT_IN
+    )
+    decision_support = await asyncio.to_thread(
+        DecisionSupport,
+        services,
+        charts,
+        stores.bulk.lists,
+        hospital,
+        askers,
+        smart.cds_clients if smart else None,
+    )
     subscriptions = await asyncio.to_thread(
         Subscriptions,
         database,
@@ -221,7 +234,14 @@ async def serve(
     review = None
     if smart is not None:
         review = await asyncio.to_thread(
-            ReviewRoutes, smart.at_portal, settings.reviewers, session, database, own.road, trail
+            ReviewRoutes,
+            smart.at_portal,
+            settings.reviewers,
+            session,
+            database,
+            own.road,
+            trail,
+            applications.permissions_of,
         )
     audit_log = await asyncio.to_thread(
         AuditLogRoutes, database, askers, stores.cursors, settings.privacy_officers, settings.audit_log_days
@@ -238,8 +258,10 @@ async def serve(
         desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
         review.routes() if review else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
+        deaths.routes(smart.at_portal, session) if smart else (),
         exchange.routes(askers),
         stores.bulk.routes(askers, stores.charts, exchange.directory.describe),
+        decision_support.routes(),
         applications.routes,
         writing.routes(askers, stores.senders, exchange.writer),
         served=[*SERVED, smart.served] if smart else SERVED,
@@ -266,7 +288,8 @@ async def serve(
     app[SUBSET] = subset_for_read
     app[searching.PATIENT_FINDER] = exchange.search
     app[SENDERS] = stores.senders
-    add_metrics(app, health, BacklogMetrics(database), *([own.audit.metrics] if own.audit else []))
+    registries = [decision_support.metrics, *([own.audit.metrics] if own.audit else [])]
+    add_metrics(app, health, BacklogMetrics(database), *registries)
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     watch = RevocationWatcher(session.rpc, session.chain_id, charts)

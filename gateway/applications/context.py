@@ -110,6 +110,8 @@ class RouteContext(ApplicationContext):
             self.permissions,
             one.automated,
             one.patient,
+            one.purpose,
+            one.application,
         )
 
     @property
@@ -159,11 +161,19 @@ class RouteContext(ApplicationContext):
 
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names in the institution's own Patient resources."""
+        return {one.patient: name for one in await self._people(accounts) if (name := _name_of(one.resource))}
+
+    async def birth_date(self, account: bytes) -> str | None:
+        """Return the birth date in the institution's own Patient resource."""
+        dates = [str(one.resource.get("birthDate", "")) for one in await self._people([account])]
+        return max(dates, key=len, default=None)
+
+    async def _people(self, accounts: Collection[bytes]) -> list[Entry]:
         requester = replace(self._requester, scopes=UnrestrictedScopes())
         charts = await self.services.directory.demographics(requester, sorted(await self.visible(accounts)))
         people = await self._released(requester, [entry for chart in charts for entry in chart])
         request_facts.report(patients=[one.patient for one in people])
-        return {one.patient: name for one in people if (name := _name_of(one.resource))}
+        return people
 
     async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:
         """Return the current resources that the gate releases to the caller."""

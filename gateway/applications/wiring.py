@@ -7,7 +7,7 @@ GET /apps/openapi.json    the OpenAPI description of the routes that are not FHI
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Final
 
@@ -45,14 +45,23 @@ _log = structlog.get_logger("gateway")
 class ApplicationRoutes:
     """The routes of all installed applications. The constructor blocks, and raises Refused `config.*`, `database.*`.
 
+    The applications named in `built_in` have no contract, so they run on every network.
+
     Attributes:
         routes: Register them before the routes for any resource type.
         options: What the middleware must know about each handler.
         capabilities: Each application's FHIR operations.
     """
 
-    def __init__(self, applications: Mapping[str, Routes], services: Services, tokens: TokenResolver) -> None:
+    def __init__(
+        self,
+        applications: Mapping[str, Routes],
+        services: Services,
+        tokens: TokenResolver,
+        built_in: Collection[str] = (),
+    ) -> None:
         self._applications = applications
+        self._built_in = frozenset(built_in)
         self._session = services.session
         self._running: frozenset[str] | None = None
         self._checked_s = 0.0
@@ -86,7 +95,7 @@ class ApplicationRoutes:
                     )
             except (Refused, TimeoutError):
                 return self._running or frozenset()
-            self._running = frozenset(one.name for one in found if one.name in self._applications)
+            self._running = self._built_in | {one.name for one in found if one.name in self._applications}
         return self._running
 
     async def permissions_of(self, requester: FhirRequester, application: str) -> frozenset[str]:

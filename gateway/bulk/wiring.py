@@ -56,7 +56,7 @@ class BulkOperations:
         self, hospital: Hospital, charts: Charts, institution: bytes, clock_ms: Callable[[], int]
     ) -> None:
         self.exports = Exports(hospital.database, charts, clock_ms, institution, hospital.names)
-        self._lists = PatientListStore(hospital.database, hospital.known, hospital.systems)
+        self.lists = PatientListStore(hospital.database, hospital.known, hospital.systems)
         self._hospital = hospital
         self._clock_ms = clock_ms
 
@@ -64,7 +64,7 @@ class BulkOperations:
         self, askers: TokenResolver, charts: Charts, describe: matching.Describe = matching.only_id
     ) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
-        hospital, lists = self._hospital, self._lists
+        hospital, lists = self._hospital, self.lists
         parts = RouteDependencies(
             askers,
             charts,

@@ -36,6 +36,14 @@ UNCONFIRMED: Final = {
 
 Do not build allergy or medication lists from it alone.
 """
+PATIENT_SUPPLIED: Final = {
+    "system": UNCONFIRMED["system"],
+    "code": "patient-supplied",
+    "display": "Patient-supplied",
+}
+"""Tags a record whose author on the ledger is the patient."""
+PATIENT_SUPPLIED_TYPES: Final = ("DocumentReference", "Immunization", "Observation")
+"""Any other patient-supplied content is served as a Binary, so that it never passes for an order or a diagnosis."""
 IDENTIFIED: Final = frozenset(
     {"Device", "HealthcareService", "Location", "Organization", "Practitioner", "PractitionerRole"}
 )
@@ -70,6 +78,7 @@ class ChartRecord:
     """Whether this is the current version."""
     notice: str | None = None
     """A legal notice that must accompany the record, such as a prohibition on redisclosure."""
+    is_patient_supplied: bool = False
 
 
 @dataclass(slots=True)
@@ -136,6 +145,8 @@ def _part(one: ChartRecord) -> _Part:
         members = _members.decode(one.payload)
         kind = msgspec.json.decode(members["resourceType"])
     except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError):
+        return _Part(one, _binary(one), "Binary")
+    if one.is_patient_supplied and kind not in PATIENT_SUPPLIED_TYPES:
         return _Part(one, _binary(one), "Binary")
     return _Part(one, members, kind if isinstance(kind, str) else one.type)
 
@@ -265,6 +276,7 @@ def _entry(part: _Part, chain_id: bytes, patient: bytes, names: _ReferenceMap) -
         decision=one.decision,
         body=body,
         confirmed=one.confirmed,
+        is_patient_supplied=one.is_patient_supplied,
         deleted=DELETED in _marks(written, "tag", "system", DELETED["system"]),
         patient=patient,
     )
@@ -306,6 +318,8 @@ def _meta(one: ChartRecord, number: int, given: Any, chain_id: bytes) -> dict[st
     meta["lastUpdated"] = instant(one.recorded_ms)
     meta["source"] = did_of_identity(chain_id, one.author)
     tags = _others(meta, "tag", "system", UNCONFIRMED["system"]) + ([] if one.confirmed else [UNCONFIRMED])
+    if one.is_patient_supplied:
+        tags.append(PATIENT_SUPPLIED)
     meta.pop("tag", None)
     return {**meta, "tag": tags} if tags else meta
 
@@ -319,5 +333,6 @@ def _marks(meta: Any, name: str, key: str, own: str) -> list[dict[str, Any]]:
 
 def _others(meta: Mapping[str, Any], name: str, key: str, own: str) -> list[Any]:
     """Return the author's items in a `meta` list, without those reserved for the endpoint."""
-    given = meta.get(name) or []
-    return [one for one in given if not (isinstance(one, dict) and one.get(key) == own)]
+    given = meta.get(name)
+    items = given if isinstance(given, list) else []
+    return [one for one in items if not (isinstance(one, dict) and one.get(key) == own)]

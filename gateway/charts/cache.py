@@ -312,6 +312,11 @@ class OpenCharts:
             if key[1] == patient:
                 one.is_behind = one.has_news = True
 
+    def details(self, asker: FhirRequester, patient: bytes) -> ReadChart | None:
+        """Return the requester's cached chart with its scope and source records, or None."""
+        kept = self._kept.get((asker.whose, patient))
+        return None if kept is None else kept.read
+
     def has_news(self, asker: FhirRequester, patient: bytes) -> bool:
         """Return whether an event has announced changes to the requester's cached chart."""
         kept = self._kept.get((asker.whose, patient))

@@ -29,6 +29,7 @@ class Entry:
             from unconfirmed entries.
         deleted: Whether this version records the resource's deletion. It is only found among the older versions.
         patient: The ledger id of the chart's patient.
+        is_patient_supplied: Whether the patient or a representative added the record.
     """
 
     type: str
@@ -44,6 +45,7 @@ class Entry:
     confirmed: bool = True
     deleted: bool = False
     patient: bytes = b""
+    is_patient_supplied: bool = False
 
 
 @dataclass(slots=True, eq=False)

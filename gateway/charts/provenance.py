@@ -97,7 +97,9 @@ class Provenances:
     def _derived(self, target: Entry, *, is_superseded: bool) -> Entry:
         identifier, version = f"{PREFIX}{target.record.hex()}", "2" if is_superseded else "1"
         history = f"/_history/{target.version}" if is_superseded else ""
-        agents = [{"type": _AUTHOR, "who": self.institutions.reference(target.author)}]
+        patient: dict[str, Any] = {"reference": f"Patient/{target.patient.hex()}"}
+        author = patient if target.is_patient_supplied else self.institutions.reference(target.author)
+        agents = [{"type": _AUTHOR, "who": author}]
         if self.institutions.own:
             gateway = {"type": "Device", "display": "Consilium FHIR endpoint"}
             operator = self.institutions.reference(self.institutions.own)

@@ -5,7 +5,7 @@ reader by name. Other institutions' records need decisions, and the chart expire
 records get their own decisions.
 
 Opening a chart requests its general records, so the ledger logs a refusal if the reader may not read those.
-Sensitive records are requested only if the reader's scope includes them (`scope`).
+Sensitive records are requested only if the reader's scope includes them (`scope_of`).
 
 A denial must not reveal whether records exist, so the reader requests the patient's compartments both if every
 record is denied and if there are none.
@@ -20,15 +20,16 @@ from typing import Final
 
 from consilium.client.operations.charts import access as reading, charts, own_records
 from consilium.client.operations.charts.access import Opened
+from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
 from consilium.contracts.records.records import BUNDLES
+from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
-from consilium.gateway.charts.scope import Scope, scope_of
 from consilium.gateway.charts.whole_compartments import read_whole_compartments
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
@@ -135,7 +136,7 @@ class ChartReader:
         """
         session = asker.session
         lines, scope = await asyncio.gather(
-            records_of(session.rpc, patient), scope_of(asker, patient, wait=is_told)
+            records_of(session.rpc, patient), scope_of(session, asker.purpose, patient, wait=is_told)
         )
         early = await _uncertified_corrections(session, lines, institution, before)
         if early:
@@ -390,6 +391,7 @@ def _written(
                 number=len(versions),
                 standing=one.record in standing,
                 notice=one.notice,
+                is_patient_supplied=is_patient_supplied(line.written),
             )
         )
     return found

@@ -20,7 +20,7 @@ from nacl.utils import random
 from consilium.client.events import EventCursor
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, needed_height
-from consilium.contracts.access import consent, emergency, mandates, treatment
+from consilium.contracts.access import consent, death, emergency, mandates, treatment
 from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.operation import EventKind
@@ -70,6 +70,8 @@ _NEWS: Final = (
     treatment.ATTESTED,
     mandates.ISSUED,
     emergency.DECLARED,
+    death.VETOED,
+    death.REVERSED,
 )
 """Events that add records to the chart of their first subject, or let more of them be read."""
 KINDS: Final = tuple(one.name for one in (*_ENDING, *_FOR_ALL, *_NEWS))

@@ -47,6 +47,7 @@ DISCOVERY: Final = frozenset(
         "/smart/keys",
         "/smart/style",
         "/apps/openapi.json",
+        "/cds-services",
     }
 )
 """The public documents that every origin may read, as SMART requires."""

@@ -34,6 +34,7 @@ OPEN_ROUTES: Final[Mapping[str, str]] = {
     "/smart/keys": _NO_DATA,
     "/smart/style": _NO_DATA,
     "/apps/openapi.json": _NO_DATA,
+    "/cds-services": _NO_DATA,
     "/health": _NO_DATA,
     "/healthz": _NO_DATA,
     "/livez": _NO_DATA,
@@ -58,9 +59,10 @@ _log = structlog.get_logger("gateway")
 
 
 def is_read(request: web.Request) -> bool:
-    """Return whether a request reads data: a GET, a search, or an operation such as `$everything`."""
-    last = request.path.rstrip("/").rpartition("/")[2]
-    return request.method in (hdrs.METH_GET, hdrs.METH_HEAD) or last == "_search" or last.startswith("$")
+    """Return whether a request reads data: a GET, a search, an operation such as `$everything`, or a CDS hook."""
+    parent, _, last = request.path.rstrip("/").rpartition("/")
+    is_query = last == "_search" or last.startswith("$") or parent == "/cds-services"
+    return request.method in (hdrs.METH_GET, hdrs.METH_HEAD) or is_query
 
 
 @web.middleware

@@ -13,6 +13,8 @@ CONFIRM: Final = "confirm"
 REJECT: Final = "reject"
 REPLAY: Final = "replay"
 DISCARD: Final = "discard"
+ACCEPT: Final = "accept"
+DECLINE: Final = "decline"
 
 
 class Confirmed(NamedTuple):
@@ -24,6 +26,10 @@ class Confirmed(NamedTuple):
 
 def actions_of(item: Item, *, is_proposal: bool) -> list[str]:
     """Return the actions that an item allows now. A proposal, such as a merge, is confirmed or rejected."""
+    if (
+        item.kind == items.CORRECTION_REQUEST
+    ):  # It cannot be discarded, because the patient is owed an answer.
+        return [ACCEPT, DECLINE] if item.state is State.OPEN else []
     can_replay = not is_proposal and item.description.format in (items.HL7V2, items.CHANGES, items.FILE)
     if item.state is not State.OPEN:
         return [REPLAY] if can_replay and item.state is State.DISCARDED else []

@@ -1,14 +1,14 @@
-"""Portal routes for the review queue. Only the practitioners in `[gateway] reviewers` may use it.
+"""Portal routes for the review queue. Only `[gateway] reviewers` and the role `console.reviewer` may use it.
 
 GET    /staff/review/access                  find out whether you are a reviewer
 GET    /staff/review?state=STATE&after=N     list a page of items: open (the default), resolved or discarded
 GET    /staff/review/N                       read an item
-POST   /staff/review/N                       decide: assign, edit, confirm, reject, replay or discard
+POST   /staff/review/N                       decide: assign, edit, confirm, reject, replay, discard, accept or decline
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -17,6 +17,7 @@ from aiohttp import web
 from consilium.client.session import Session
 from consilium.database import Database
 from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.enforcement import ADMITTED, GATE
 from consilium.gateway.rest.values import private_json_response, read_value
@@ -45,7 +46,7 @@ class PageRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A decision. `account` belongs to `assign`, and `original` to `edit`."""
 
-    action: Literal["assign", "edit", "confirm", "reject", "replay", "discard"]
+    action: Literal["assign", "edit", "confirm", "reject", "replay", "discard", "accept", "decline"]
     reason: str = ""
     account: Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{32})?\Z")] = ""
     original: str = ""
@@ -62,7 +63,9 @@ class ReviewRoutes:
         database: Database,
         ingestion: IngestionQueue,
         audit: AuditTrail | None,
+        permissions: Callable[[FhirRequester, str], Awaitable[Collection[str]]] | None = None,
     ) -> None:
+        self._permissions = permissions
         self._askers = askers
         self._reviewers = frozenset(one.lower() for one in reviewers)
         self._institution = institution
@@ -82,7 +85,12 @@ class ReviewRoutes:
 
     async def _access(self, request: web.Request) -> web.Response:
         asker = await person(request, self._askers)
-        return private_json_response({"is_reviewer": asker.session.identity.hex() in self._reviewers})
+        return private_json_response({"is_reviewer": await self._is_reviewer(asker)})
+
+    async def _is_reviewer(self, asker: FhirRequester) -> bool:
+        if asker.session.identity.hex() in self._reviewers:
+            return True
+        return self._permissions is not None and "review" in await self._permissions(asker, "console")
 
     async def _list(self, request: web.Request) -> web.Response:
         await self._service(request)
@@ -136,6 +144,10 @@ class ReviewRoutes:
                 return await service.reject(number, asked.reason)
             case "replay":
                 return await service.replay(number, asked.reason, self._replayer)
+            case "accept" | "decline":
+                return await service.answer(
+                    number, asked.reason, self._institution, accepts=asked.action == "accept"
+                )
             case "discard":
                 return await service.discard(number, asked.reason)
 
@@ -159,6 +171,6 @@ class ReviewRoutes:
         """Authenticate a reviewer."""
         asker = await person(request, self._askers)
         who = asker.session.identity
-        if who.hex() not in self._reviewers:
+        if not await self._is_reviewer(asker):
             raise Refused("review.not_a_reviewer")
         return ReviewService(self._queue, Reviewer(asker.name or "a practitioner", who), self._audit)

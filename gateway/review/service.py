@@ -7,13 +7,16 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
+from consilium.client.notifications import notify
 from consilium.client.session import Session
 from consilium.gateway.audit.events import INSPECTION, REVIEW, Activity
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.review import merges, views
 from consilium.gateway.review.actions import (
+    ACCEPT,
     ASSIGN,
     CONFIRM,
+    DECLINE,
     DISCARD,
     EDIT,
     REJECT,
@@ -102,6 +105,16 @@ class ReviewService:
         """Close an item without applying what it proposes."""
         async with self._deciding(number, REJECT, reason):
             return await self._decide(number, REJECT, reason, state=State.DISCARDED)
+
+    async def answer(self, number: int, reason: str, session: Session, *, accepts: bool) -> Item:
+        """Answer a correction request, and notify those who can read the answer. `reason` is addressed to them."""
+        action = ACCEPT if accepts else DECLINE
+        async with self._deciding(number, action, reason):
+            item = await self._decide(number, action, reason, state=State.RESOLVED)
+        held = item.description
+        for person in dict.fromkeys((held.accounts[0], bytes.fromhex(held.context["requester"]))):
+            await notify(session, person, representatives=False)
+        return item
 
     async def discard(self, number: int, reason: str) -> Item:
         """Close an item without recording anything. Its original is kept, so it can still be replayed."""

@@ -52,6 +52,9 @@ class Clients:
     def add(self, client: Client) -> None:
         """Register an application. Raises Refused `smart.bad_client`, `smart.client_exists`."""
         validate_client(client)
+        others = (one for one in self.all().values() if one.id != client.id) if client.cds_issuer else ()
+        if taken := next((one for one in others if one.cds_issuer == client.cds_issuer), None):
+            raise Refused("smart.bad_client", f"{taken.id} already has this CDS Hooks issuer")
         with self._database.write() as transaction:
             if client.id == PORTAL or not save_client(transaction, client):
                 raise Refused("smart.client_exists", client.id)

@@ -70,6 +70,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         for_patients: Whether patients authorise it in their portal. Staff cannot log in to such an application.
         offline: Whether it may have offline access in a staff member's name.
         outcome_as_tag: Whether its search results carry the outcome in `Bundle.meta.tag` instead of an entry.
+        cds_issuer: The `iss` of its CDS Hooks tokens. Such a backend service may name the staff member who reads.
     """
 
     id: Annotated[str, Meta(pattern=f"^{_ID.pattern}$")]
@@ -88,6 +89,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     secret_digest: str = ""
     offline: bool = False
     outcome_as_tag: bool = False
+    cds_issuer: Address = ""
 
     @property
     def has_keys(self) -> bool:
@@ -137,6 +139,8 @@ def validate_client(client: Client) -> None:
         raise _bad(
             "an application needs either a redirect URI or, for a backend service, a responsible practitioner"
         )
+    if client.cds_issuer and not client.is_service:
+        raise _bad("only a backend service can have a CDS Hooks issuer")
     if client.offline and client.is_service:
         raise _bad("a backend service needs no offline access, because it has no user")
     try:

@@ -23,6 +23,7 @@ from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.shared.upkeep import periodically
 from consilium.gateway.smart.browser_sessions import BrowserSessions
+from consilium.gateway.smart.cds_clients import CdsClients
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.demo import DemoLogin
@@ -63,6 +64,7 @@ class Smart:
     clients: Clients
     sweeping: asyncio.Task[None]
     standing: SubscriberAccess
+    cds_clients: CdsClients
 
 
 @asynccontextmanager
@@ -125,6 +127,7 @@ async def open_smart_server(
                 clients=clients,
                 sweeping=sweeping,
                 standing=SubscriberAccess(clients, store, shifts),
+                cds_clients=CdsClients(clients, store, shifts, fetcher),
             )
         finally:
             sweeping.cancel()

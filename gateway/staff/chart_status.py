@@ -19,12 +19,12 @@ import msgspec
 from aiohttp import web
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.session import Session
 from consilium.contracts.writing import reasons
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.records import ReadChart
-from consilium.gateway.charts.scope import Scope, scope_of
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
@@ -73,7 +73,7 @@ def routes(
             await shared.record(asker, [read.chart])
         session = asker.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
-        scope = read.scope if read else await scope_of(asker, patient, wait=False)
+        scope = read.scope if read else await scope_of(session, asker.purpose, patient, wait=False)
         return private_json_response(
             {
                 **await asyncio.to_thread(_contents, read, institution),

@@ -180,6 +180,7 @@ def _add(spool: Spool, checked: ValidatedResource, entry: Entry) -> int:
 def _provenances(index: Index, group: Sequence[tuple[Entry, str]]) -> Iterator[Resource]:
     """Yield the Provenance of records with one author, time and set of categories. Another export yields the same."""
     first = group[0][0]
+    author: dict[str, object] = {"identifier": {"system": IDENTITY_SYSTEM, "value": first.author}}
     for start in range(0, len(group), TARGETS_MAX):
         some = group[start : start + TARGETS_MAX]
         sources = [(NETWORK_SYSTEM, index.network), *((RECORD_SYSTEM, entry.record) for entry, _ in some)]
@@ -188,7 +189,7 @@ def _provenances(index: Index, group: Sequence[tuple[Entry, str]]) -> Iterator[R
             "id": hashlib.sha256(json.dumps(sources).encode()).hexdigest(),
             "target": [{"reference": reference} for _, reference in some],
             "recorded": instant(first.recorded_ms),
-            "agent": [{"who": {"identifier": {"system": IDENTITY_SYSTEM, "value": first.author}}}],
+            "agent": [{"who": author | ({"type": "Patient"} if first.author == index.patient else {})}],
             "entity": [
                 {"role": "source", "what": {"identifier": {"system": system, "value": name}}}
                 for system, name in sources

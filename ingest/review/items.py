@@ -20,7 +20,9 @@ PARTLY_CONVERTED: Final = "partly-converted"
 """The content was recorded, except for the parts that the item lists."""
 NOT_RECORDED: Final = "not-recorded"
 """The content is invalid, or the ledger rejected it."""
-KINDS: Final = (IDENTITY_CONFLICT, MERGE, UNKNOWN_CONTENT, PARTLY_CONVERTED, NOT_RECORDED)
+CORRECTION_REQUEST: Final = "correction-request"
+"""A patient or a guardian asks the institution to correct one of its records."""
+KINDS: Final = (IDENTITY_CONFLICT, MERGE, UNKNOWN_CONTENT, PARTLY_CONVERTED, NOT_RECORDED, CORRECTION_REQUEST)
 
 # An original's format selects the code that replays it.
 HL7V2: Final = "hl7v2"

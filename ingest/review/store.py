@@ -248,6 +248,11 @@ class ReviewQueue:
             raise Refused("review.full", f"{totals.open} items with {totals.size} bytes are open")
 
 
+def items_of(transaction: DatabaseTransaction, account: bytes, kind: str) -> list[Item]:
+    """Return the items of one kind that certainly concern this account, oldest first."""
+    return [_item(transaction, row) for row in transaction.rows_of(ITEMS, account) if row.kind == kind]
+
+
 def open_totals(connection: sa.Connection, *conditions: sa.ColumnElement[bool]) -> Totals:
     """Count the open items that meet some conditions. This needs no key."""
     rows = connection.execute(_TOTALS.where(*conditions)).all()

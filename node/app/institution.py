@@ -35,9 +35,11 @@ from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
 from consilium.node.services.claimed_accounts import ClaimedAccounts
+from consilium.node.services.notifications.service import NotificationService
 from consilium.node.services.patient_data.service import PatientDataService
 from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
 from consilium.node.services.patient_index.service import PatientIndexService
+from consilium.node.services.patient_requests import PatientRequests
 from consilium.node.services.private_data.forwarding import PrivateDataForwarder
 from consilium.node.services.private_data.service import PrivateDataService
 from consilium.node.services.private_data.sweep import PrivateDataSweep
@@ -164,11 +166,23 @@ class Institution:
             )
 
         self.patient_data: PatientDataService | None = None
+        self.patient_requests: PatientRequests | None = None
+        self._notifications: NotificationService | None = None
         if self.own_records is not None and self.database is not None:
             self.patient_data = PatientDataService(
                 reads=self.own_records,
                 database=self.database,
                 envelope=self.custody.vault.get,
+                chain_id=store.chain_id,
+                state=lambda: store.state,
+                clock=parts.clock,
+            )
+            self._notifications = NotificationService(config, self.database, store, parts.clock)
+            self.patient_requests = PatientRequests(
+                reads=self.own_records,
+                database=self.database,
+                vault=self.custody.vault if config.node.role == "validator" else None,
+                notifications=self._notifications,
                 chain_id=store.chain_id,
                 state=lambda: store.state,
                 clock=parts.clock,
@@ -203,6 +217,8 @@ class Institution:
         }
         if self._committer is not None:
             running["local read log committer"] = self._committer.run
+        if self._notifications is not None:
+            running |= self._notifications.parts()
         if self._retention is not None:
             running["retention expiry"] = self._retention.run
         if self.database is not None:

@@ -415,7 +415,7 @@ class _Node:
             None if parts.wallet is None else parts.wallet.identity,
         )
         self._licences = LicenceWatch(store, lambda: parts.executor.context.validators, self._all_names)
-        status = NodeStatus(
+        self._status = status = NodeStatus(
             node=NodeIdentity(config.node.name, config.node.role, parts.key.public, parts.genesis),
             executor=parts.executor,
             replica=self._replica,
@@ -496,6 +496,7 @@ class _Node:
             status=status,
             own_records=self._institution.own_records,
             patient_data=self._institution.patient_data,
+            patient_requests=self._institution.patient_requests,
             staff=self._institution.staff,
         )
         at_portal = portal_methods(self._clock)
@@ -655,6 +656,7 @@ class _Node:
         beside["backup status"] = self._backups.watch_status
         beside["member names"] = self._read_names
         beside["call forwarding"] = self._calls.run
+        beside["status history"] = self._status.keep_history
         beside["event loop monitor"] = self._sample_lag
         if self._reloads is not None:
             beside["configuration reload"] = partial(self._reloads.run, self._reload)

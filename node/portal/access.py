@@ -1,8 +1,9 @@
 """Decide what a caller of the portal listener may learn about patients from the ledger.
 
 The caller proves control of a signing key with a token that they sign themselves. Staff of member institutions may read
-everything, as they can at their own node. Patients, representatives and guests may read about the patients for whom
-they act. The functions are pure, so that `CertifiedState.judge` can run them.
+everything, as they can at their own node. Patients may read about themselves, and representatives, relatives, executors
+and guests about the patients whose records they manage or read. The functions are pure, so that
+`CertifiedState.judge` can run them.
 """
 
 from __future__ import annotations
@@ -11,9 +12,10 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from consilium.appkit import plugins
+from consilium.contracts.access import death, relatives
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.people import identity, licences, representation
+from consilium.contracts.people import identity, licences, representation, vital_status
 from consilium.contracts.registry import default_registry
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, verify
@@ -116,9 +118,15 @@ def _is_staff(state: StateReader, caller: bytes | None, credentials: Credentials
 
 def _acts_for(state: StateReader, caller: bytes | None, subject: bytes, credentials: Credentials) -> bool:
     known = None if caller is None else identity.IDENTITIES.get(state, caller)
-    if known is None or known.kind not in (identity.PATIENT, identity.GUEST):
+    if caller is None or known is None or known.kind not in (identity.PATIENT, identity.GUEST):
         return False
-    if caller == subject or (known.kind == identity.GUEST and known.sponsor == subject):
+    time_ms = credentials.time_ms
+    if caller == subject or death.executor_access(state, caller, subject, time_ms) is not None:
         return True
-    representatives = representation.account_of(state, subject).representatives
-    return any(one.identity == caller and credentials.time_ms < one.not_after for one in representatives)
+    if vital_status.has_died(state, subject, time_ms) or vital_status.has_died(state, caller, time_ms):
+        return False
+    return (
+        (known.kind == identity.GUEST and known.sponsor == subject)
+        or representation.capacity_of(state, caller, subject, time_ms) is not None
+        or relatives.is_permitted(state, caller, subject, time_ms)
+    )

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, get_args
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.rpc import enrolment_tags
+from consilium.client.rpc import enrolment_tags, patient_requests
 from consilium.config.sections import RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
@@ -49,6 +49,7 @@ SELF_AUTHENTICATED: Final = (
         "patients.take",
     ),
     *enrolment_tags.METHODS,
+    *(patient_requests.UPLOAD, *patient_requests.FORWARDED),
     *("rooms.say", "rooms.hear", "rooms.relays"),
 )
 """Methods whose parameters carry a signature, or a secret such as the id of the caller's transaction."""

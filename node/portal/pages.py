@@ -33,7 +33,7 @@ INDEX: Final = "index.html"
 FILE: Final = "portal.html"
 """The single-file build of the portal, which a patient can save. docs/concepts/trust.md explains why."""
 GENESIS_PATH: Final = "/genesis.json"
-FILE_PATH: Final = r"/{file:(?:[a-z]+/)?[A-Za-z0-9_-]{1,64}\.(?:js|css|svg|html)}"
+FILE_PATH: Final = r"/{file:(?:[a-z]+/)?[A-Za-z0-9_-]{1,64}\.(?:js|css|svg|png|html|webmanifest)}"
 """The route for static files. Only the extension may contain a dot, which prevents path traversal."""
 HASHED: Final = "parts/"
 """The folder of files with content-hashed names."""
@@ -41,7 +41,9 @@ TYPES: Final = {
     ".css": "text/css",
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript",
+    ".png": "image/png",
     ".svg": "image/svg+xml",
+    ".webmanifest": "application/manifest+json",
 }
 """Fixed media types, because the system's table may be wrong and browsers reject scripts of other types."""
 ABOUT_PATH: Final = "/portal.json"
@@ -51,6 +53,7 @@ POLICY: Final = (
     "style-src 'self'",
     "img-src 'self' data:",
     "worker-src 'self'",
+    "manifest-src 'self'",
     "base-uri 'none'",
     "form-action 'none'",
     "frame-ancestors 'none'",

@@ -15,6 +15,8 @@ from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
+from consilium.client.rpc.patient_requests import SignedRequest
+from consilium.client.rpc.readings import ReadsPage
 from consilium.client.rpc.results import AccountingRow, Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
@@ -126,6 +128,10 @@ class NodeApi(Protocol):
         """Return a deposited text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposited`."""
         ...
 
+    async def patient_request(self, method: str, request: SignedRequest) -> object:
+        """Answer a signed request. Raises Refused `readings.not_yours`, and as `PatientRequests.answer`."""
+        ...
+
     async def own_readings(
         self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
     ) -> tuple[bytes, list[ProvedReading]]:
@@ -190,6 +196,18 @@ class NodeApi(Protocol):
 
     async def block(self, height: int) -> StoredBlock:
         """Return a stored block. Raises Refused `chain.unknown_height`."""
+        ...
+
+    async def height_of(self, block_hash: bytes) -> int | None:
+        """Return the height of the block with this hash, or None."""
+        ...
+
+    async def history(self, since_ms: int) -> list[dict[str, Any]]:
+        """Return the node's progress since a time, as `node.rpc.history.points_of` describes it."""
+        ...
+
+    async def local_reads(self, since_ms: int, after: int) -> ReadsPage:
+        """Return a page of the log of local reads. Raises Refused `readings.bad_log`, `readings.not_yours`."""
         ...
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:

@@ -15,7 +15,7 @@ import msgspec
 
 from consilium.client.crypto.boxes import BoxKey
 from consilium.client.operations.identity.carrying import CARRY
-from consilium.client.rpc import enrolment_tags
+from consilium.client.rpc import enrolment_tags, patient_requests
 from consilium.client.rpc.encrypted_calls import (
     ANSWER_BYTES_MAX,
     CALL_BYTES_MAX,
@@ -41,6 +41,7 @@ ANSWERED: Final = frozenset(
         "custodian.release",
         "disclosures.log",
         *enrolment_tags.METHODS,
+        *patient_requests.FORWARDED,
         "events.list",
         "node.status",
         "patients.data",

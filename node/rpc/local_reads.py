@@ -39,6 +39,17 @@ class LinesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     after: Time = 0
 
 
+class ListParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `readings.list`."""
+
+    since_ms: Time = 0
+    after: Time = 0
+
+
+async def list_(context: Context, params: ListParams) -> Any:
+    return await context.api.local_reads(params.since_ms, params.after)
+
+
 async def open_(context: Context, params: OpenParams) -> Any:
     asked = LocalAccessRequest(
         patient=bytes(params.patient),
@@ -73,6 +84,13 @@ ROWS: Final = (
         "List the local reads of a patient's records, for that patient.",
         LinesParams,
         lines,
+    ),
+    Method(
+        "readings.list",
+        "List the institution's log of local reads, for its auditors.",
+        ListParams,
+        list_,
+        privileged=True,
     ),
 )
 """Rows of `methods.METHODS`."""

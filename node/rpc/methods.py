@@ -26,6 +26,7 @@ from consilium.node.rpc import (
     enrolment_tags,
     local_reads,
     patient_data,
+    patient_requests,
     patients,
     private_data,
     signaling,
@@ -52,7 +53,9 @@ from consilium.node.rpc.params import (
     DepositParams,
     EventsParams,
     ExtendParams,
+    FindBlockParams,
     GetParams,
+    HistoryParams,
     NewestParams,
     PieceParams,
     PutParams,
@@ -92,6 +95,10 @@ async def discover(context: Context, _: Empty) -> Any:
 
 async def status(context: Context, _: Empty) -> Any:
     return context.api.status()
+
+
+async def history(context: Context, params: HistoryParams) -> Any:
+    return {"points": await context.api.history(params.since_ms)}
 
 
 async def genesis(context: Context, _: Empty) -> Any:
@@ -136,6 +143,10 @@ async def block(context: Context, params: BlockParams) -> Any:
         block=codec.encode(stored.block),
         certificate=None if stored.certificate is None else codec.encode(stored.certificate),
     )
+
+
+async def find_block(context: Context, params: FindBlockParams) -> Any:
+    return {"height": await context.api.height_of(bytes(params.hash))}
 
 
 async def state(context: Context, params: StateParams) -> Any:
@@ -293,6 +304,7 @@ def _settled(answer: SubmitOutcome) -> values.SettledValue:
 _ROWS: Final = (
     Method("rpc.discover", "List the methods with the JSON schema of their parameters.", Empty, discover),
     Method("node.status", "Return the node's identity, height and health.", Empty, status),
+    Method("node.history", "Return the node's lag and replication over time.", HistoryParams, history),
     Method("node.genesis", "Return the network's genesis document and chain id.", Empty, genesis),
     Method(
         "node.newest",
@@ -321,6 +333,7 @@ _ROWS: Final = (
         "transaction.get", "Return a committed transaction and its outcome.", TransactionParams, transaction
     ),
     Method("block.get", "Return a block with its commit certificate.", BlockParams, block),
+    Method("block.find", "Return the height of the block with a hash.", FindBlockParams, find_block),
     RESOLVE,
     LIST,
     REASONS,
@@ -373,6 +386,7 @@ _ROWS: Final = (
     *enrolment_tags.ROWS,
     *local_reads.ROWS,
     *patient_data.ROWS,
+    *patient_requests.ROWS,
     *private_data.ROWS,
     CARRYING,
     *signaling.ROWS,

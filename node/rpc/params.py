@@ -80,6 +80,18 @@ class BlockParams(_Params, frozen=True):
     height: Height
 
 
+class FindBlockParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `block.find`."""
+
+    hash: Hex32
+
+
+class HistoryParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `node.history`."""
+
+    since_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
 class StateParams(_Params, frozen=True):
     key: HexKey
 

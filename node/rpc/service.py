@@ -16,6 +16,8 @@ from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
 from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
+from consilium.client.rpc.patient_requests import SignedRequest
+from consilium.client.rpc.readings import ReadsPage
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
@@ -28,12 +30,14 @@ from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.api import AccountingPage, ReleasedPiece, SubmitOutcome
 from consilium.node.rpc.commit_waiters import CommitWaiters
+from consilium.node.rpc.history import points_of
 from consilium.node.rpc.released_files import part_of
 from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.services.patient_data.service import PatientDataService, Signed
 from consilium.node.services.patient_index.api import PatientDiscovery
+from consilium.node.services.patient_requests import PatientRequests
 from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
 from consilium.node.services.relay.api import RelayApi
@@ -79,6 +83,7 @@ class Service:
         status: NodeStatus,
         own_records: LocalReadService | None = None,
         patient_data: PatientDataService | None = None,
+        patient_requests: PatientRequests | None = None,
         staff: StaffDirectory | None = None,
     ) -> None:
         self._genesis = genesis
@@ -104,6 +109,8 @@ class Service:
         self._patient_data = patient_data
         self._disclosure_calls = Bulkhead("disclosure log", "rpc.busy")
         self._patient_data_calls = Bulkhead("patient data", "rpc.busy")
+        self._patient_requests = patient_requests
+        self._patient_request_calls = Bulkhead("patient requests", "rpc.busy")
         self._staff = staff
         self._receipts = ReceiptBuilder(store, genesis)
 
@@ -180,6 +187,12 @@ class Service:
         """See `NodeApi.deposited`."""
         return await self._patient_data_calls.run(self._require_patient_data().deposited, sealed)
 
+    async def patient_request(self, method: str, request: SignedRequest) -> object:
+        """See `NodeApi.patient_request`."""
+        if self._patient_requests is None:
+            raise Refused("readings.not_yours")
+        return await self._patient_request_calls.run(self._patient_requests.answer, method, request)
+
     def _require_patient_data(self) -> PatientDataService:
         if self._patient_data is None:
             raise Refused("readings.not_yours")
@@ -233,6 +246,18 @@ class Service:
     async def block(self, height: int) -> StoredBlock:
         """See `NodeApi.block`."""
         return await asyncio.to_thread(self._stored_block, height)
+
+    async def height_of(self, block_hash: bytes) -> int | None:
+        """See `NodeApi.height_of`."""
+        return await asyncio.to_thread(self._store.height_of, block_hash)
+
+    async def history(self, since_ms: int) -> list[dict[str, Any]]:
+        """See `NodeApi.history`."""
+        return await asyncio.to_thread(points_of, self._status.history.since(since_ms))
+
+    async def local_reads(self, since_ms: int, after: int) -> ReadsPage:
+        """See `NodeApi.local_reads`."""
+        return await asyncio.to_thread(self._require_own_records().log.page, since_ms, after)
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """See `NodeApi.state`."""

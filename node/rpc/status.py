@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -21,6 +22,7 @@ from consilium.node.consensus.membership import (
 from consilium.node.consensus.ports import BlockSynchroniser
 from consilium.node.custody.custody import Custody
 from consilium.node.mempool.pool import Mempool
+from consilium.node.rpc.history import SAMPLE_INTERVAL_S, StatusHistory
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.clock import monotonic_s
 
@@ -71,6 +73,13 @@ class NodeStatus:
     """A test network's offset of `clock_ms` from this machine's clock."""
     version: str = consilium.__version__
     started_s: float = field(default_factory=monotonic_s)
+    history: StatusHistory = field(default_factory=StatusHistory)
+
+    async def keep_history(self) -> None:
+        """Add a sample to the history at each interval, until cancelled."""
+        while True:
+            self.history.record(self.clock_ms(), self.status())
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`."""

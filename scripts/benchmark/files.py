@@ -85,9 +85,9 @@ async def _moved(
     node = [str(one.path) for one in cluster.nodes]
     send = ["records", "send", str(original), "--node", node[AUTHOR], "--patient", patient.identity.hex()]
     progress("send, killed half-way")
-    found["send_killed"] = await _command(send, lambda: vault(AUTHOR) > size // 2)
+    found["send_killed"] = await run_command(send, lambda: vault(AUTHOR) > size // 2)
     progress("send, called again")
-    found["send_again"] = await _command(send)
+    found["send_again"] = await run_command(send)
     record, envelope = (bytes.fromhex(found["send_again"]["said"][name]) for name in ("record", "envelope"))
     progress("the custodian fetches it, killed half-way")
     started = time.monotonic()
@@ -109,11 +109,11 @@ async def _moved(
     read += ["--record", record.hex(), "--out", str(chart)]
     part = chart / f"{record.hex()}.bin.part"
     progress("read, killed half-way")
-    found["read_killed"] = await _command(read, lambda: part.exists() and part.stat().st_size > size // 2)
+    found["read_killed"] = await run_command(read, lambda: part.exists() and part.stat().st_size > size // 2)
     found["left"] = sorted(one.name for one in chart.iterdir())
     found["there"] = part.stat().st_size
     progress("read, called again")
-    found["read_again"] = await _command(read)
+    found["read_again"] = await run_command(read)
     (told,) = found["read_again"]["said"]["records"]
     found["same"] = told["sha256"] == digest == await asyncio.to_thread(_sha256, Path(told["file"]))
     found["left_after"] = sorted(one.name for one in chart.iterdir())
@@ -122,7 +122,9 @@ async def _moved(
     return found
 
 
-async def _command(arguments: Sequence[str], kill_when: Callable[[], bool] | None = None) -> dict[str, Any]:
+async def run_command(
+    arguments: Sequence[str], kill_when: Callable[[], bool] | None = None
+) -> dict[str, Any]:
     """Run a `consilium` command, and return its duration, peak memory and output."""
     started = time.monotonic()
     process = subprocess.Popen([*COMMAND, *arguments, "--json"], stdout=subprocess.PIPE)  # noqa: ASYNC220

@@ -48,6 +48,8 @@ def operations() -> str:
 def application(name: str) -> str:
     """Return an application's operations and the reasons for its on-chain fields, for its README."""
     (contract,) = (one for one in plugins.contracts() if one.name == name)
+    if not contract.operations:
+        return "The contract has no operations, and stores nothing on the chain."
     return "\n".join(map(_operation, contract.operations)) + "\n\n" + _reasons([contract])
 
 

@@ -173,12 +173,13 @@ def _part_of(name, path):
 
 @pytest.mark.parametrize("name", plugins.names())
 def test_an_application_declares_every_refusal_and_raises_it(name: str) -> None:
-    contract = plugins.installed()[name].module("contract")
+    versions = plugins.versions(name)
     found: dict[str, Refusal] = {}
     for path in contract_digests.agreed_files(name):
         found |= _refusals(plugins.installed()[name].module(_part_of(name, path)))
-    assert sorted(found.values()) == sorted(contract.CONTRACT.refusals)
-    reached = {code for one in contract.CONTRACT.operations for code in outcomes(one.handler).refusals}
+    assert sorted(found.values()) == sorted(versions[0].refusals)
+    handlers = [one.handler for version in versions for one in version.operations]
+    reached = {code for handler in handlers for code in outcomes(handler).refusals}
     assert [constant for constant, refusal in found.items() if refusal.code not in reached] == []
 
 

@@ -14,6 +14,8 @@ ALLOWED = {
     "applications/accounts/operations/statement.py": "It reads the time of the oldest event.",
     "applications/prescription/operations/queries.py": "Each move of a token has another subject.",
     "applications/vaccination/client.py": "It lists one certificate's events and stores no position.",
+    "gateway/oversight/event_scan.py": "It reads a period for one response, and stores no position.",
+    "gateway/oversight/explorer.py": "It displays one page of events.",
 }
 
 

@@ -22,12 +22,17 @@ from consilium.applications.claims.model.cards import Card
 from consilium.applications.datasets import client as datasets, demo as datasets_demo
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.genomes import sample as genome_sample
+from consilium.applications.genomes.tests.files import write_panel
 from consilium.applications.prescription.model import slip
-from consilium.client.operations.records.records import class_map_from
+from consilium.client import deposits, notifications, patient_requests
+from consilium.client.operations.records.records import HeaderFields, Payload, class_map_from
+from consilium.client.rpc import patient_requests as calls
 from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.runtime.net.ports import LOOPBACK, reserve_port
+from tests.cluster.application_gateway import Caller
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.test_application_privacy import claim
 from tests.cluster.test_database_faults import acknowledgement
@@ -37,6 +42,7 @@ from tests.cluster.test_following import Killed
 from tests.cluster.test_own_records import PASSPHRASE
 from tests.cluster.walkthroughs import Walker, append
 from tests.hospital_server import Hospital, running
+from tests.notification_servers import Device
 from tests.unit.ingest.readers.hl7v2.messages import admission
 
 CLINIC, PAYER, PHARMACY, BANK = "node-0", "node-1", "node-2", "node-3"
@@ -97,6 +103,10 @@ class Journey(Walker):
             return [{"patient": self.id}]
         if words[0] in LINKED_BY and LINKED_BY[words[0]] in words:
             words = (*words, "--patient", self.id)
+            if (
+                words[0] == "prescription"
+            ):  # The walkthrough prescribes amoxicillin, and she is allergic to it.
+                words = (*words, "--override", self.word("reason for an override"))
         return await super().type(*(self._replacements.get(word, word) for word in words))
 
     async def _lay_out_study(self, text):
@@ -178,7 +188,27 @@ async def send_to_gateway(journey):
             await anchored(endpoint, f"Condition/{made['id']}")
             assert word("fhir rest") in json.dumps(await endpoint.get(f"Patient/{journey.id}/$everything"))
             await endpoint.get(f"Patient?family={word('name')}")
+            await override_alert(journey, endpoint)
     assert await journey.at(CLINIC, "review", "list")
+
+
+async def override_alert(journey, endpoint):
+    """Order a medication twice, and override the card about the duplicate."""
+    ehr = Caller(endpoint.http, endpoint.url.removesuffix("/fhir"), endpoint.token)
+    medication = {"text": f"Ibuprofen {journey.word('draft order')}"}
+    entry = {"resource": {"resourceType": "MedicationRequest", "medicationCodeableConcept": medication}}
+    context = {"patientId": journey.id, "draftOrders": {"resourceType": "Bundle", "entry": [entry, entry]}}
+    reply = await ehr.post(
+        "/cds-services/order-sign", {"hook": "order-sign", "hookInstance": "1", "context": context}
+    )
+    (card,) = [one["uuid"] for one in reply.json["cards"] if one["source"]["topic"]["code"] == "duplicate"]
+    outcome = {"card": card, "outcome": "overridden", "outcomeTimestamp": "2026-01-05T10:00:00Z"}
+    reason = {"overrideReason": {"userComment": journey.word("override")}}
+    assert (
+        await ehr.post("/cds-services/order-sign/feedback", {"feedback": [outcome | reason]})
+    ).status == 200
+    found = await endpoint.get(f"DetectedIssue?patient={journey.id}")
+    await anchored(endpoint, f"DetectedIssue/{found['entry'][0]['resource']['id']}")
 
 
 async def follow_hospital(journey):
@@ -190,7 +220,24 @@ async def follow_hospital(journey):
         await Killed("-P", "-m", "consilium.cli.main", *command).end()
 
 
-WAYS_IN = (import_file, write_with_sdk, consent_to_research, send_to_gateway, follow_hospital)
+async def use_portal(journey):
+    """Add a record, ask for a correction, and turn on notifications. No single institution can open that record."""
+    await journey.cluster.wait_level()
+    patient, clinic = journey.cluster.session(0, journey.patient), journey.sessions[CLINIC].identity
+    record = (await sdk.history.records_of(patient.rpc, patient.identity))[0].record.hex()
+    note = Payload(journey.unstored_word("own note").encode(), HeaderFields("Binary", "", "text/plain"))
+    await sdk.contributions.contribute(patient, patient.identity, note)
+    asked = calls.NewCorrectionRequest(record, record, "Diagnosis", journey.word("correction request"))
+    await patient_requests.send(
+        patient, clinic, calls.REQUEST_CORRECTION, patient.identity, asked, calls.CorrectionRequests
+    )
+    (push_host,) = journey.cluster.nodes[0].config().notifications.push_hosts
+    device = Device(f"http://{push_host}/{journey.word('push endpoint')}")
+    await notifications.configure(patient, calls.AddPush(device.endpoint, device.p256dh, device.auth))
+    await notifications.configure(patient, calls.SetEmail(f"{journey.word('email address')}@mail.example"))
+
+
+WAYS_IN = (import_file, write_with_sdk, consent_to_research, send_to_gateway, follow_hospital, use_portal)
 
 
 async def accounts(journey):
@@ -279,6 +326,14 @@ async def prescription(journey):
 async def questions(journey):
     append("patients-0", journey.id)
     await journey.walk("questions", {})
+    # A secure table stores its rows. A patient can be in tables of only one mode per institution.
+    columns = {"title": "Notes", "columns": {"note": {}}}
+    append("secure.json", json.dumps(columns))
+    append("secure.csv", f"patient,note\n{journey.id},{journey.word('secure table value')}")
+    secure = (await journey.at(BANK, "questions", "publish", "secure.json"))["document"]
+    await journey.at(
+        BANK, "questions", "open-secure", "Notes", secure, "--data", "secure.csv", "--until", "1y"
+    )
     yield
     study = journey.variables["questions"]["STUDY"]
     await journey.at(
@@ -348,6 +403,29 @@ async def visit(journey):
     yield
 
 
+async def genomes(journey):
+    text = genome_sample.vcf().replace("EXAMPLE", journey.unstored_word("genome sample name"))
+    text = text.replace("rs4244285", journey.word("gene variant"))
+    append("genome.vcf", text.replace("1000000\t.", f"1000000\t{journey.word('variant outside the panel')}"))
+    importing = (
+        "genomes",
+        "import",
+        "genome.vcf",
+        "--patient",
+        journey.id,
+        "--panel",
+        write_panel(Path("panel")),
+    )
+    assert not (await journey.at(CLINIC, *importing))["unsorted"]
+    terms = ("--to", PAYER, "--until", "1d", "--wallet", journey.wallet_file, "--yes")
+    await journey.at(CLINIC, "genomes", "permit", "CYP2C19", *terms)
+    await journey.cluster.wait_level()
+    released = await sdk.genomes.read_genomes(journey.sessions[PAYER], "TREAT", journey.patient.identity)
+    assert journey.word("gene variant") in sdk.genomes.select_vcf(released)[1].decode()
+    yield
+    await journey.refused(CLINIC, *importing)
+
+
 async def recovery(journey):
     guardian = ("--role", "patient", "--label", journey.unstored_word("guardian name"))
     bob = (await Walker.type(journey, "keys", "create", *guardian, "--out", "bob.wallet"))["identity"]
@@ -357,6 +435,10 @@ async def recovery(journey):
     await Walker.type(journey, "keys", "create", "--role", "patient", "--out", "fresh.wallet")
     offer = ("--wallet", "fresh.wallet", "--patient", journey.id, "--out", "ada.offer")
     await journey.at(CLINIC, "recovery", "offer", *offer)
+    # The portal leaves a part of the class map's backup with each custodian, and it never expires.
+    patient, part = journey.cluster.session(0, journey.patient), journey.word("class map backup")
+    backup = deposits.Deposit(patient.identity, "recovery", bytes(16), bytes(range(16)), part, 1 << 53)
+    assert await deposits.store(patient, journey.sessions[CLINIC].identity, backup)
     yield
 
 
@@ -391,6 +473,7 @@ SCENARIOS = {
     "claims": claims,
     "datasets": datasets_sale,
     "devices": devices,
+    "genomes": genomes,
     "prescription": prescription,
     "questions": questions,
     "recovery": recovery,

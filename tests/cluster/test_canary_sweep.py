@@ -24,6 +24,7 @@ from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Jo
 from tests.cluster.canary_search import ENCRYPTED_RECORD, Canaries, Institution, Recovery, readable
 from tests.cluster.founded_network import command
 from tests.cluster.test_own_records import PASSPHRASE
+from tests.notification_servers import notification_servers
 
 DISCLOSURES = {
     ("claims", "HPAYMT"),
@@ -35,9 +36,12 @@ DISCLOSURES = {
 }
 EXPORTED = (
     "booking name",
+    "correction request",
+    "email address",
     "name on a slip",
     "participant",
     "payment note",
+    "push endpoint",
     "trial entry",
     "vaccine lot",
     "volunteer contact",
@@ -116,7 +120,10 @@ def plant(institution, canaries):
 @pytest.mark.timeout(900)
 async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tmp_path, monkeypatch, capfd):
     monkeypatch.chdir(tmp_path)
-    async with LocalCluster(nodes=4) as cluster:
+    async with (
+        notification_servers() as servers,
+        LocalCluster(nodes=4, settings={"notifications": servers.settings}) as cluster,
+    ):
         canaries = Canaries()
         journey = Journey(cluster, tmp_path, canaries)
         monkeypatch.setenv("CONSILIUM_NODE", str(journey.folders[CLINIC]))

@@ -58,7 +58,7 @@ async def test_rules_are_switched() -> None:
     async with LocalCluster(1) as cluster:
         on = ("--node", str(cluster.nodes[0].path))
         found = await run("governance", "rules", *on)
-        assert {"name": "recovery", "version": 1} in found["in_force"]
+        assert {"name": "recovery", "version": 2} in found["in_force"]
         assert (found["waiting"], found["can_switch"]) == ([], True)
         assert (await run("governance", "agree", *on, status=1))["error"]["code"] == "rules.in_force_already"
         unknown = await run("governance", "switch", "gardening", "--from", "7d", *on, status=1)

@@ -55,7 +55,7 @@ WALKED = {
         },
     ),
 }
-DEMONSTRATED = ("datasets", "register", "vaccination", "visit")
+DEMONSTRATED = ("datasets", "genomes", "register", "vaccination", "visit")
 LAST_STEP = {"trials": "trials data"}
 """The rest of this walkthrough stops a node, and adds nothing to the site's store."""
 

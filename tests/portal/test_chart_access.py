@@ -164,11 +164,10 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(consilium_clus
         for page in reversed(pages):
             await section(page, "allergies.current").get_by_text("Latex").wait_for()
         print(f"four open charts show a new record after {time.monotonic() - begun:.1f} s")
-        for reader in (
-            lee,
-            mother,
-        ):  # One request opens the chart, and one reads the record. Each may be retried.
-            assert 2 <= len(await requests(cluster, reader)) <= 4
+        # One request opens the chart, and one reads the record. Each may be retried.
+        # The guardian also looks up the name.
+        for reader, most in ((lee, 4), (mother, 5)):
+            assert 2 <= len(await requests(cluster, reader)) <= most
         for name in ("Warfarin", "Digoxin"):
             await write_record(cluster, STRANGER, medication(name))
         for page in pages:

@@ -32,7 +32,10 @@ SEEDING_MS = 400_000
 WORKLIST_ROW = "tbody th[scope=row]"
 FIRST_SCREENS = {
     "patient": ("home", ".name-of"),
+    "parent": ("family", ".family-relations li:has-text('Arjun Raman')"),
     "doctor": ("patients", ".people li"),
+    "receptionist": ("reception", "cs-form"),
+    "second-receptionist": ("recoveries", "cs-worklist"),
     "pharmacist": ("fill", ".rows li"),
     "billing-clerk": ("claims", WORKLIST_ROW),
     "claims-reviewer": ("adjudication", WORKLIST_ROW),
@@ -42,6 +45,8 @@ FIRST_SCREENS = {
     "trial-coordinator": ("participants", WORKLIST_ROW),
     "data-steward": ("inquiries", WORKLIST_ROW),
     "researcher": ("questions", WORKLIST_ROW),
+    "operator": ("votes", WORKLIST_ROW),
+    "auditor": ("flags", WORKLIST_ROW),
 }
 """For each role, its first page and an element that the page has only if the sample data is there."""
 

@@ -18,16 +18,14 @@ async def test_a_patient_joins(consilium_cluster: Any, visitor: Visitor) -> None
     page = visitor.page
     await visitor.go(consilium_cluster)
     await page.get_by_role("button", name="I am new here").press("Enter")  # no mouse is needed from here on
+    await visitor.look("new-here")
+    await page.get_by_role("button", name="asked me for a sign-up code").press("Enter")
     await page.locator("input[name=name]:focus").wait_for()
     await page.keyboard.type("Grace")
-    await page.keyboard.press("Tab")
-    await page.keyboard.type(PASSPHRASE)
     await page.keyboard.press("Enter")
-
-    await page.get_by_role("heading", name="Write down these 24 words").wait_for()
-    await visitor.look("words")
-    wallet = recovery_words.wallet_of(" ".join(await page.locator("ol.words li").all_inner_texts()))
-    await page.get_by_label("I have written them down").press("Space")
+    await page.get_by_role("button", name="Use a passphrase instead").press("Enter")
+    await page.locator("input[name=passphrase]:focus").wait_for()
+    await page.keyboard.type(PASSPHRASE)
     await page.keyboard.press("Enter")
 
     await page.get_by_role("img", name="Your sign-up code").wait_for()
@@ -35,6 +33,8 @@ async def test_a_patient_joins(consilium_cluster: Any, visitor: Visitor) -> None
     await page.get_by_text("They have no scanner").click()
     code = json.loads(await page.get_by_label("Your sign-up code").last.input_value())
     ward = consilium_cluster.session(0)
-    assert await sdk.records.enrol_signed(ward, code) == wallet.identity
+    patient = await sdk.records.enrol_signed(ward, code)
     await visitor.loaded()
-    await page.get_by_role("navigation").wait_for()
+    await visitor.turn_to("wallet")
+    await page.get_by_role("button", name="Show my 24 words").click()
+    assert recovery_words.wallet_of(await page.locator("ol.words").inner_text()).identity == patient

@@ -51,8 +51,7 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
         async with endpoint_with(cluster, REVIEWER, Wallet.create("Kim", "practitioner")):
             await log_in(visitor, cluster, REVIEWER, "Kim")
             await page.get_by_role("link", name="Reviews").click()
-            await page.get_by_label("Decide whether it was justified").select_option("unclear")
-            await page.get_by_text(f"consilium emergency review {glass.hex()}").wait_for()
+            await page.get_by_text("An auditor of your institution can record the review.").wait_for()
             await visitor.look("reviews-staff")
 
         receipt = await cluster.clients[HOME].state_receipt(GLASSES.key(glass))

@@ -85,3 +85,20 @@ async def test_the_listener_refuses_strangers_and_the_rpc_port_does_not(network,
 async def test_a_patient_and_a_guest_use_the_portal_through_the_listener(network, cluster, visitor):
     await test_links_page.test_a_patient_shares_by_a_link(cluster, visitor)
     assert visitor.page.url.startswith(network[1])
+
+
+async def test_the_listener_offers_nothing_of_the_console(network, cluster, visitor):
+    calls = {"node.history": {}, "block.find": {"hash": "0" * 64}, "readings.list": {}}
+    calls |= {"block.get": {"height": 1}, "transaction.get": {"id": "0" * 64}}
+    async with RpcClient(network[1]) as portal, aiohttp.ClientSession() as http:
+        for method, params in calls.items():
+            for caller in ({}, {"token": token_of(cluster.patient)}, {"token": token_of(cluster.session(0))}):
+                with pytest.raises(Refused, match=r"rpc\.unknown_method"):
+                    await portal.call(method, **params, **caller)
+        async with http.get(f"{network[1]}/apps/console/blocks") as response:
+            assert response.status == 404
+    with pytest.raises(Refused, match=r"rpc\.unauthorised"):
+        await cluster.clients[0].call("readings.list")
+    await visitor.page.goto(f"{network[1]}/#/explorer")
+    await visitor.page.locator("cs-welcome h1").wait_for()
+    assert await visitor.page.locator("cs-explorer").count() == 0

@@ -77,7 +77,7 @@ async def test_a_reviewer_and_an_operator_empty_the_queue(
 
         async with page.expect_request("**/staff/review/access") as access:
             await log_in(visitor, cluster, 1, "Kim")
-        await expect(page.get_by_role("link", name="Review queue")).to_have_count(0)
+        await expect(page.get_by_role("link", name="Console")).to_have_count(0)
         token = {"Authorization": await (await access.value).header_value("Authorization")}
         for method, path in (("GET", ""), ("GET", "/1"), ("POST", "/1")):
             async with endpoint.http.request(
@@ -87,7 +87,7 @@ async def test_a_reviewer_and_an_operator_empty_the_queue(
         await lock(visitor)
 
         await log_in(visitor, cluster, 1, "Lee")
-        await page.get_by_role("link", name="Review queue").click()
+        await page.get_by_role("link", name="Console").click()
         await page.get_by_role("link", name="Open (3)").wait_for()
         await visitor.look("review-list")
         await page.get_by_role("link", name="Unknown content").click()

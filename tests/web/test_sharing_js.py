@@ -126,6 +126,13 @@ def test_a_change_says_what_it_opens_and_closes(ask: Ask) -> None:
     ]
 
 
+def test_a_permit_for_selected_records_does_not_conceal_a_wider_one(ask: Ask) -> None:
+    selected = consent(conditional=True)
+    assert ask(("en", "changes", facts(selected), {"consents": [selected, consent()]}, [CLINIC])) == [
+        ["They can then read your general records for treatment."]
+    ]
+
+
 def _decided(known: dict[str, Any], compartment: str, purpose: str) -> str:
     """What the ledger's own function says, for Lee, who works at the clinic."""
     consents = []

@@ -3,6 +3,7 @@
 import { FOREVER } from "./codec.js";
 import { foundersOf } from "./enrolment.js";
 import { eventsOfAll, told } from "./events.js";
+import { grantorRemains, vitalStatus } from "./family.ts";
 import { nodesElsewhere } from "./institutions.js";
 import { require } from "./refused.js";
 import { pause } from "./rpc.js";
@@ -58,8 +59,8 @@ export async function generalOf(session, patient) {
 }
 
 /**
- * The patient's consents, oldest first, each as the ledger proves it: `standing` is "active", "pending", "expired" or
- * "revoked". None that still matters is missing for the network's founders, and for whoever any of the nodes names; that
+ * The patient's consents, oldest first, each as the ledger proves it: `standing` is "active", "pending", "expired",
+ * "revoked", or "suspended" for a permit after the patient's death. None that still matters is missing for the network's founders, and for whoever any of the nodes names; that
  * nobody else has one is the nodes' word.
  * @param {import("./session.js").Session} session
  */
@@ -68,8 +69,9 @@ export async function consents(session, patient = session.identity) {
   for (const one of foundersOf(session.founding)) grantees.add(one);
   const grants = await Promise.all([...grantees].map((one) => session.state("grants", patient, one)));
   for (const id of grants.flatMap((one) => one?.consents ?? [])) ids.add(id);
-  const found = await Promise.all([...ids].map((id) => consentAt(session, patient, id)));
-  return found.filter(Boolean).sort((one, other) => one.grantedMs - other.grantedMs);
+  const [{ stage }, ...found] = await Promise.all([vitalStatus(session, patient), ...[...ids].map((id) => consentAt(session, patient, id))]);
+  const isSuspended = (one) => stage === "deceased" && one.effect === "permit" && ["active", "pending"].includes(one.standing);
+  return found.filter((one) => one !== null).map((one) => (isSuspended(one) ? { ...one, standing: "suspended" } : one)).sort((one, other) => one.grantedMs - other.grantedMs);
 }
 
 async function consentAt(session, patient, id) {
@@ -114,8 +116,17 @@ const untilOf = ({ provisions }) => provisions.map((one) => one.not_after).reduc
 
 async function standingOf(session, consent, timeMs) {
   if (!(await stands(session, consent))) return "revoked";
-  if (timeMs >= untilOf(consent)) return "expired";
+  if (timeMs >= untilOf(consent) || (await endedWithGuardianship(session, consent))) return "expired";
   return timeMs < consent.provisions[0].not_before ? "pending" : "active";
+}
+
+/** A guardian's permit for a relative or for the guardian's own link ends with the guardianship. */
+async function endedWithGuardianship(session, consent) {
+  const [{ effect, actors }] = consent.provisions;
+  if (consent.granted_by === consent.patient || consent.parent !== null || effect !== "permit" || !actors) return false;
+  const { kind, sponsor } = (await session.state("identity", actors[0])) ?? {};
+  const isPersonal = kind === "patient" || (kind === "guest" && sponsor === consent.granted_by);
+  return isPersonal && !(await grantorRemains(session, consent));
 }
 
 /** Whether somebody is behind it still (contracts/access/consent.py, `stands` and `opens`). @returns {Promise<boolean>} */

@@ -72,7 +72,7 @@ export async function classesOf(session) {
   return Object.fromEntries(found);
 }
 
-function classCommitment({ chainId, identity, wallet }, compartment, code) {
+export function classCommitment({ chainId, identity, wallet }, compartment, code) {
   const opening = [chainId, identity, compartment].map(fromHex);
   const value = packed([...opening, BigInt(code), fromHex(wallet.classBlinding(compartment))]);
   return toHex(tagged("consilium/class-commitment/1", value));

@@ -10,9 +10,10 @@
 
 import { fromHex, packed, toHex } from "../msgpack.js";
 import { stateKey } from "./codec.js";
-import { stands } from "./consents.js";
+import { generalOf, stands } from "./consents.js";
 import { CLASSES, classesOf } from "./enrolment.js";
 import { pastEvents } from "./events.js";
+import { vitalStatus } from "./family.ts";
 import { answerOf, doorOf, newPasscode, newSecret, ownHalf, sealLetter, secretIn, sharedHalf, tokenOf } from "./guest-letters.js";
 import { tagged } from "./hash.js";
 import { fetchLetter, leave, letterDigest } from "./letters.js";
@@ -28,7 +29,7 @@ const TEXT_CHARS_MAX = 100;
 const PURPOSES = ["PATRQT"];
 
 /**
- * @typedef {{guest: string, label: string, token: string, passcode: string, compartments: string[], madeMs: number,
+ * @typedef {{guest: string, patient: string, label: string, token: string, passcode: string, compartments: string[], madeMs: number,
  *   until: number, standing: "active" | "over" | "ended"}} Invitation `ended` where it opens nothing any more before its day
  *   a year after the end nodes drop the letter: then `label`, `token` and `passcode` are empty
  */
@@ -36,19 +37,20 @@ const PURPOSES = ["PATRQT"];
 /**
  * Let somebody read who has nothing but a link and a passcode: `ADDRESS/#/open/TOKEN` at the portal of any node. Without
  * `compartments` it is about the general records alone. `label` is whom the link is for, and `name` who shares: the guest reads both.
+ * A guardian passes `patient`, and can share only that patient's general records.
  * @param {import("./session.js").Session} session
- * @param {{label: string, until: number, name?: string, compartments?: string[], passcode?: string}} what
+ * @param {{label: string, until: number, name?: string, compartments?: string[], passcode?: string, patient?: string}} what
  * @returns {Promise<{guest: string, token: string, passcode: string}>}
  */
-export async function invite(session, { label, until, name = calledAs(session), compartments, passcode = newPasscode() }) {
-  const [patient, all] = [session.identity, await classesOf(session)];
+export async function invite(session, { label, until, name = calledAs(session), compartments, passcode = newPasscode(), patient = session.identity }) {
+  const all = patient === session.identity ? await classesOf(session) : { [await generalOf(session, patient)]: CLASSES[0] };
   const chosen = compartments ?? Object.keys(all).filter((one) => all[one] === CLASSES[0]);
   const [secret, root] = [newSecret(), toHex(sodium.randombytes_buf(32))];
   const [door, wallet] = [doorOf(secret), guestWallet(root, label)];
   const classes = Object.fromEntries(chosen.map((one) => [one, all[one]]));
   const letter = sealLetter({ secret, passcode, label }, { root, patient, classes, label, name }, session.wallet.encryptionKey);
   const { signingKey: key, encryptionKey: encryption_key, identity: guest } = wallet;
-  const signed = packed([...[session.chainId, patient, key, encryption_key].map(fromHex), BigInt(until)]);
+  const signed = packed([...[session.chainId, session.identity, key, encryption_key].map(fromHex), BigInt(until)]);
   const proof = toHex(wallet.sign(tagged("consilium/guest/1", signed)));
   const provision = { depth: 0, effect: "permit", actors: [guest], purposes: PURPOSES, compartments: chosen, not_before: 0, not_after: until,
     conditional: false };
@@ -59,7 +61,7 @@ export async function invite(session, { label, until, name = calledAs(session), 
   try {
     await leave(session, stateKey("guest", door.place), letter);
   } catch (error) {
-    await dismiss(session, guest); // a link that opens nothing is none
+    await dismiss(session, guest, patient); // a link that opens nothing is none
     throw error;
   }
   return { guest, token: tokenOf(secret), passcode };
@@ -69,35 +71,37 @@ const calledAs = ({ wallet }) => [...wallet.label].slice(0, TEXT_CHARS_MAX).join
 
 /**
  * End a link: from that block on nothing is decided, and nothing released, for the guest.
- * @param {import("./session.js").Session} session @param {string} guest
+ * @param {import("./session.js").Session} session @param {string} guest @param {string} [patient] whose records a guardian's link opens
  */
-export async function dismiss(session, guest) {
-  const given = (await consentsOf(session, guest)).filter((one) => one.revoked_ms === null);
+export async function dismiss(session, guest, patient = session.identity) {
+  const given = (await consentsOf(session, patient, guest)).filter((one) => one.revoked_ms === null);
   await session.submit([["guest.dismiss", { guest }],
     ...given.map(({ consent }) => /** @type {[string, any]} */ (["consent.revoke", { consent }]))]);
 }
 
-/** The links of the session's patient, oldest first, each as the ledger proves it. @returns {Promise<Invitation[]>} */
+/** The links that the session's wallet made, also as a guardian, oldest first, each as the ledger proves it. @returns {Promise<Invitation[]>} */
 export async function invitations(session) {
   const [told, granted, taken] = [[], [], []];
   const lists = { "guest.invited": told, "consent.granted": granted, "takeover.completed": taken };
   for await (const one of pastEvents(session.rpc, { kinds: Object.keys(lists), subject: session.identity })) lists[one.kind].push(one);
   const found = await Promise.all(told.map(({ data }) => {
-    const ids = granted.filter((one) => isFor(data.guest, one.data)).map((one) => one.data.consent);
-    return invitationAt(session, data, ids, taken.map((one) => one.timeMs));
+    const own = granted.filter((one) => isFor(data.guest, one.data));
+    const patient = own[0]?.data.patient ?? session.identity;
+    const invitation = invitationAt(session, patient, data, own.map((one) => one.data.consent), taken.map((one) => one.timeMs));
+    return patient === session.identity ? invitation : invitation.catch(nothingIfUnauthorised);
   }));
   return found.filter(Boolean);
 }
 
 /** @returns {Promise<Invitation | null>} */
-async function invitationAt(session, { guest, door: place, not_after: end }, ids, taken) {
+async function invitationAt(session, patient, { guest, door: place, not_after: end }, ids, taken) {
   const [{ value, timeMs }, known, given] = await Promise.all([session.stateAt("guest", place), session.state("identity", guest),
-    consentsOf(session, guest, ids)]);
+    consentsOf(session, patient, guest, ids)]);
   if (value?.patient !== session.identity || value.guest !== guest) return null;
-  const until = Math.min(await endOf(session, value), await shutAt(session, given, taken, timeMs));
+  const until = Math.min(await endOf(session, { ...value, patient }), await shutAt(session, given, taken, timeMs));
   const standing = timeMs < until ? "active" : until < end ? "ended" : "over";
   const own = await ownAt(session, place, value.sealed);
-  return { guest, standing, until, madeMs: known.since_ms, compartments: given[0]?.provisions[0].compartments ?? [], label: own?.label ?? "",
+  return { guest, patient, standing, until, madeMs: known.since_ms, compartments: given[0]?.provisions[0].compartments ?? [], label: own?.label ?? "",
     token: own ? tokenOf(own.secret) : "", passcode: own?.passcode ?? "" };
 }
 
@@ -118,8 +122,8 @@ function nothingIfUnauthorised(error) {
 }
 
 async function endOf(session, { patient, not_after: end }) {
-  const { stones = [] } = (await session.state("erased_patient", patient).catch(nothingIfUnauthorised)) ?? {};
-  return Math.min(end, ...stones.map((one) => one.until_ms));
+  const [erased, status] = await Promise.all([session.state("erased_patient", patient), vitalStatus(session, patient)].map((one) => one.catch(nothingIfUnauthorised)));
+  return Math.min(end, ...(erased?.stones ?? []).map((one) => one.until_ms), status?.stage === "deceased" ? status.effectiveMs : Infinity);
 }
 
 async function ownAt(session, place, digest) {
@@ -135,11 +139,11 @@ async function ownAt(session, place, digest) {
 const isFor = (guest, { provisions }) => provisions.some(({ actors }) => actors?.includes(guest));
 
 // Those that may still matter, as the ledger proves it, and others that nodes told of.
-async function consentsOf(session, guest, told = []) {
-  const { consents = [] } = (await session.state("grants", session.identity, guest)) ?? {};
+async function consentsOf(session, patient, guest, told = []) {
+  const { consents = [] } = (await session.state("grants", patient, guest)) ?? {};
   const all = [...new Set([...told, ...consents])];
   const found = await Promise.all(all.map(async (consent) => ({ consent, ...(await session.state("consent", consent)) })));
-  return found.filter((one) => one.patient === session.identity && isFor(guest, one));
+  return found.filter((one) => one.patient === patient && isFor(guest, one));
 }
 
 const guestWallet = (root, label) => new Wallet({ label, role: "guest", root, compartments: [], speaks_for: null, blindings: [] });

@@ -12,7 +12,7 @@ const LENGTH_BYTES = 8;
 const PADDED_BYTES_MIN = 256;
 
 /** Padmé (Nikitin et al., PoPETs 2019): at most 12 % more, so that few lengths are told apart. */
-function paddedSize(payloadBytes) {
+export function paddedSize(payloadBytes) {
   const length = BigInt(LENGTH_BYTES + payloadBytes);
   const exponent = length.toString(2).length - 1;
   const mask = (1n << BigInt(exponent - exponent.toString(2).length)) - 1n;

@@ -42,9 +42,12 @@ function findNested(context: Context, records: readonly ChartRecord[]): Set<Char
   return nested;
 }
 
+/** The media type of an empty record that only conceals the size of its bundle on the ledger. */
+const PADDING_TYPE = "application/vnd.consilium.padding";
+
 /** Describes and reconciles the records that a reader may see. Malformed resources cause no exception. */
 export function buildChart<R extends ChartRecord>(given: readonly R[], options: DisplayOptions): Chart<R> {
-  const records = [...given];
+  const records = given.filter((record) => object(record.resource).contentType !== PADDING_TYPE);
   const language = new Language(options);
   const context: Context = { language, calendar: new Calendar(language, options), references: new References(records) };
   const nested = lazy(() => findNested(context, records));

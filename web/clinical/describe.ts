@@ -173,6 +173,7 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   const warnings = sortWarnings([
     ...standing.warnings,
     ...notice(!record.confirmed, "unconfirmed", language.phrase("warning.unconfirmed")),
+    ...(record.isPatientSupplied ? [{ code: "patient-supplied", severity: "info", text: language.phrase("warning.patientSupplied") } as const] : []),
     ...notice(modifiers.length, "modifier", language.phrase("warning.modifier", { names: modifiers.join(", ") })),
     ...notice(writer.incomplete || isUnnamed, "incomplete", language.phrase("warning.incomplete")),
     ...notice(members.isMissing, "incomplete", language.phrase("warning.missingResults")),

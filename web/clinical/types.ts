@@ -13,6 +13,8 @@ export interface ChartRecord {
   recordedMs: number;
   /** False if nobody has confirmed that the author had a reason to write it. */
   confirmed: boolean;
+  /** True if the ledger names the patient as the author. */
+  isPatientSupplied?: boolean;
   /** The URL by which other resources of its bundle refer to it. */
   fullUrl?: string;
   /** Set this on a MedicationRequest from the prescription application. The ledger's state overrides the resource's status. */
@@ -51,7 +53,7 @@ export type Severity = "critical" | "warning" | "info";
 export interface Warning {
   code:
     | "entered-in-error" | "negated" | "status" | "unconfirmed" | "modifier" | "incomplete" | "result" | "high-risk"
-    | "ended" | "not-started" | "contradiction";
+    | "ended" | "not-started" | "contradiction" | "patient-supplied";
   severity: Severity;
   text: string;
 }

@@ -32,6 +32,10 @@ async function served() {
   // The demo's page is bundled alone, so that it does not change how the portal's scripts are split.
   await build({ ...common, entryPoints: [{ in: "demo/roles-page.ts", out: "demo" }], outdir: made });
   await writeFile(join(made, "demo.html"), await readFile(join(here, "demo", "demo.html")));
+  // The service worker and the emergency card must run from a cache, without the portal's other scripts.
+  await build({ ...common, format: "iife", outdir: made,
+    entryPoints: [{ in: "offline/service-worker.ts", out: "service-worker" }, { in: "offline/card-page.ts", out: "emergency-card" }] });
+  for (const name of await readdir(join(here, "offline", "static"))) await writeFile(join(made, name), await readFile(join(here, "offline", "static", name)));
   for (const name of ["icon.svg", "index.html"]) await writeFile(join(made, name), await readFile(join(here, name)));
   for (const file of await readdir(made, { recursive: true, withFileTypes: true })) {
     const path = join(file.parentPath, file.name);

@@ -11,12 +11,13 @@ import { loadSodium, sodium } from "../client/sodium.js";
 import { Wallet } from "../client/wallet.js";
 import { toHex } from "../msgpack.js";
 import { uncommon } from "./common-passphrases.ts";
+import { forgetSummaries } from "./offline/storage.ts";
 import * as passkeys from "./passkeys.js";
 import * as store from "./store.js";
 import { task } from "./parts/work.js";
 
 /** What a guess of the random secret costs does not matter: there are 2²⁵⁶. */
-const CHEAP = { passes: 1, memoryBytes: 8 * 1024 };
+export const CHEAP = { passes: 1, memoryBytes: 8 * 1024 };
 const STANDARD = { passes: 3, memoryBytes: 64 * 1024 * 1024 };
 export const PASSPHRASE_CHARS_MIN = 8;
 /** A film that somebody chose by mistake is not read. */
@@ -27,7 +28,8 @@ const NOTHING = new Uint8Array(0);
  * @typedef {{kind: "passphrase" | "passkey", salt: Uint8Array, nonce: Uint8Array, sealed: Uint8Array, credential?: Uint8Array,
  *   cost?: typeof STANDARD}} Lock
  * @typedef {{identity: string, label: string, chainId: string, network: string, genesis: string, file: Uint8Array,
- *   locks: Lock[], signed?: Signed[], owes?: boolean, things?: Record<string, {nonce: Uint8Array, sealed: Uint8Array}>}} Kept
+ *   locks: Lock[], signed?: Signed[], owes?: boolean, awaits?: "claim" | "recovery", backup?: string,
+ *   things?: Record<string, {nonce: Uint8Array, sealed: Uint8Array}>}} Kept
  * @typedef {{id: string, bytes: Uint8Array, timeMs: number}} Signed
  */
 
@@ -39,6 +41,8 @@ export class Home {
   #secret;
   /** Whether the browser keeps it. */
   isKept = true;
+  /** Whether this login backs up the categories. One with a file or with words does not, because those restore them. */
+  mayBackUp = false;
 
   /** @param {Kept} kept @param {Wallet} wallet @param {Uint8Array} secret */
   constructor(kept, wallet, secret) {
@@ -49,12 +53,13 @@ export class Home {
 
   /**
    * Keep a wallet that was just made, or opened from a file or words.
-   * @param {Wallet} wallet @param {string} passphrase @param {{chainId: string, network: string, genesis: string}} network
+   * @param {Wallet} wallet @param {import("./account/protect.ts").Protection} protection a passphrase or a new passkey
+   * @param {{chainId: string, network: string, genesis: string}} network
    */
-  static async made(wallet, passphrase, { chainId, network, genesis }) {
+  static async made(wallet, protection, { chainId, network, genesis }) {
     await loadSodium();
     const secret = sodium.randombytes_buf(32);
-    const lock = await passphraseLock(secret, passphrase);
+    const lock = typeof protection === "string" ? await passphraseLock(secret, protection) : { ...protection.lock, ...sealed(secret, protection.key) };
     const { identity, label } = wallet;
     const kept = { identity, label, chainId, network, genesis, file: NOTHING, locks: [lock] };
     const home = new Home(kept, wallet, secret);
@@ -95,7 +100,7 @@ export class Home {
     } catch (error) {
       throw error.code === "sealing.damaged" ? new Refused("wallet.wrong_passphrase") : error;
     }
-    return new Home(kept, await Wallet.opened(kept.file, toHex(secret)), secret);
+    return Object.assign(new Home(kept, await Wallet.opened(kept.file, toHex(secret)), secret), { mayBackUp: true });
   }
 
   /**
@@ -113,6 +118,11 @@ export class Home {
   /** Note whether hospitals still have to get their shares of this patient's keys. @param {boolean} owes */
   owing(owes) {
     return this.#change(() => ({ owes }));
+  }
+
+  /** Store what the wallet waits for, or which custodians have its backup. @param {Pick<Kept, "awaits" | "owes" | "backup">} facts */
+  note(facts) {
+    return this.#change(() => facts);
   }
 
   /** What was signed, and may be decided or not (decisions.js). */
@@ -163,6 +173,10 @@ export class Home {
     return this.kept.locks.some((one) => one.kind === "passkey");
   }
 
+  get hasPassphrase() {
+    return this.kept.locks.some((one) => one.kind === "passphrase");
+  }
+
   /** @param {string} passphrase */
   async changePassphrase(passphrase) {
     const lock = await passphraseLock(this.#secret, uncommon(passphrase));
@@ -200,7 +214,7 @@ export async function fromFile(file, passphrase) {
 }
 
 /** Forget a wallet on this device. Without its file or words it is lost. @param {string} identity */
-export const forget = (identity) => store.remove(identity);
+export const forget = (identity) => store.remove(identity).then(() => forgetSummaries(identity));
 
 async function passphraseLock(secret, passphrase) {
   const isLong = [...passphrase.normalize("NFC")].length >= PASSPHRASE_CHARS_MIN;

@@ -2,6 +2,7 @@
 // institution by its login; some pages are for everybody (areas.js).
 
 import { html, nothing } from "lit";
+import { keyed } from "lit/directives/keyed.js";
 import { Session } from "../client/session.js";
 import { keepDecisions, leftOpen } from "./decisions.js";
 import { LANGUAGES, language, moment, setLanguage, t } from "./parts/language.js";
@@ -47,6 +48,8 @@ class Portal extends Part {
     /** Why that came to nothing, or a page did not open. @type {any} */
     this.refusal = null;
     this.isPatient = false;
+    /** The account's open recoveries at login. @type {import("./account/recoveries.ts").Recovery[]} */
+    this.recoveries = [];
     this.patient = "";
     this.route = routeOf(location.hash);
     this.menu = false;
@@ -56,7 +59,7 @@ class Portal extends Part {
 
   /** The page of the address, of those that the reader has; null before the login. */
   get #page() {
-    if (this.route.link !== null) return null;
+    if (this.route.link !== null || this.route.name === "join") return null;
     return this.pages.find((one) => one.name === this.route.name) ?? this.open?.page ?? this.pages[0] ?? null;
   }
 
@@ -106,7 +109,7 @@ class Portal extends Part {
     this.refusal = null;
     if (this.open?.page.name === name) return;
     this.open = null;
-    if (!name || link !== null || this.pages.some((one) => one.name === name)) return;
+    if (!name || link !== null || name === "join" || this.pages.some((one) => one.name === name)) return;
     try {
       const page = (await pagesFor("everybody", this.session)).find((one) => one.name === name);
       if (!page || !(nodeAddress() || page.isOffline)) return;
@@ -120,12 +123,12 @@ class Portal extends Part {
   /** @param {import("./home.js").Home} home */
   async enter(home) {
     const opening = Session.open({ nodes: nodeAddress(), genesis: home.kept.genesis, wallet: home.wallet });
-    const [session, { handOut }] = await Promise.all([opening, import("./join.js"), import("./place.js")]);
+    const [session, { admit }] = await Promise.all([opening, import("./account/login.ts"), import("./place.js")]);
     keepDecisions(session, home);
-    this.isPatient = (await session.state("patient", session.identity)) !== null;
-    // Both try again at the next login.
+    const recoveries = await admit(session, home);
+    [this.isPatient, this.recoveries] = [recoveries !== null, recoveries ?? []];
+    // If this fails, the next login tries again.
     leftOpen(session, home).then((found) => (this.told = found), () => {});
-    if (this.isPatient) handOut(session, home).catch(() => {});
     this.pages = this.isPatient ? await pagesFor("patient", session) : [];
     [this.home, this.session, this.patient, this.refusal] = [home, session, session.identity, null];
     this.#stir();
@@ -168,6 +171,7 @@ class Portal extends Part {
 
   updated() {
     if (this.route.link !== null) import("./open.js");
+    if (this.route.name === "join") import("./account/scanned.ts");
     const title = this.route.link !== null ? t("open.title") : this.#page ? t(`${this.#page.name}.title`) : t("shell.title");
     const titled = `${location.hash} ${title}`;
     if (titled === this.#titled) return; // the page may have given itself another one
@@ -183,7 +187,7 @@ class Portal extends Part {
       </header>
       <div class="frame ${this.pages.length && this.#page ? "" : this.#page ? "wide" : "alone"}">
         ${this.pages.length && this.#page ? this.#navigation() : nothing}
-        <main id="main" tabindex="-1">${this.#told()}<cs-refusal .error=${this.refusal}></cs-refusal>${this.#content()}</main>
+        <main id="main" tabindex="-1">${this.#recoveryAlert()}${this.#told()}<cs-refusal .error=${this.refusal}></cs-refusal>${this.#content()}</main>
       </div>
       <footer class="end">
         <p>${t(this.route.link === null ? "shell.promise" : "open.promise")}</p>
@@ -211,6 +215,10 @@ class Portal extends Part {
     </nav>`;
   }
 
+  #recoveryAlert() {
+    return this.home && this.isPatient ? keyed(this.session, html`<cs-recovery-alert .session=${this.session} .initial=${this.recoveries}></cs-recovery-alert>`) : nothing;
+  }
+
   #told() {
     return this.told.map(({ timeMs, stands }) => html`<p class="told" role="status">
       ${t(stands ? "shell.stands" : "shell.fell", { when: moment(timeMs) })}
@@ -219,6 +227,7 @@ class Portal extends Part {
 
   #content() {
     if (this.route.link !== null) return html`<cs-open token=${this.route.link}></cs-open>`;
+    if (this.route.name === "join") return keyed(this.route.path[0], html`<cs-scanned code=${this.route.path[0] ?? ""} .enter=${(home) => this.#paired(home)}></cs-scanned>`);
     if (this.isComing) return html`<p class="busy" role="status">${t("shell.loading")}</p>`;
     const page = this.#page;
     if (page) {
@@ -227,14 +236,29 @@ class Portal extends Part {
         .home=${isOpen ? null : this.home} .shift=${this.shift} .patient=${this.patient}></cs-place>`;
     }
     if (this.session) {
-      return html`<cs-join .session=${this.session} .home=${this.home} @joined=${() => this.#joined()}></cs-join>`;
+      return html`<cs-waiting .session=${this.session} .home=${this.home} @joined=${() => this.#joined()}></cs-waiting>`;
     }
     return html`<cs-welcome @home=${(event) => event.detail.waitUntil(this.enter(event.detail.home))}></cs-welcome>`;
   }
 
+  /** @param {import("./home.js").Home} home */
+  async #paired(home) {
+    if (this.session) this.lock();
+    await this.enter(home);
+    location.replace("#/");
+  }
+
   async #joined() {
-    this.pages = await pagesFor("patient", this.session);
-    this.isPatient = true;
+    const { session, home } = this;
+    try {
+      const { start } = await import("./account/login.ts");
+      const [pages, recoveries] = await Promise.all([pagesFor("patient", session), start(session, home)]);
+      if (this.session !== session) return;
+      [this.pages, this.recoveries, this.isPatient] = [pages, recoveries, true];
+      this.#begin();
+    } catch (error) {
+      this.refusal = error;
+    }
   }
 }
 

@@ -13,6 +13,9 @@ const ALGORITHMS = [-8, -7, -257]; // Ed25519, ES256, RS256
 export const arePossible = () =>
   globalThis.isSecureContext && "PublicKeyCredential" in globalThis && /[a-z]/i.test(location.hostname);
 
+/** The authenticator cannot derive a key, so its passkey could not protect a wallet. */
+export class PrfUnsupported extends Refused {}
+
 /** Make one, for a wallet. Asks the person twice on some devices. @param {{identity: string, label: string}} of */
 export async function make({ identity, label }) {
   const salt = sodium.randombytes_buf(32);
@@ -26,7 +29,7 @@ export async function make({ identity, label }) {
     extensions: { prf: { eval: { first: salt } } },
   } }));
   const { prf } = made.getClientExtensionResults();
-  require(prf?.enabled, "portal.no_passkey", "the authenticator has no prf");
+  if (!prf?.enabled) throw new PrfUnsupported("portal.no_prf");
   const lock = { kind: /** @type {const} */ ("passkey"), credential: new Uint8Array(made.rawId), salt };
   return { lock, key: keyOf(prf) ?? (await ask([lock])).key };
 }

@@ -1,19 +1,23 @@
 // The page's heading and its element, which is made anew for another page, path or patient.
 
 import { html, nothing } from "lit";
+import "./family/death-notice.ts";
+import { refreshRelations, rolesFor } from "./family/relations.ts";
+import { isAboutLogin, limitView, restrictionOf, restrictionView } from "./family/restrictions.ts";
 import { subMenu } from "./menu.ts";
 import { about, has } from "./parts/language.js";
 import { Part } from "./parts/part.js";
+import { useNamesOf } from "./parts/people.ts";
 import "./parts/refusal.js";
 import "./parts/whose.js";
 
 class Place extends Part {
   static properties = {
     pages: { attribute: false }, page: { attribute: false }, path: { attribute: false }, session: { attribute: false }, home: { attribute: false },
-    shift: { attribute: false }, patient: { attribute: false }, refusal: { state: true },
+    shift: { attribute: false }, patient: { attribute: false }, refusal: { state: true }, restriction: { state: true },
   };
 
-  #shown = null;
+  #turn = 0;
   /** By address and patient, what was shown there last: where the node is away, it stays readable. @type {Map<string, any>} */
   #seen = new Map();
 
@@ -34,36 +38,66 @@ class Place extends Part {
     this.patient = "";
     /** Why the page did not come: the node is away, or has a new build, or it is broken. @type {any} */
     this.refusal = null;
+    /** The key of the text that explains why the page is not available for the selected person. @type {string | null} */
+    this.restriction = null;
+  }
+
+  get #hasSwitcher() {
+    return Boolean(this.home) && !isAboutLogin(this.page);
+  }
+
+  get #isOthers() {
+    return this.#hasSwitcher && this.patient !== this.session.identity;
+  }
+
+  willUpdate() {
+    if (this.home) useNamesOf(this.session, this.home);
   }
 
   render() {
-    const { name, isOwn } = this.page;
-    const isOthers = this.home && !isOwn && this.patient !== this.session.identity;
-    return html`${subMenu(this.pages, this.page)}
-      <header class="title"><h1 tabindex="-1">${about(!isOthers, `${name}.title`)}</h1>${has(`${name}.lead`) ? html`<p class="lead">${about(!isOthers, `${name}.lead`)}</p>` : nothing}</header>
-      ${this.home && !isOwn ? html`<cs-whose .session=${this.session} .home=${this.home} .patient=${this.patient}></cs-whose>` : nothing}
+    const { page: { name }, session, patient, restriction } = this;
+    const isOthers = this.#isOthers;
+    return html`${this.home ? html`<cs-death-notice .session=${session} @vetoed=${() => this.#show()}></cs-death-notice>` : nothing}
+      ${subMenu(this.pages, this.page)}
+      <header class="title"><h1 tabindex="-1">${about(!isOthers, `${name}.title`)}</h1>${has(`${name}.lead`) && !restriction ? html`<p class="lead">${about(!isOthers, `${name}.lead`)}</p>` : nothing}</header>
+      ${this.#hasSwitcher ? html`<cs-whose .session=${session} .patient=${patient}></cs-whose>` : nothing}
       <cs-refusal .error=${this.refusal}></cs-refusal>
-      <div class="page"></div>`;
+      ${isOthers && restriction ? restrictionView(session, patient, restriction) : nothing}
+      <div class="page"></div>
+      ${isOthers && !restriction ? limitView(session, patient, this.page) : nothing}`;
   }
 
-  async updated(changed) {
-    if (!["page", "path", "session", "patient"].some((one) => changed.has(one))) return;
+  updated(changed) {
+    // One person's records must never stand under another person's name.
+    if (changed.has("patient")) this.querySelector(".page").replaceChildren();
+    if (["page", "path", "session", "patient"].some((one) => changed.has(one))) this.#show();
+  }
+
+  async #show() {
     const { page, path, session, home, shift } = this;
     const patient = page.isOwn ? session.identity : this.patient;
-    this.#shown = page;
+    const turn = ++this.#turn;
     /** @type {HTMLElement} */
     const place = this.querySelector(".page");
     delete place.dataset.shown;
-    this.refusal = null;
+    [this.refusal, this.restriction] = [null, null];
+    // If the node does not answer, the earlier roles apply, and the page shows the error.
+    const roles = home ? refreshRelations(session).catch(() => {}) : null;
     try {
-      await page.load();
+      await Promise.all([page.load(), this.#isOthers && roles]);
     } catch (error) {
-      if (this.#shown !== page) return;
+      if (this.#turn !== turn) return;
       place.replaceChildren();
       this.refusal = error;
       return;
     }
-    if (this.#shown !== page) return; // somebody was quicker
+    if (this.#turn !== turn) return; // somebody was quicker
+    this.restriction = this.#isOthers ? restrictionOf(page, rolesFor(session, this.patient)) : null;
+    if (this.restriction) {
+      place.replaceChildren();
+      place.dataset.shown = page.name;
+      return;
+    }
     const address = [patient, page.name, ...path].join("/");
     const last = this.#seen.get(address)?.last ?? null;
     const element = Object.assign(document.createElement(page.element), { path, session, home, shift, patient, last });

@@ -2,6 +2,7 @@
 
 import { html, nothing } from "lit";
 import { Refused } from "../client/refused.js";
+import { Session } from "../client/session.js";
 import { Wallet } from "../client/wallet.js";
 import { readGenesis } from "../receipt.js";
 import { toHex } from "../msgpack.js";
@@ -11,6 +12,7 @@ import { Home, PASSPHRASE_CHARS_MIN, fromFile, wallets } from "./home.js";
 import "./oversight/ways-in.js";
 import { endpoint, goToLogin } from "./shift/login.js";
 import { unfit } from "./parts/browser.js";
+import { camera } from "./parts/camera.js";
 import { genesisText, nodeAddress, setNodeAddress } from "./parts/node.js";
 import { t } from "./parts/language.js";
 import { Part } from "./parts/part.js";
@@ -40,7 +42,7 @@ class Welcome extends Part {
     this.known = [];
     /** @type {import("./home.js").Kept | null} */
     this.chosen = null;
-    /** @type {{home: Home, words: string} | null} */
+    /** @type {Wallet | null} */
     this.made = null;
     this.busy = false;
     /** @type {any} */
@@ -108,7 +110,8 @@ class Welcome extends Part {
   }
 
   render() {
-    const shown = { choose: this.#choose, unlock: this.#unlock, make: this.#make, words: this.#words, file: this.#file,
+    const shown = { choose: this.#choose, unlock: this.#unlock, make: this.#make, protect: this.#protect,
+      new: this.#scan, device: this.#scan, lost: this.#scan, file: this.#file,
       restore: this.#restore, node: this.#node, insecure: this.#insecure, old: this.#old }[this.step];
     return html`<section class="welcome">${shown?.call(this) ?? nothing}
       <cs-refusal .error=${this.refusal}></cs-refusal>
@@ -149,7 +152,9 @@ class Welcome extends Part {
       <div class="choices">
         ${this.invented ? html`<button class="choice first" @click=${() => this.#try(() => this.#continueDemo())}>
           <b>${t("welcome.demo", { name: this.invented })}</b><span>${t("welcome.demo.what")}</span></button>` : nothing}
-        <button class="choice ${this.invented ? "" : "first"}" @click=${() => this.#to("make")}><b>${t("welcome.new")}</b><span>${t("welcome.new.what")}</span></button>
+        <button class="choice ${this.invented ? "" : "first"}" @click=${() => this.#to("new")}><b>${t("welcome.new")}</b><span>${t("welcome.new.what")}</span></button>
+        <button class="choice" @click=${() => this.#to("device")}><b>${t("welcome.device")}</b><span>${t("welcome.device.what")}</span></button>
+        <button class="choice" @click=${() => this.#to("lost")}><b>${t("welcome.lost")}</b><span>${t("welcome.lost.what")}</span></button>
         <button class="choice" @click=${() => this.#to("file")}><b>${t("welcome.file")}</b><span>${t("welcome.file.what")}</span></button>
         <button class="choice" @click=${() => this.#to("restore")}><b>${t("welcome.restore")}</b><span>${t("welcome.restore.what")}</span></button>
       </div>
@@ -158,45 +163,59 @@ class Welcome extends Part {
 
   #unlock() {
     const hasPasskey = this.chosen?.locks.some((one) => one.kind === "passkey");
+    const hasPassphrase = this.chosen?.locks.some((one) => one.kind === "passphrase");
+    const unlock = (given) => (hasPassphrase ? Home.unlocked(this.chosen, given.get("passphrase")) : Home.unlockedByPasskey(this.chosen));
     return html`
       <h1 tabindex="-1">${t("welcome.hello", { name: this.chosen?.label ?? "" })}</h1>
-      <form @submit=${this.#submit(async (given) => this.#enter(await Home.unlocked(this.chosen, given.get("passphrase"))))}>
+      <form @submit=${this.#submit(async (given) => this.#enter(await unlock(given)))}>
         ${this.known.length > 1 ? html`<label>${t("welcome.who")}
           <select @change=${(event) => (this.chosen = this.known[event.target.selectedIndex])}>
             ${this.known.map((one) => html`<option ?selected=${one === this.chosen}>${one.label}</option>`)}</select></label>` : nothing}
         <input hidden autocomplete="username" .value=${this.chosen?.label ?? ""}>
-        <label>${t("welcome.passphrase")}
-          <input name="passphrase" type="password" autocomplete="current-password" required autofocus></label>
-        ${this.#buttons(t("welcome.unlock"), hasPasskey && html`<button type="button" class="second" ?disabled=${this.busy}
+        ${hasPassphrase ? html`<label>${t("welcome.passphrase")}
+          <input name="passphrase" type="password" autocomplete="current-password" required autofocus></label>` : nothing}
+        ${this.#buttons(t(hasPassphrase ? "welcome.unlock" : "welcome.passkey"), hasPasskey && hasPassphrase && html`<button type="button" class="second" ?disabled=${this.busy}
           @click=${() => this.#try(async () => this.#enter(await Home.unlockedByPasskey(this.chosen)))}>${t("welcome.passkey")}</button>`)}
       </form>
-      <p><button class="link" @click=${() => this.#to("choose")}>${t("welcome.other")}</button></p>`;
+      <p><button class="link" @click=${() => this.#to("choose")}>${t("welcome.other")}</button></p>
+      <p><button class="link" @click=${() => this.#to("lost")}>${t("welcome.cannot")}</button></p>`;
+  }
+
+  // These steps begin with a code that the phone's own camera opens. The field is for a device without a camera.
+  #scan() {
+    const openLink = (link) => {
+      const [fragment] = /#\/join\/[\w-]+/.exec(link) ?? [];
+      if (fragment) location.hash = fragment;
+      else this.refusal = new Refused("portal.not_a_link");
+    };
+    return html`
+      <h1 tabindex="-1">${t(`welcome.${this.step}`)}</h1>
+      <ol>${[1, 2, 3].map((number) => html`<li>${t(`welcome.${this.step}.${number}`)}</li>`)}</ol>
+      ${camera(t("welcome.camera"), openLink)}
+      <form @submit=${this.#submit((given) => openLink(given.get("link")))}>
+        <label>${t("welcome.link")}<input name="link" autocomplete="off" autocapitalize="none" spellcheck="false" required></label>
+        ${this.#buttons(t("welcome.on"))}
+      </form>
+      ${this.step === "new" ? html`<p><button class="link" @click=${() => this.#to("make")}>${t("welcome.signUp")}</button></p>` : nothing}
+      ${this.step === "lost" ? html`<p><button class="link" @click=${() => this.#to("restore")}>${t("welcome.restore")}</button></p>` : nothing}`;
   }
 
   #make() {
     return html`
-      <h1 tabindex="-1">${t("welcome.new")}</h1>
+      <h1 tabindex="-1">${t("welcome.make")}</h1>
       <p class="lead">${t("welcome.make.lead")}</p>
       <form @submit=${this.#submit(async (given) => {
-        const wallet = await Wallet.create(given.get("name").trim(), "patient");
-        this.made = { home: await this.#kept(wallet, uncommon(given.get("passphrase"))), words: await wallet.words() };
-        this.#to("words");
+        [this.made] = await Promise.all([Wallet.create(given.get("name").trim(), "patient"), import("./account/protect.ts")]);
+        this.#to("protect");
       })}>
         <label>${t("welcome.name")}<input name="name" autocomplete="given-name" maxlength="64" required autofocus></label>
-        ${this.#newPassphrase()}
-        ${this.#buttons(t("welcome.make"))}
+        ${this.#buttons(t("welcome.on"))}
       </form>`;
   }
 
-  #words() {
-    return html`
-      <h1 tabindex="-1">${t("welcome.words.title")}</h1>
-      <p class="lead">${t("welcome.words.lead")}</p>
-      <ol class="words" translate="no" lang="en">${this.made.words.split(" ").map((word) => html`<li>${word}</li>`)}</ol>
-      <form @submit=${this.#submit(() => this.#enter(this.made.home))}>
-        <label class="check"><input type="checkbox" required> ${t("welcome.words.done")}</label>
-        ${this.#buttons(t("welcome.on"))}
-      </form>`;
+  #protect() {
+    const save = async (protection) => this.#enter(Object.assign(await Home.made(this.made, protection, await theNetwork()), { mayBackUp: true }));
+    return html`<h1 tabindex="-1">${t("welcome.hello", { name: this.made.label })}</h1><cs-protect .options=${{ owner: this.made, save }}></cs-protect>`;
   }
 
   #file() {
@@ -217,7 +236,7 @@ class Welcome extends Part {
       <h1 tabindex="-1">${t("welcome.restore")}</h1>
       <p class="lead">${t("welcome.restore.lead")}</p>
       <form @submit=${this.#submit(async (given) => {
-        const wallet = await Wallet.fromWords(given.get("words"), given.get("name").trim(), "patient");
+        const { wallet } = await Session.restore({ nodes: nodeAddress(), genesis: await genesisText(), words: given.get("words"), label: given.get("name").trim() });
         await this.#enter(await this.#kept(wallet, uncommon(given.get("passphrase"))));
       })}>
         <label>${t("welcome.restore.words")}<textarea name="words" rows="4" autocapitalize="none" autocomplete="off" spellcheck="false" required autofocus></textarea></label>
@@ -235,7 +254,7 @@ class Welcome extends Part {
   }
 
   #buttons(text, other = null) {
-    const back = ["unlock", "words", "node"].includes(this.step) ? nothing
+    const back = ["unlock", "node"].includes(this.step) ? nothing
       : html`<button type="button" class="second" @click=${() => this.#to("choose")}>${t("shell.back")}</button>`;
     return html`<div class="buttons"><button ?disabled=${this.busy}>${this.busy ? t("shell.working") : text}</button>${other || back}</div>`;
   }

@@ -30,7 +30,13 @@ from consilium.applications.prescription.model import permits
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
 from consilium.applications.prescription.model.slip import require_whole
 from consilium.applications.prescription.operations import order_marks
-from consilium.applications.prescription.workflows import dispensing, fhir_export, issuing, medication_list
+from consilium.applications.prescription.workflows import (
+    alerts,
+    dispensing,
+    fhir_export,
+    issuing,
+    medication_list,
+)
 from consilium.applications.prescription.workflows.dispensing_point import (
     SlipOption,
     Slips,
@@ -111,7 +117,8 @@ def _prescribed(
     account: Annotated[
         bytes | None,
         variant(
-            options.Patient, "The patient's account, so that their export and erasure reach the prescription."
+            options.Patient,
+            "The patient's account, for checking their chart. Their export and erasure then reach the prescription.",
         ),
     ] = None,
     code: Annotated[
@@ -183,12 +190,31 @@ async def issue(
         str | None,
         option("--not-duplicate REASON", "Issue a suspected duplicate. The pharmacist sees the reason."),
     ] = None,
+    chart: Annotated[
+        bytes | None,
+        option(
+            "--chart ID",
+            "The patient whose chart is checked, if the order names no account.",
+            parser=identity_id,
+        ),
+    ] = None,
+    override: Annotated[
+        str | None,
+        option(
+            "--override REASON",
+            "Issue despite a critical alert. The pharmacist sees the reason.",
+            parser=alerts.reason,
+        ),
+    ] = None,
     *,
     slips: Slips = None,
 ) -> Answer:
     """Issue an encrypted prescription, with a slip that the patient can take to any pharmacy.
 
     Anyone who has the slip can collect the medicine. No node learns the medicine or the patient.
+
+    If the order names the patient's account, the doctor first reads the chart, which the access log shows. A critical
+    alert, such as an allergy, stops the command. This check is not a certified medical device.
     """
     here = counter(session, chosen, report, slips)
     if isinstance(prescribed, typed_orders.Order) and prescribed.account is not None:
@@ -210,8 +236,13 @@ async def issue(
     issued: list[printout.IssuedSlip] = []
     with with_error_origin(report):
         wanted = await issuing.new_orders(session, wanted, before, review, skipped.append)
+    cards = await alerts.check(session, chosen, doctor, wanted, chart, tables)
+    for card in cards:
+        report.note(card.text())
+    with with_error_origin(report, printout.answer(issued, skipped, cards)):
+        wanted = alerts.overridden(wanted, cards, override)
     for one in wanted:
-        with with_error_origin(report, printout.answer(issued, skipped)):
+        with with_error_origin(report, printout.answer(issued, skipped, cards)):
             found = await issuing.issue(here, doctor, one, before, review)
         review = review.with_sibling(found.state.key)
         name, seen = await here.save(found)
@@ -219,7 +250,7 @@ async def issue(
         issued.append(printout.IssuedSlip(found.slip, seen, name, directions))
     if print_to is not None:
         printout.write(print_to, issued, doctor.label)
-    return printout.answer(issued, skipped)
+    return printout.answer(issued, skipped, cards)
 
 
 @app.command("hold", epilog=example("consilium prescription hold --node demo/node-0 --slip K7QM"))

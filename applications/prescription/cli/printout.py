@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from html import escape
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from rich.console import Group, RenderableType
 from rich.text import Text
@@ -17,6 +17,9 @@ from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.dispensing_point import value
 from consilium.applications.prescription.workflows.status_text import details, ordered
 from consilium.client import SECRET_MODE, write_new
+
+if TYPE_CHECKING:
+    from consilium.formats import decision_support
 
 _PAGE: Final = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Prescription</title>
@@ -54,8 +57,10 @@ class IssuedSlip(NamedTuple):
         return {"code": self.slip.code, "link": self.slip.link(), **value(self.called, self.seen)}
 
 
-def answer(issued: Sequence[IssuedSlip], skipped: Sequence[Order] = ()) -> Answer:
-    """Describe the slips that were issued, and the requests that were skipped, for a terminal and as JSON."""
+def answer(
+    issued: Sequence[IssuedSlip], skipped: Sequence[Order] = (), cards: Sequence[decision_support.Card] = ()
+) -> Answer:
+    """Describe the slips that were issued, and the requests that were skipped. The JSON also has the `cards`."""
     parts: list[RenderableType] = []
     for one in issued:
         parts += [
@@ -74,7 +79,8 @@ def answer(issued: Sequence[IssuedSlip], skipped: Sequence[Order] = ()) -> Answe
     parts += [
         Text("Not issued: {medicine} ({request}), because it is {status}.".format_map(one)) for one in ended
     ]
-    return Answer({"slips": [one.value() for one in issued], "skipped": ended}, Group(*parts))
+    result = {"slips": [one.value() for one in issued], "skipped": ended}
+    return Answer({**result, "cards": [one.to_json() for one in cards]}, Group(*parts))
 
 
 def write(path: Path, issued: Sequence[IssuedSlip], doctor: str) -> None:

@@ -28,6 +28,8 @@ AS_PRESCRIBED: Final = "as prescribed"
 """The medication's name in a dispense that was built without the prescription. It names no product."""
 REASON_PREFIX: Final = "Not a duplicate: "
 """The start of the entry in `Limits.rules` that holds the prescriber's reason for issuing a suspected duplicate."""
+OVERRIDE_PREFIX: Final = "Alert overridden: "
+"""The start of the entry in `Limits.rules` that holds the prescriber's reason for overriding a critical alert."""
 
 _ACCOUNT: Final = re.compile(r"(?:urn:consilium:person|Patient)\|([0-9a-f]{32})")
 

@@ -8,6 +8,7 @@ import { t } from "consilium-web/portal/parts/language.js";
 import "consilium-web/portal/parts/own-key.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
+import "./alerts.ts";
 import { readDraft, signText } from "./document.js";
 import { draftList, issueDraft, loadDrafts } from "./drafts.ts";
 import { saidOf } from "./finding.js";
@@ -89,6 +90,7 @@ class Prescribe extends Page {
   // What is shown is read from the very bytes that are signed.
   #signing(says) {
     const { prescription, limits } = says;
+    const order = { medicine: prescription.medicine, products: prescription.products, identifiers: prescription.patient, patientName: saidOf(says).whom };
     const times = 1 + prescription.repeats;
     return html`<h2 class="medicine">${prescription.medicine}</h2>
       <p class="whom">${t("prescribe.for", { patient: saidOf(says).whom })}</p>
@@ -96,8 +98,8 @@ class Prescribe extends Page {
         ${times > 1 ? t("prescribe.says.often", { count: times }) : nothing}<br>${saidOf(says).how}</p>
       ${limits.rules.at(-1)?.startsWith("Not a duplicate: ") ? html`<p>${limits.rules.at(-1)}</p>` : nothing}
       <p class="soft">${t("prescribe.unchecked")}</p>
-      <p class="soft">${t("prescribe.own")}</p>
-      <cs-own-key .session=${this.session} .button=${t("prescribe.sign")} .act=${(wallet) => this.#sign(wallet)}></cs-own-key>
+      <cs-cds-cards .shift=${this.shift} .order=${order} .signing=${html`<p class="soft">${t("prescribe.own")}</p>
+        <cs-own-key .session=${this.session} .button=${t("prescribe.sign")} .act=${(wallet) => this.#sign(wallet)}></cs-own-key>`}></cs-cds-cards>
       <p><button class="link" @click=${() => (this.draft = null)}>${t("prescribe.back")}</button></p>`;
   }
 
@@ -105,6 +107,7 @@ class Prescribe extends Page {
   async #sign(wallet) {
     const { slip, task, raw, says } = this.draft;
     require(wallet.identity === this.shift.practitioner && says.doctor === wallet.identity, "prescription.not_signed", wallet.identity);
+    await /** @type {import("./alerts.ts").Alerts} */ (this.querySelector("cs-cds-cards")).recordOverrides();
     if (task) {
       const token = await issueDraft(this.shift, task, signText(raw, this.session.chainId, wallet));
       [this.slip, this.#waiting] = [token, this.#waiting.filter((one) => one.id !== task)];

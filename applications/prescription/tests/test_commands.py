@@ -86,6 +86,9 @@ def test_a_doctor_prescribes_in_one_line_and_hands_out_a_page() -> None:
     (one,) = done["slips"]
     assert (one["code"], one["medicine"], one["patient"]) == (SLIP.code, "Amoxicillin 500 mg", "Ada Example")
     assert (one["total"], one["unit"], one["says"]) == ("20", "capsule", "not collected")
+    assert [card["summary"] for card in done["cards"]] == [
+        "Not checked: the patient's chart is not available"
+    ]
     page = Path("slip.html").read_text()
     assert all(text in page for text in (SLIP.code, "20 capsules", "Amoxicillin 500 mg", "<svg"))
     assert (

@@ -14,7 +14,7 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import display, fhir
 from consilium.applications.prescription.model import amounts, checks, refills
-from consilium.applications.prescription.model.document import REASON_PREFIX, Note
+from consilium.applications.prescription.model.document import OVERRIDE_PREFIX, REASON_PREFIX, Note
 from consilium.applications.prescription.model.last_seen import Seen, State
 
 COUNTED: Final = frozenset({"ampoule", "bottle", "capsule", "dose", "package", "patch", "tablet", "vial"})
@@ -64,7 +64,7 @@ def seen(
         display.product_of(prescription),
     )
     dispensed = display.dispensed_products(prescription, found.note or Note())
-    reasons = [one for one in text.limits.rules if one.startswith(REASON_PREFIX)]
+    reasons = [one for one in text.limits.rules if one.startswith((REASON_PREFIX, OVERRIDE_PREFIX))]
     portion_days = text.limits.every_days or fhir.supply_days(prescription) * fhir.REFILL_PERCENT // 100
     filled_ms, refill_ms = refills.last_fill(text.limits, found.note or Note(), portion_days)
     return msgspec.structs.replace(

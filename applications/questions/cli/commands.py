@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 from consilium.appkit import (
     Answer,
@@ -32,15 +32,18 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.questions import client, contract
-from consilium.applications.questions.cli import output
+from consilium.applications.questions.cli import aggregation_output, output
 from consilium.applications.questions.errors import BAD_DATA, SHELF
 from consilium.applications.questions.model import design, matching, privacy_budget, rows
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import charts, queries
+from consilium.applications.questions.secure import snapshots
 from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import SECRET_MODE, Session, read_given, write_new
 from consilium.ledger.api import DIGEST_BYTES
+
+WAIT_S_MAX: Final = 7 * 86_400
 
 app = group()
 
@@ -65,6 +68,23 @@ DocumentArgument = Annotated[
         "DOCUMENT",
         "A document digest, as printed by `publish`.",
         parser=digits(DIGEST_BYTES, "a document's digest"),
+    ),
+]
+AggregationArgument = Annotated[
+    bytes,
+    argument(
+        "AGGREGATION",
+        "An aggregation id, as listed by `aggregations`.",
+        parser=identifier("an aggregation's id"),
+    ),
+]
+AskerOption = Annotated[
+    list[str] | None,
+    option(
+        "--asker WHO",
+        "An institution that may query the table. Repeatable.",
+        autocompletion=completion.names,
+        show_default="all institutions",
     ),
 ]
 ShelfOption = Annotated[
@@ -141,7 +161,7 @@ async def tables(
     ] = None,
 ) -> Answer:
     """List the tables that institutions have opened for queries, with their mode and remaining privacy budget."""
-    return output.tables(await client.tables(session, owner))
+    return output.tables([*await client.tables(session, owner), *await client.secure_tables(session, owner)])
 
 
 @app.command("inquiries", epilog=example("consilium questions inquiries --node demo/node-0"))
@@ -239,15 +259,7 @@ async def open_(
             show_default="none: exact answers to the list",
         ),
     ] = 0,
-    asker: Annotated[
-        list[str] | None,
-        option(
-            "--asker WHO",
-            "An institution that may query the table. Repeatable.",
-            autocompletion=completion.names,
-            show_default="all institutions",
-        ),
-    ] = None,
+    asker: AskerOption = None,
     leave_out: Annotated[
         bool, option("--leave-out", "Open the table even if some answers must be withheld.")
     ] = False,
@@ -415,6 +427,132 @@ async def extract(
         {"persons": len(found), "out": str(out)},
         f"{out} has {len(found)} patients, in groups of at least {promised.k}",
     )
+
+
+@app.command(
+    "rows", epilog=example("consilium questions rows 5b0c… --data heart.csv --out now.csv --node demo/node-0")
+)
+@signed(by=institution)
+async def rows_(
+    session: Session, chosen: Node, document: DocumentArgument, people: People, out: options.OutFile
+) -> Answer:
+    """Write the rows of the patients who currently consent, without ids, for this institution's own program."""
+    study = await client.read_document(session, document)
+    found = await client.consenting_rows(
+        session, await people.rows(session, chosen, snapshots.exact_values(study))
+    )
+    write_new(out, rows.written(study, found), SECRET_MODE)
+    return Answer({"persons": len(found), "out": str(out)}, f"{out} has {len(found)} patients")
+
+
+# --- secure aggregation -----------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "open-secure",
+    epilog=example(
+        "consilium questions open-secure Heart 5b0c… --data heart.csv --until 1y --node demo/node-0"
+    ),
+)
+@signed(by=institution)
+async def open_secure(
+    session: Session,
+    name: Annotated[str, argument("NAME", "Your name for the table. It cannot be reused.")],
+    document: DocumentArgument,
+    people: People,
+    until: options.Until,
+    chosen: Node,
+    asker: AskerOption = None,
+    shelf: ShelfOption = None,
+) -> Answer:
+    """Open a table for regression models and counts that are summed securely over three or more institutions."""
+    study = snapshots.exact_values(await client.read_document(session, document))
+    table, missing = await client.open_secure(
+        session,
+        name,
+        document,
+        until,
+        await people.rows(session, chosen, study),
+        _shelf(session, chosen, shelf),
+        askers=[identity_id(one) for one in asker or ()],
+    )
+    return aggregation_output.opened(table, until, missing)
+
+
+@app.command(
+    "aggregate",
+    epilog=example("consilium questions aggregate 5b0c… 77aa… 91fe… --model model.json --node demo/node-3"),
+)
+@signed(by=institution)
+async def aggregate(
+    session: Session,
+    asked: Annotated[list[str], argument("TABLE…", "The secure tables of three or more institutions.")],
+    model: Annotated[
+        Path | None,
+        option(
+            "--model FILE",
+            "A JSON file with a linear, logistic or Poisson model, its outcome and its terms.",
+            show_default="the study's counts",
+        ),
+    ] = None,
+    within: Annotated[
+        int, option("--within TIME", "How long the institutions have to join and finish.", parser=duration)
+    ] = "7d",  # type: ignore[assignment]
+) -> Answer:
+    """Request a regression model or counts by secure aggregation, which hides each institution's own sums."""
+    raw = None if model is None else read_given(model, design.FILE_BYTES_MAX)
+    tables_ = [identifier("a table's id")(one) for one in asked]
+    made = await client.aggregate(session, tables_, raw, within_ms=within)
+    return Answer({"aggregation": made.hex()}, f"aggregation {made.hex()}")
+
+
+@app.command("aggregations", epilog=example("consilium questions aggregations --node demo/node-0"))
+@signed(by=institution)
+async def aggregations(session: Session) -> Answer:
+    """List the aggregations that this institution requested or was asked to join."""
+    return aggregation_output.listing(await client.aggregations(session), await session.tip_ms())
+
+
+@app.command("join", epilog=example("consilium questions join 5b0c… --node demo/node-0"))
+@signed(by=institution)
+async def join(
+    session: Session, aggregation: AggregationArgument, chosen: Node, shelf: ShelfOption = None
+) -> Answer:
+    """Approve an aggregation. The institution's gateway then computes the rounds, or else `contribute` does."""
+    await client.join(session, aggregation, _shelf(session, chosen, shelf))
+    return aggregation_output.report(await client.aggregation(session, aggregation))
+
+
+@app.command("contribute", epilog=example("consilium questions contribute 5b0c… --node demo/node-0"))
+@signed(by=institution)
+async def contribute(
+    session: Session,
+    aggregation: AggregationArgument,
+    chosen: Node,
+    wait: Annotated[
+        int, option("--wait SECONDS", "How long to wait for the other institutions.", min=0, max=WAIT_S_MAX)
+    ] = 600,
+    shelf: ShelfOption = None,
+) -> Answer:
+    """Compute this institution's part of each round of an aggregation that it has joined. Run it again to resume."""
+    return aggregation_output.report(
+        await client.contribute(session, aggregation, _shelf(session, chosen, shelf), wait)
+    )
+
+
+@app.command("decline", epilog=example("consilium questions decline 5b0c… --node demo/node-0"))
+@signed(by=institution)
+async def decline(session: Session, aggregation: AggregationArgument) -> Answer:
+    """Stop an aggregation that this institution requested or was asked to join."""
+    done = await client.decline(session, aggregation)
+    return Answer({"aggregation": aggregation.hex(), **committed(done)}, "the aggregation is stopped")
+
+
+@app.command("result", epilog=example("consilium questions result 5b0c… --node demo/node-3"))
+@unsigned
+async def result(session: Session, aggregation: AggregationArgument) -> Answer:
+    """Show an aggregation's coefficients or counts, the institutions that it waits for, or why it was refused."""
+    return aggregation_output.report(await client.aggregation(session, aggregation))
 
 
 def _shelf(session: Session, chosen: Node, named: Path | None) -> AnswerStore:

@@ -10,9 +10,11 @@ from rich.console import Group
 from consilium.appkit import Answer, table, when
 from consilium.applications.questions.client import Counting
 from consilium.applications.questions.contract import NOISY, Inquiry
+from consilium.applications.questions.contract_v2 import SECURE
 from consilium.applications.questions.operations import results
 from consilium.applications.questions.operations.queries import InquiryReport, Table
 from consilium.applications.questions.operations.results import Bar, QuestionResult
+from consilium.applications.questions.secure.reports import SecureTable
 
 STANDING: Final[Mapping[str, str]] = {
     "waiting": "has yet to commit",
@@ -25,15 +27,15 @@ STANDING: Final[Mapping[str, str]] = {
 """The description of each status. Capitals mark an institution that broke the protocol."""
 
 
-def tables(found: Sequence[Table]) -> Answer:
+def tables(found: Sequence[Table | SecureTable]) -> Answer:
     """Format one row per table, with its mode, columns and owner."""
     value = [
         {
             "table": one.id.hex(),
             "title": one.design.title,
             "owner": one.about.owner.hex(),
-            "way": one.about.way,
-            "left": one.about.left,
+            "way": one.about.way if isinstance(one, Table) else SECURE,
+            "left": one.about.left if isinstance(one, Table) else 0,
             "until_ms": one.about.until_ms,
             "document": one.about.document.hex(),
             "columns": [column.name for column in one.design.columns],
@@ -46,7 +48,7 @@ def tables(found: Sequence[Table]) -> Answer:
         (
             one.id.hex(),
             one.design.title,
-            f"with noise, {one.about.left:,} left" if one.about.way == NOISY else "exact",
+            _mode(one),
             ", ".join(column.name for column in one.design.columns),
             one.about.owner.hex(),
         )
@@ -144,6 +146,12 @@ def committed(found: Counting | None) -> str:
     heading = "patients who are not counted because their data does not answer the question:"
     lines = [*(["withheld:", *withheld] if withheld else []), *([heading, *unknown] if unknown else [])]
     return "\n".join([persons, *lines])
+
+
+def _mode(one: Table | SecureTable) -> str:
+    if isinstance(one, SecureTable):
+        return "by secure aggregation"
+    return f"with noise, {one.about.left:,} left" if one.about.way == NOISY else "exact"
 
 
 def _value(one: QuestionResult) -> dict[str, Any]:

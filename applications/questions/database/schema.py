@@ -8,11 +8,14 @@ All tables are journaled, because an answer that a restore loses can neither be 
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
 from consilium.database import StoreSchema, patient_column
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
 
 SCHEMA: Final = StoreSchema("questions", legacy="consilium.applications.questions.database.legacy")
 TABLES: Final = SCHEMA.table(
@@ -44,3 +47,32 @@ USED_VALUES: Final = SCHEMA.table(
     journaled=True,
 )
 """The values from which an exact table has released a mean. Answers from the same data share their rows."""
+SECURE_ROWS: Final = SCHEMA.table(
+    "secure_rows",
+    sa.Column("source", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("content", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+"""The rows of each secure table, and those that each aggregation has used. `source` is the id of either."""
+PARTICIPATIONS: Final = SCHEMA.table(
+    "participations",
+    sa.Column("aggregation", sa.LargeBinary, primary_key=True),
+    sa.Column("secret", sa.LargeBinary),
+    sa.Column("cohort", sa.LargeBinary),
+    journaled=True,
+)
+ROUNDS: Final = SCHEMA.table(
+    "rounds",
+    sa.Column("aggregation", sa.LargeBinary, primary_key=True),
+    sa.Column("number", sa.Integer, primary_key=True),
+    sa.Column("content", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+"""The rounds of unfinished aggregations. A vector is saved before it is sent, so that no mask is used twice."""
+
+
+@SCHEMA.migration
+def _add_secure_aggregation(operations: object, transaction: DatabaseTransaction) -> None:
+    for table in (SECURE_ROWS, PARTICIPATIONS, ROUNDS):
+        table.create(transaction.connection)

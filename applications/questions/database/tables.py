@@ -21,7 +21,7 @@ class AnswerTables:
     """The answer store within one transaction."""
 
     def __init__(self, transaction: DatabaseTransaction) -> None:
-        self._transaction = transaction
+        self.transaction = transaction
 
     def overlapping(self, table: bytes, patients: Iterable[bytes]) -> list[StoredTable]:
         """Return this table if it is stored, and the tables that have any of these patients, sorted by id."""
@@ -30,50 +30,55 @@ class AnswerTables:
             query = sa.select(MEMBERS.c.table_id, sa.func.count().label("members")).where(
                 MEMBERS.c.patient.in_(part)
             )
-            for row in self._transaction.execute(query.group_by(MEMBERS.c.table_id)):
+            for row in self.transaction.execute(query.group_by(MEMBERS.c.table_id)):
                 shared[row.table_id] += row.members
-        rows = self._transaction.execute(TABLES.select().where(TABLES.c.id.in_(list(shared))))
+        rows = self.transaction.execute(TABLES.select().where(TABLES.c.id.in_(list(shared))))
         return sorted(StoredTable(row.id, row.way, row.document, shared[row.id]) for row in rows)
 
     def place(self, table: bytes, way: str, document: bytes, patients: Iterable[bytes]) -> None:
         """Store a table, and add these patients to its members."""
-        self._transaction.upsert(TABLES, {"id": table, "way": way, "document": document})
+        self.transaction.upsert(TABLES, {"id": table, "way": way, "document": document})
         for part in self._in_parts(patients):
-            self._transaction.database.keys.create(
-                part
-            )  # A backup encrypts each row under its patient's key.
-            self._transaction.insert_new(MEMBERS, [{"patient": one, "table_id": table} for one in part])
+            self.transaction.database.keys.create(part)  # A backup encrypts each row under its patient's key.
+            self.transaction.insert_new(MEMBERS, [{"patient": one, "table_id": table} for one in part])
 
     def keep(self, inquiry: bytes, answer: Answer) -> None:
         """Store an answer."""
         row = {"table_id": bytes.fromhex(answer.table), "inquiry": inquiry}
-        self._transaction.upsert(ANSWERS, {**row, "answer": self._transaction.pack(None, answer)})
+        self.transaction.upsert(ANSWERS, {**row, "answer": self.transaction.pack(None, answer)})
 
     def keep_first(self, inquiry: bytes, answer: Answer) -> Answer:
         """Store an answer unless the table already has one for the inquiry, and return the stored one."""
         table = bytes.fromhex(answer.table)
-        row = {"table_id": table, "inquiry": inquiry, "answer": self._transaction.pack(None, answer)}
-        self._transaction.insert_new(ANSWERS, [row])
+        row = {"table_id": table, "inquiry": inquiry, "answer": self.transaction.pack(None, answer)}
+        self.transaction.insert_new(ANSWERS, [row])
         return self.answers(table, inquiry)[0]
 
     def answers(self, table: bytes, inquiry: bytes | None = None) -> list[Answer]:
         """Return a table's answers to all inquiries, sorted by their ids, or its answer to one."""
         conditions = [] if inquiry is None else [ANSWERS.c.inquiry == inquiry]
-        pages = self._transaction.pages(ANSWERS, ANSWERS.c.table_id == table, *conditions)
-        return [self._transaction.unpack(row.answer, Answer) for page in pages for row in page]
+        pages = self.transaction.pages(ANSWERS, ANSWERS.c.table_id == table, *conditions)
+        return [self.transaction.unpack(row.answer, Answer) for page in pages for row in page]
 
     def memberships(self, patients: Iterable[bytes]) -> dict[bytes, set[bytes]]:
         """Return the ids of the tables that each of these patients has ever been in."""
-        ids = {self._transaction.database.patient_ref(one): one for one in patients}
+        ids = {self.transaction.database.patient_ref(one): one for one in patients}
         found: dict[bytes, set[bytes]] = {one: set() for one in ids.values()}
         for part in self._in_parts(ids.values()):
-            for row in self._transaction.execute(MEMBERS.select().where(MEMBERS.c.patient.in_(part))):
+            for row in self.transaction.execute(MEMBERS.select().where(MEMBERS.c.patient.in_(part))):
                 found[ids[row.patient]].add(row.table_id)
         return found
 
+    def modes(self, patients: Iterable[bytes]) -> dict[bytes, str]:
+        """Return the mode of the tables that each of these patients is in."""
+        ways = {row.id: row.way for page in self.transaction.pages(TABLES) for row in page}
+        return {
+            patient: ways[min(tables)] for patient, tables in self.memberships(patients).items() if tables
+        }
+
     def keep_values(self, table: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
         """Store the patients' values that an answer has used."""
-        transaction, database = self._transaction, self._transaction.database
+        transaction, database = self.transaction, self.transaction.database
         dataset = database.lookup("questions.dataset", msgspec.msgpack.encode(sorted(values.items())))
         by_ref = {database.patient_ref(patient): one for patient, one in values.items()}
         for part in self._in_parts(values):
@@ -84,18 +89,18 @@ class AnswerTables:
 
     def used_values(self, patients: Iterable[bytes]) -> list[dict[bytes, dict[str, Value]]]:
         """Return these patients' values in each dataset from which any table has released a mean."""
-        ids = {self._transaction.database.patient_ref(one): one for one in patients}
+        ids = {self.transaction.database.patient_ref(one): one for one in patients}
         found: dict[tuple[bytes, bytes], dict[bytes, dict[str, Value]]] = {}
         for part in self._in_parts(ids.values()):
-            self._transaction.load_keys(part)
-            for row in self._transaction.execute(
+            self.transaction.load_keys(part)
+            for row in self.transaction.execute(
                 USED_VALUES.select().where(USED_VALUES.c.patient.in_(part))
             ).all():
-                used = self._transaction.unpack(row.used, dict[str, Value])
+                used = self.transaction.unpack(row.used, dict[str, Value])
                 found.setdefault((row.table_id, row.dataset), {})[ids[row.patient]] = used
         return list(found.values())
 
     def _in_parts(self, patients: Iterable[bytes]) -> Iterator[list[PatientRef]]:
-        refs = sorted(set(map(self._transaction.database.patient_ref, patients)))
+        refs = sorted(set(map(self.transaction.database.patient_ref, patients)))
         for start in range(0, len(refs), PATIENTS_PER_QUERY):
             yield refs[start : start + PATIENTS_PER_QUERY]

@@ -132,6 +132,13 @@ def atoms_of(
     return dict(occupied)
 
 
+def all_atoms(cells: Sequence[Group], columns: Sequence[Column]) -> set[int] | None:
+    """Return every atom that a patient could be in, or None if there are too many."""
+    terms = [len(terms_of(cells, place)) for place, one in enumerate(columns) if one.kind == "words"]
+    together = max(terms, default=0)
+    return None if 2**together > ATOMS_MAX else _possible(cells, columns, together)
+
+
 def _possible(cells: Sequence[Group], columns: Sequence[Column], together: int) -> set[int] | None:
     """Return the bitmasks of cells that one patient could be in together, or None if there are too many."""
     everywhere = (1 << len(cells)) - 1

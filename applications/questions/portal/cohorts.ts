@@ -1,7 +1,7 @@
 // The data steward's tables with their privacy budgets, and the published studies for which none is open yet.
 
 import { html } from "lit";
-import { actionButton, backLink, bullets, form, formatDate, t, tag, worklist } from "consilium-web/portal/parts/kit.ts";
+import { actionButton, backLink, bullets, type Field, form, formatDate, t, tag, worklist } from "consilium-web/portal/parts/kit.ts";
 import { budgetText, QuestionsPage, studyDetails, studyTitle } from "./common.ts";
 import type { ListedStudy, Study, Table } from "./types.ts";
 
@@ -19,6 +19,7 @@ const stateText = (row: Row): string => t(row.table ? "cohorts.open" : "cohorts.
 class CohortsPage extends QuestionsPage {
   #rows: Row[] = [];
   #engine: unknown;
+  #isSecure = false;
 
   override async load(): Promise<void> {
     const [studies, tables, engine] = await Promise.all([this.api.get<ListedStudy[]>("studies"), this.api.get<Table[]>("tables"), this.engineNotice()]);
@@ -70,14 +71,22 @@ class CohortsPage extends QuestionsPage {
 
   #openForm(study: Study): unknown {
     const hint = study.questions.length ? t("cohorts.budgetOrExact", { smallest: String(study.smallest) }) : t("cohorts.budgetHint");
+    const budget: Field = { name: "budget", type: "number", integer: true, min: study.questions.length ? 0 : 1, label: t("questions.budget"), hint, value: DEFAULT_BUDGET };
+    const modes = ["own", "secure"].map((value) => ({ value, label: t(`secure.choice.${value}`), hint: t(`secure.choice.${value}Hint`) }));
     return html`<h3>${t("cohorts.openTitle")}</h3><p>${t("cohorts.openHint")}</p>${form({
       button: t("cohorts.openButton"),
+      change: (values) => {
+        this.#isSecure = values.text("mode") === "secure";
+        this.requestUpdate();
+      },
       fields: [
-        { name: "budget", type: "number", integer: true, min: study.questions.length ? 0 : 1, label: t("questions.budget"), hint, value: DEFAULT_BUDGET },
+        { name: "mode", type: "radios", label: t("secure.modeQuestion"), value: this.#isSecure ? "secure" : "own", choices: modes },
+        ...(this.#isSecure ? [] : [budget]),
         { name: "days", type: "number", integer: true, min: 1, max: 3650, label: t("cohorts.days"), value: 365 },
       ],
       submit: async (values, key) => {
-        await this.api.post("tables", { study: study.id, budget: values.number("budget"), days: values.number("days") }, key);
+        const secure = values.text("mode") === "secure";
+        await this.api.post("tables", { study: study.id, secure, budget: secure ? 0 : values.number("budget"), days: values.number("days") }, key);
         await this.navigate("#/cohorts", t("cohorts.opened"));
       },
     })}`;

@@ -23,7 +23,7 @@ export const studyTitle = (study: Study | undefined): string => study?.title || 
 export const statusText = (site: Site): string => t(`questions.status.${site.status}`);
 export const statusTag = (site: Site): unknown => tag(statusText(site), TONES[site.status]);
 export const budgetText = (table: Table): string =>
-  table.mode === "noisy" ? t("questions.budgetLeft", { left: number(table.budget_left), budget: number(table.budget) }) : t("questions.exact");
+  table.mode === "noisy" ? t("questions.budgetLeft", { left: number(table.budget_left), budget: number(table.budget) }) : t(table.mode === "secure" ? "secure.mode" : "questions.exact");
 
 function columnText({ name, values, low, high }: StudyColumn): string {
   if (low !== null && high !== null) return t("questions.range", { name, low: String(low), high: String(high) });

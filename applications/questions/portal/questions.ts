@@ -22,7 +22,7 @@ class ResearchQuestionsPage extends QuestionsPage {
     const [inquiries, tables, engine] = await Promise.all([this.api.get<Inquiry[]>("inquiries"), this.api.get<Table[]>("tables"), this.engineNotice()]);
     await this.loadNames([...tables, ...inquiries.flatMap((inquiry) => inquiry.sites.map((site) => site.table))].map((table) => table.owner));
     this.#inquiries = inquiries.filter((inquiry) => inquiry.is_own).toReversed();
-    this.#tables = tables.filter((table) => table.may_ask);
+    this.#tables = tables.filter((table) => table.may_ask && table.mode !== "secure");
     this.#engine = engine;
   }
 

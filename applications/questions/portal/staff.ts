@@ -11,7 +11,9 @@ const researcher = { group: "research", isFor: permitted("questions.ask") };
 export const texts = { en, de };
 export const pages: Listed[] = [
   { name: "inquiries", element: "cs-inquiries", load: () => import("./inquiries.ts"), ...steward },
+  { name: "analyses", element: "cs-analyses", load: () => import("./analyses.ts"), ...steward },
   { name: "cohorts", element: "cs-cohorts", load: () => import("./cohorts.ts"), ...steward },
   { name: "questions", element: "cs-questions", load: () => import("./questions.ts"), ...researcher },
+  { name: "models", element: "cs-models", load: () => import("./models.ts"), ...researcher },
   { name: "studies", element: "cs-studies", load: () => import("./studies.ts"), ...researcher },
 ];

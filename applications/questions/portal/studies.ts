@@ -48,13 +48,15 @@ class StudiesPage extends QuestionsPage {
   }
 
   #detail({ study, publisher }: ListedStudy): unknown {
+    const isSecure = this.#tables.some((table) => table.study.id === study.id && table.mode === "secure");
+    const [href, label] = isSecure ? ["#/models/new", t("models.request")] : ["#/questions/new", t("questions.ask")];
     return html`${backLink("#/studies", t("studies.back"))}<h2>${studyTitle(study)}</h2>
       ${studyDetails(study, [
         [t("questions.publisher"), this.institution(publisher)],
         [t("studies.openAt"), this.#owners(study) || t("studies.nowhere")],
         [t("cohorts.questions"), bullets(study.questions)],
       ])}
-      ${this.#owners(study) ? html`<p><a class="button" href="#/questions/new">${t("questions.ask")}</a></p>` : nothing}`;
+      ${this.#owners(study) ? html`<p><a class="button" href=${href}>${label}</a></p>` : nothing}`;
   }
 
   #propose(): unknown {

@@ -6,6 +6,7 @@ export interface StudyColumn {
   values: string[];
   low: number | null;
   high: number | null;
+  terms: string[];
 }
 
 export interface Study {
@@ -26,7 +27,7 @@ export interface Table {
   id: string;
   owner: string;
   study: Study;
-  mode: "exact" | "noisy";
+  mode: "exact" | "noisy" | "secure";
   budget: number;
   budget_left: number;
   until_ms: number;
@@ -62,5 +63,58 @@ export interface Inquiry {
   questions: string[];
   sites: Site[];
   results: Result[];
+  error: string;
+}
+
+export interface ModelDefinition {
+  model: string;
+  outcome: string;
+  terms: string[];
+  title?: string;
+}
+
+export interface Coefficient {
+  term: string;
+  estimate: number;
+  standard_error: number;
+  low: number;
+  high: number;
+}
+
+export interface Count {
+  question: string;
+  group: string;
+  count: number | null;
+}
+
+export interface Findings {
+  missing: { column: string; absent: number | null; out_of_range: number | null }[];
+  persons: number | null;
+  coefficients: Coefficient[];
+  deviance: number | null;
+  counts: Count[];
+}
+
+export interface Participant {
+  owner: string;
+  is_own: boolean;
+  has_joined: boolean;
+  is_awaited: boolean;
+}
+
+export interface Aggregation {
+  id: string;
+  asker: string;
+  is_own: boolean;
+  until_ms: number;
+  status: "joining" | "running" | "completed" | "stopped" | "expired";
+  round: number;
+  participants: Participant[];
+  study: Study | null;
+  model: ModelDefinition | null;
+  findings: Findings | null;
+  reason: string | null;
+  responsible: string | null;
+  variables: string[];
   error: string;
 }

@@ -6,9 +6,12 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from consilium.applications.questions import contract
-from consilium.applications.questions.model.design import Column, Design
+from consilium.applications.questions import contract, contract_v2
+from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.operations import queries, results
+from consilium.applications.questions.secure import reports
+from consilium.applications.questions.secure.formula import ModelDefinition
+from consilium.applications.questions.secure.values import listed_terms
 
 Id = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$", max_length=32)]
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
@@ -16,13 +19,30 @@ Budget = Annotated[int, msgspec.Meta(ge=0, le=contract.BUDGET_MAX)]
 
 
 class NewTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A table to open for a study. With a `budget` of 0, it answers the study's own questions exactly."""
+    """A table to open for a study. With a `budget` of 0, it answers the study's own questions exactly.
+
+    A `secure` table answers only through secure aggregation, and has no budget.
+    """
 
     study: Digest
     budget: Budget
     days: Annotated[int, msgspec.Meta(ge=1, le=3_650)] = 365
     askers: Annotated[list[Id], msgspec.Meta(max_length=contract.ASKERS_MAX)] = []
     leave_out: bool = False
+    secure: bool = False
+
+
+class NewAggregation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An aggregation over secure tables. Without a `model`, it adds up the study's counts."""
+
+    tables: Annotated[list[Id], msgspec.Meta(min_length=1, max_length=contract.TABLES_MAX)]
+    model: ModelDefinition | None = None
+
+
+class AggregationDecision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A data steward's decision about an aggregation."""
+
+    decision: Literal["approve", "refuse"]
 
 
 class NewInquiry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -47,13 +67,14 @@ class Engine(msgspec.Struct, frozen=True):
 
 
 class StudyColumn(msgspec.Struct, frozen=True):
-    """A column. A number has a range, and a category may list its values."""
+    """A column. A number has a range, and a category may list its values. A model can use the `terms`."""
 
     name: str
     type: Literal["number", "category", "categories"]
     values: list[str]
     low: float | None
     high: float | None
+    terms: list[str] = []
 
 
 class Study(msgspec.Struct, frozen=True):
@@ -87,7 +108,7 @@ class Table(msgspec.Struct, frozen=True):
     id: str
     owner: str
     study: Study
-    mode: contract.Way
+    mode: Literal["exact", "noisy", "secure"]
     budget: int
     budget_left: int
     until_ms: int
@@ -132,25 +153,56 @@ class Inquiry(msgspec.Struct, frozen=True):
     error: str = ""
 
 
+class Participant(msgspec.Struct, frozen=True):
+    """An institution in an aggregation. It is awaited if the next step is its turn, also after the deadline."""
+
+    owner: str
+    is_own: bool
+    has_joined: bool
+    is_awaited: bool
+
+
+class Aggregation(msgspec.Struct, frozen=True):
+    """An aggregation. If its model cannot be read, `error` says why.
+
+    If it has stopped, `reason` says why, and `responsible` or `variables` say whom or what the reason concerns.
+    """
+
+    id: str
+    asker: str
+    is_own: bool
+    until_ms: int
+    status: contract_v2.Status
+    round: int
+    participants: list[Participant]
+    study: Study | None = None
+    model: ModelDefinition | None = None
+    findings: reports.Findings | None = None
+    reason: contract_v2.Reason | None = None
+    responsible: str | None = None
+    variables: list[str] = []
+    error: str = ""
+
+
 def study_of(digest: bytes, design: Design) -> Study:
     """Describe a study."""
     questions = [results.describe(design, one) for one in design.questions]
+    columns = [_column(design, place) for place in range(len(design.columns))]
     views = list(dict.fromkeys(one.view for one in design.columns if one.view))
-    return Study(
-        digest.hex(), design.title, list(map(_column, design.columns)), questions, design.smallest, views
-    )
+    return Study(digest.hex(), design.title, columns, questions, design.smallest, views)
 
 
-def table_of(table: queries.Table, institution: bytes) -> Table:
+def table_of(table: queries.Table | reports.SecureTable, institution: bytes) -> Table:
     """Describe a table as an institution sees it."""
     about = table.about
+    plain = about if isinstance(about, contract.AskedTable) else None
     return Table(
         id=table.id.hex(),
         owner=about.owner.hex(),
         study=study_of(about.document, table.design),
-        mode=about.way,
-        budget=about.budget,
-        budget_left=about.left,
+        mode=plain.way if plain else contract_v2.SECURE,
+        budget=plain.budget if plain else 0,
+        budget_left=plain.left if plain else 0,
         until_ms=about.until_ms,
         is_own=about.owner == institution,
         may_ask=not about.askers or institution in about.askers,
@@ -175,9 +227,10 @@ def results_of(report: queries.InquiryReport) -> list[Result]:
     ]
 
 
-def _column(column: Column) -> StudyColumn:
+def _column(design: Design, place: int) -> StudyColumn:
+    column = design.columns[place]
     if column.kind == "number":
         low, high = (float(column.written(end)) for end in (column.low, column.high))
         return StudyColumn(column.name, "number", [], low, high)
     kind: Literal["category", "categories"] = "category" if column.kind == "word" else "categories"
-    return StudyColumn(column.name, kind, list(column.values), None, None)
+    return StudyColumn(column.name, kind, list(column.values), None, None, listed_terms(design, place))

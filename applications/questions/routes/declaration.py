@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit import Role, Route, Routes
+from consilium.appkit import Job, Role, Route, Routes
 from consilium.applications.questions.model.design import FILE_BYTES_MAX
-from consilium.applications.questions.routes import bodies, inquiries, tables
+from consilium.applications.questions.routes import aggregations, bodies, inquiries, tables
 
 CHARTS_TIMEOUT_S: Final = 600.0
 
@@ -23,9 +23,13 @@ ROUTES: Final = Routes(
         "documents.unknown": 404,
         "questions.not_yours": 403,
         "questions.bad_questions": 422,
+        "questions.bad_model": 422,
+        "questions.exposes_site": 422,
         "questions.not_installed": 501,
         **dict.fromkeys(("questions.done_already", "questions.not_now", "questions.both_ways"), 409),
+        **dict.fromkeys(("questions.not_active", "questions.no_result"), 409),
     },
+    jobs=(Job("rounds", aggregations.INTERVAL_S, aggregations.advance),),
     routes=(
         Route(
             "GET",
@@ -105,6 +109,42 @@ ROUTES: Final = Routes(
             body=bodies.Decision,
             returns=bodies.Inquiry,
             timeout_s=CHARTS_TIMEOUT_S,
+        ),
+        Route(
+            "GET",
+            "aggregations",
+            aggregations.list_aggregations,
+            _EITHER,
+            "List the recent aggregations that this institution requested or was asked to join.",
+            returns=list[bodies.Aggregation],
+        ),
+        Route(
+            "POST",
+            "aggregations",
+            aggregations.request_aggregation,
+            "ask",
+            "Request a regression model or counts over three or more secure tables.",
+            body=bodies.NewAggregation,
+            returns=bodies.Aggregation,
+            status=201,
+            bytes_max=FILE_BYTES_MAX,
+        ),
+        Route(
+            "GET",
+            "aggregations/{id}",
+            aggregations.read_aggregation,
+            _EITHER,
+            "Read an aggregation and its result.",
+            returns=bodies.Aggregation,
+        ),
+        Route(
+            "POST",
+            "aggregations/{id}/decisions",
+            aggregations.decide,
+            "answer",
+            "Approve or refuse an aggregation. After an approval, the gateway computes the rounds.",
+            body=bodies.AggregationDecision,
+            returns=bodies.Aggregation,
         ),
     ),
 )

@@ -3,29 +3,39 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from consilium.appkit import Context, Request, terminology_of
-from consilium.applications.questions import client, contract
+from consilium.appkit import Context, JobContext, Request, terminology_of
+from consilium.applications.questions import client, contract, contract_v2
 from consilium.applications.questions.errors import NOT_INSTALLED
 from consilium.applications.questions.model import design
+from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import engine, queries
 from consilium.applications.questions.routes import bodies
+from consilium.applications.questions.secure import reports, snapshots
 from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import Session, in_parts, published_documents as documents
 from consilium.contracts.api import DAY_MS, ID_BYTES, documents as published
 from consilium.formats import strict
 from consilium.ledger.api import Refused
 
-UNREADABLE: Final = ("questions.bad_questions", "documents.withdrawn", "codec.malformed")
+UNREADABLE: Final = (
+    "questions.bad_questions",
+    "questions.bad_model",
+    "documents.withdrawn",
+    "codec.malformed",
+)
 """The errors that another institution can cause by what it publishes."""
 VERSIONS_MAX: Final = 100
 """How many of each institution's newest documents are searched for studies. Inquiries publish documents too."""
 
+TableReader = Callable[[Session, bytes], Awaitable[queries.Table | reports.SecureTable]]
 
-def store_of(context: Context) -> AnswerStore:
+
+def store_of(context: JobContext) -> AnswerStore:
     """Return the institution's answer store."""
     return AnswerStore(context.folder / FOLDER, context.database)
 
@@ -84,15 +94,17 @@ async def list_tables(context: Context, _request: Request) -> list[bodies.Table]
     """List the open tables. One whose study is invalid cannot be queried, and must not hide the others."""
     session = context.session
 
-    async def readable(identifier: bytes) -> list[bodies.Table]:
+    async def readable(read: TableReader, identifier: bytes) -> list[bodies.Table]:
         try:
-            return [bodies.table_of(await queries.table(session, identifier), session.identity)]
+            return [bodies.table_of(await read(session, identifier), session.identity)]
         except Refused as refused:
             if refused.code not in UNREADABLE:
                 raise
             return []
 
-    return [table for found in await in_parts(await queries.table_ids(session), readable) for table in found]
+    found = await in_parts(await queries.table_ids(session), partial(readable, queries.table))
+    found += await in_parts(await reports.secure_table_ids(session), partial(readable, reports.secure_table))
+    return [table for some in found for table in some]
 
 
 async def open_table(context: Context, request: Request) -> bodies.Table:
@@ -100,7 +112,18 @@ async def open_table(context: Context, request: Request) -> bodies.Table:
     session, name = context.session, context.stable_secret("table").hex()
     wanted: bodies.NewTable = request.value
     identifier, document = contract.table_id(session.identity, name), bytes.fromhex(wanted.study)
-    if await session.state(contract.TABLES, identifier) is None:
+    askers = [bytes.fromhex(one) for one in wanted.askers]
+    until_ms = await session.tip_ms() + wanted.days * DAY_MS
+    if wanted.secure:
+        if wanted.budget:
+            raise contract.BUDGET_SPENT("a secure table has no budget")
+        if await session.state(contract_v2.SECURE_TABLES, identifier) is None:
+            study = snapshots.exact_values(await client.read_document(session, document))
+            rows = await _available_rows(context, study, is_secure=True)
+            await client.open_secure(
+                session, name, document, until_ms, rows, store_of(context), askers=askers
+            )
+    elif await session.state(contract.TABLES, identifier) is None:
         require_engine()
         study = await client.read_document(session, document)
         if not wanted.budget:
@@ -109,21 +132,35 @@ async def open_table(context: Context, request: Request) -> bodies.Table:
             session,
             name,
             document,
-            await session.tip_ms() + wanted.days * DAY_MS,
-            await client.read_charts(session, study, await terminology_of(context.database)),
+            until_ms,
+            await _available_rows(context, study, is_secure=False),
             store_of(context),
             budget=wanted.budget,
-            askers=[bytes.fromhex(one) for one in wanted.askers],
+            askers=askers,
             leave_out=wanted.leave_out,
         )
-    return bodies.table_of(await queries.table(session, identifier), session.identity)
+    return bodies.table_of(await _table(session, identifier), session.identity)
+
+
+async def _available_rows(context: Context, study: design.Design, *, is_secure: bool) -> list[Row]:
+    """Read the consenting patients' charts. A patient is never in both a secure table and a table of another mode."""
+    rows = await client.read_charts(context.session, study, await terminology_of(context.database))
+    modes = await asyncio.to_thread(store_of(context).modes, [one.patient for one in rows])
+    taken = {patient for patient, mode in modes.items() if (mode == contract_v2.SECURE) != is_secure}
+    if taken and len(taken) == len(rows):
+        raise contract.BOTH_WAYS("every consenting patient is already in a table of another mode")
+    return [one for one in rows if one.patient not in taken]
+
+
+async def _table(session: Session, identifier: bytes) -> queries.Table | reports.SecureTable:
+    is_secure = await session.state(contract_v2.SECURE_TABLES, identifier) is not None
+    return await (reports.secure_table if is_secure else queries.table)(session, identifier)
 
 
 async def close_table(context: Context, request: Request) -> None:
     """Close a table, unless it is closed already."""
-    session = context.session
-    table = await queries.table(session, path_id(request))
-    if table.about.owner != session.identity or table.id in await queries.table_ids(
-        session, session.identity
-    ):
+    session, own = context.session, context.session.identity
+    table = await _table(session, path_id(request))
+    still_open = [*await queries.table_ids(session, own), *await reports.secure_table_ids(session, own)]
+    if table.about.owner != own or table.id in still_open:
         await client.close(session, table.id)

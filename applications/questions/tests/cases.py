@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from consilium.applications.questions import contract
+from consilium.applications.questions import contract, contract_v2
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents
 from consilium.testkit import contracts as w
@@ -80,6 +80,7 @@ def live(world: ContractHarness) -> None:
         *COMMITTED,
         (NORTH, revealing()),
         (NORTH, opening(way="noisy", table=contract.table_id(NORTH.id, "Fractures"))),
+        *SUMMED[len(published()) :],
     )
     for who, body in steps:
         world.ok(who, body)
@@ -164,3 +165,122 @@ CASES: dict[str, list[Case]] = {
         ),
     ],
 }
+
+
+# --- version 2: North, South and West have secure tables, and West asks -----------------------------------------------
+
+SITES = (NORTH, SOUTH, WEST)
+SECURE_TABLES = [contract.table_id(one.id, "Heart") for one in SITES]
+AGGREGATION = some("aggregation")
+RESULT = b'{"missing":[],"counts":[86]}'
+
+
+def opening_secure(who: Actor = NORTH, **changes: Any) -> contract_v2.OpenSecure:
+    plain = {"table": contract.table_id(who.id, "Heart"), "document": document(), "askers": []}
+    return contract_v2.OpenSecure(**{**plain, "until_ms": START_MS + 366 * DAY_MS, **changes})
+
+
+def aggregating(tables: Sequence[bytes] = SECURE_TABLES, **changes: Any) -> contract_v2.Aggregate:
+    plain = {"aggregation": AGGREGATION, "document": document(), "until_ms": START_MS + DAY_MS}
+    return contract_v2.Aggregate(tables=list(tables), **{**plain, **changes})
+
+
+JOIN = contract_v2.Join(AGGREGATION, some("key", 32))
+VECTOR = contract_v2.Contribute(AGGREGATION, 0, some("vector", 32), None)
+REPORT = contract_v2.Contribute(AGGREGATION, 1, None, RESULT)
+DECLINE = contract_v2.Decline(AGGREGATION, "declined", [])
+SECURE = (*published(), *((one, opening_secure(one)) for one in SITES))
+REQUESTED = (*SECURE, (WEST, aggregating()))
+JOINED = (*REQUESTED, *((one, JOIN) for one in SITES))
+SUMMED = (*JOINED, *((one, VECTOR) for one in SITES))
+SECOND_TABLE = contract.table_id(NORTH.id, "Second")
+TWO_AND_SECOND = [SECOND_TABLE, *SECURE_TABLES[1:]]
+
+CASES |= {
+    "questions.open_secure": [
+        ("for a study", by(NORTH, opening_secure(), *published())),
+        ("twice", by(NORTH, opening_secure(), *SECURE)),
+        ("under the name of an exact table", by(NORTH, opening_secure(table=NORTHERN), *EXACT)),
+        ("in another's name", by(SOUTH, opening_secure(), *published())),
+        ("without its study", by(NORTH, opening_secure())),
+        ("until yesterday", by(NORTH, opening_secure(until_ms=START_MS - DAY_MS), *published())),
+        ("by a staff member", by(DORA, opening_secure(), *published())),
+    ],
+    "questions.aggregate": [
+        ("the study's counts", by(WEST, aggregating(), *SECURE)),
+        (
+            "a model",
+            by(WEST, aggregating(document=document(content=OTHER)), *SECURE, *published(content=OTHER)),
+        ),
+        (
+            "another's model",
+            by(NORTH, aggregating(document=document(content=OTHER)), *SECURE, *published(content=OTHER)),
+        ),
+        ("of two institutions", by(WEST, aggregating(SECURE_TABLES[:2]), *SECURE)),
+        (
+            "of two tables of one institution",
+            by(
+                WEST,
+                aggregating([*SECURE_TABLES, SECOND_TABLE]),
+                *SECURE,
+                (NORTH, opening_secure(table=SECOND_TABLE)),
+            ),
+        ),
+        (
+            "of different studies",
+            by(
+                WEST,
+                aggregating(TWO_AND_SECOND),
+                *SECURE,
+                *published(content=OTHER),
+                (NORTH, opening_secure(table=SECOND_TABLE, document=document(content=OTHER))),
+            ),
+        ),
+        (
+            "of a restricted table",
+            by(
+                WEST,
+                aggregating(TWO_AND_SECOND),
+                *SECURE,
+                (NORTH, opening_secure(table=SECOND_TABLE, askers=[SOUTH.id])),
+            ),
+        ),
+        ("of a closed table", by(WEST, aggregating(), *SECURE, (NORTH, contract.Close(SECURE_TABLES[0])))),
+        ("twice", by(WEST, aggregating(), *REQUESTED)),
+        ("until yesterday", by(WEST, aggregating(until_ms=START_MS - DAY_MS), *SECURE)),
+        ("by a staff member", by(DORA, aggregating(), *SECURE)),
+    ],
+    "questions.join": [
+        ("first", by(NORTH, JOIN, *REQUESTED)),
+        ("last, which binds the tables", by(WEST, JOIN, *JOINED[:-1])),
+        ("twice", by(NORTH, JOIN, *JOINED)),
+        ("too late", later(1, by(NORTH, JOIN, *REQUESTED))),
+        ("without a table", by(DORA, JOIN, *REQUESTED)),
+        ("an unknown aggregation", by(NORTH, JOIN, *SECURE)),
+    ],
+    "questions.contribute": [
+        ("a vector", by(NORTH, VECTOR, *JOINED)),
+        ("before all have joined", by(NORTH, VECTOR, *JOINED[:-1])),
+        ("twice", by(NORTH, VECTOR, *SUMMED)),
+        ("before the round has begun", by(NORTH, REPORT, *SUMMED[:-1])),
+        ("nothing", by(NORTH, contract_v2.Contribute(AGGREGATION, 0, None, None), *JOINED)),
+        ("the same result", by(SOUTH, REPORT, *SUMMED, (NORTH, REPORT))),
+        (
+            "another result",
+            by(SOUTH, contract_v2.Contribute(AGGREGATION, 1, None, b"{}"), *SUMMED, (NORTH, REPORT)),
+        ),
+        ("after a refusal", by(NORTH, VECTOR, *JOINED, (SOUTH, DECLINE))),
+    ],
+    "questions.decline": [
+        ("by a participant", by(NORTH, DECLINE, *REQUESTED)),
+        ("by an outsider", by(DORA, DECLINE, *REQUESTED)),
+        ("after the result", by(NORTH, DECLINE, *SUMMED, *((one, REPORT) for one in SITES))),
+    ],
+}
+CASES["questions.open"].append(
+    ("under the name of a secure table", by(NORTH, opening(table=SECURE_TABLES[0]), *SECURE))
+)
+CASES["questions.close"] += [
+    ("a secure table", by(NORTH, contract.Close(SECURE_TABLES[0]), *SECURE)),
+    ("another's secure table", by(SOUTH, contract.Close(SECURE_TABLES[0]), *SECURE)),
+]

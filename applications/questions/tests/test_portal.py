@@ -1,5 +1,6 @@
 """The demo's data steward and researcher at work, on the pages of questions and datasets."""
 
+import asyncio
 import json
 import re
 
@@ -7,6 +8,8 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import expect
 
+from consilium.appkit import DemoSite
+from consilium.applications.questions import client, demo_models
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
@@ -145,3 +148,54 @@ async def test_the_page_says_what_to_install(demo, visitor):
     await demo.log_in(visitor, "data-steward")
     await expect(visitor.page.get_by_role("note")).to_contain_text("pip install '.[questions]'")
     await visitor.look("steward-missing-extra")
+
+
+async def test_a_model_is_requested_approved_and_plotted(demo, visitor):
+    page = visitor.page
+    await demo.log_in(visitor, "researcher", "models")
+    await visitor.look("research-models")
+    await follow(visitor, "Linear regression: systolic")
+    plot = page.get_by_role("figure", name="from 18 patients")
+    await expect(plot.get_by_role("listitem")).to_have_text(
+        [re.compile(rf"{term}\s+-?[\d.]+ \(-?[\d.]+ to [\d.]+\)") for term in ("age", "sex = male", "bmi")]
+    )
+    await visitor.look("research-model")
+    assert "Intercept" in (await downloaded(page, "CSV")).read_text("utf-8-sig")
+
+    await visitor.turn_to("models")
+    await follow(visitor, "Request a model")
+    await page.get_by_label("Logistic regression").check()
+    await page.get_by_label("Outcome", exact=True).select_option("systolic")
+    await page.get_by_label("if systolic is at least").fill("140")
+    await page.get_by_label("age", exact=True).check()
+    await visitor.look("research-model-request")
+    await press(page, "Send the request", "has been sent")
+
+    await demo.log_in(visitor, "data-steward", "analyses")
+    await follow(visitor, "systolic >= 140")
+    await visitor.look("steward-analysis")
+    await press(page, "Refuse", "has been refused")
+    await expect(page.get_by_text("An institution declined. This concerns: Riverside")).to_be_visible()
+    await visitor.turn_to("analyses")
+    await follow(visitor, "Linear regression: bmi")
+    await press(page, "Approve the analysis", "runs automatically")
+    # The steward's gateway computes its rounds. The other two hospitals have no gateway in this demo.
+    identifier = bytes.fromhex(page.url.rpartition("/")[2])
+    others = [
+        (demo.network.session(one), demo_models._store(demo.network, one)) for one in demo_models.SITES[1:]
+    ]
+    await asyncio.gather(*(client.contribute(one, identifier, store, 200) for one, store in others))
+    await expect(page.get_by_role("figure", name="from 18 patients")).to_be_visible(timeout=SLOW_MS)
+
+
+async def test_the_steward_opens_a_table_for_joint_analyses(demo, visitor):
+    page, study = visitor.page, {"title": "Ages", "columns": {"age": {"from": 0, "to": 120}}}
+    await client.publish(demo.network.session(DemoSite.UNIVERSITY), json.dumps(study).encode())
+    await demo.log_in(visitor, "data-steward", "cohorts")
+    await follow(visitor, "Ages")
+    await page.get_by_label("Joint analyses with at least two").check()
+    await expect(page.get_by_label("Privacy budget")).to_have_count(0)
+    await press(page, "Open the table", "is open")
+    await expect(page.get_by_role("row", name="Ages")).to_contain_text("Joint analyses only")
+    await follow(visitor, "Ages")
+    await press(page, "Close the table", "is closed")

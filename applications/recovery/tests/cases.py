@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from consilium.applications.recovery import contract
+from consilium.applications.recovery import contract, contract_v2
 from consilium.contracts.kernel import settings
 from consilium.ledger import codec
-from consilium.testkit.contracts import DAN, PAUL, PETRA, Actor, ContractHarness
+from consilium.testkit.contracts import DAN, NORTH, PAUL, PETRA, SOUTH, Actor, ContractHarness
 from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
 from tests.unit.contracts.golden_care_cases import KEY, PREFERENCE, Body, Case, Prepare, by
@@ -28,6 +28,10 @@ def completing(patient: Actor = PETRA, fresh: Actor = FRESH) -> contract.Complet
 
 def vetoing(fresh: Actor = FRESH) -> contract.VetoRecovery:
     return contract.VetoRecovery(fresh.key.public)
+
+
+def cancelling() -> contract_v2.CancelRecovery:
+    return contract_v2.CancelRecovery(PETRA.id, FRESH.key.public)
 
 
 def live(world: ContractHarness) -> None:
@@ -59,11 +63,20 @@ CASES: dict[str, list[Case]] = {
     ],
     "recovery.approve": [
         ("by the second guardian", _two_guardians(approving(), DAN, (PAUL, proposing))),
+        ("by a second institution", by(SOUTH, approving(), (NORTH, proposing))),
         ("by the same", _two_guardians(approving(), PAUL, (PAUL, proposing))),
     ],
     "recovery.veto": [
         ("by the patient", _two_guardians(vetoing(), PETRA, (PAUL, proposing))),
         ("of nothing", by(PETRA, vetoing())),
+    ],
+    "recovery.cancel": [
+        ("by the proposer", by(NORTH, cancelling(), (NORTH, proposing))),
+        ("by another institution", by(SOUTH, cancelling(), (NORTH, proposing))),
+    ],
+    "recovery.recommit": [
+        ("by the patient", by(PETRA, contract_v2.Recommit(care.hidden_anew(PETRA)))),
+        ("of too few compartments", by(PETRA, contract_v2.Recommit(care.hidden_anew(PETRA)[1:]))),
     ],
     "recovery.complete": [
         ("after the waiting time", _ready),

@@ -8,6 +8,7 @@ import pytest
 
 from consilium.applications.recovery import client, contract
 from consilium.client.operations.consent import representation
+from consilium.client.operations.records.records import class_map_from
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
@@ -70,6 +71,27 @@ async def test_guardians_give_a_new_key_after_the_waiting_time(monkeypatch: pyte
         assert await client.proposals(care.north, who) == []
 
 
+async def test_a_new_wallet_learns_the_categories_from_the_former_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(settings, "DEFAULTS", settings.with_veto_period(WAIT_MS))
+    async with network() as care:
+        who, fresh = care.petra.identity, Wallet.create("fresh").speaking_for(care.petra.identity)
+        before = await class_map_from(care.patient, care.petra)
+        offer = await client.offer(care.north, who, fresh)
+        await client.propose(care.north, offer)
+        await client.cancel(care.north, who, offer.key)
+        assert await client.proposals(care.north, who) == []
+        await client.propose(care.north, offer)
+        await client.approve(care.session(care.harness.wallets[1], care.rpc), who, offer.key)
+        await care.pass_time(WAIT_MS + 60_000)
+        await client.complete(care.north, who, offer.key)
+        assert await code_of(class_map_from(care.north, fresh)) == "records.class_map_wrong"
+        await client.recommit(care.session(fresh), care.petra)
+        after = await class_map_from(care.north, fresh)
+        assert all(after.class_of(one.compartment) == one.class_code for one in before.entries)
+
+
 async def test_a_live_key_says_no() -> None:
     async with network() as care:
         guardians, fresh, _ = await proposed(care)
@@ -87,7 +109,10 @@ async def test_one_guardian_alone_recovers_nothing_and_a_stranger_proposes_nothi
         guardians, fresh, offer = await proposed(care)
         alone = client.complete(guardians[0], care.petra.identity, fresh.signing.public)
         assert await code_of(alone) != "ok"
-        assert await code_of(client.propose(care.south, offer)) == "recovery.not_a_guardian"
+        assert (
+            await code_of(client.propose(care.session(await staff(care.north, "sam", "patient")), offer))
+            == "recovery.not_a_guardian"
+        )
 
 
 async def test_what_can_still_be_completed_is_listed_however_long_the_network_waits(

@@ -5,13 +5,15 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from consilium.applications.recovery import contract
+from consilium.applications.recovery import contract, contract_v2
 from consilium.applications.recovery.tests import cases
 from consilium.contracts.kernel import settings
+from consilium.contracts.kernel.operation import Contract
 from consilium.contracts.people import (
     identity,
     representation,
 )
+from consilium.contracts.registry import CONTRACTS, Registry
 from consilium.ledger import codec
 from consilium.ledger.state import MemoryState
 from consilium.testkit import contracts as w
@@ -22,9 +24,14 @@ from tests.unit.contracts.care import FRESH
 WAIT_MS = settings.veto_period_ms(MemoryState())
 
 
-@pytest.fixture
-def world() -> ContractHarness:
-    return care.with_guardians(ContractHarness().populate(), PAUL, DAN, DORA)
+def registry_with(version: Contract) -> Registry:
+    return Registry((*CONTRACTS, version))
+
+
+@pytest.fixture(params=[contract.CONTRACT, contract_v2.CONTRACT], ids=["version 1", "version 2"])
+def world(request: pytest.FixtureRequest) -> ContractHarness:
+    harness = ContractHarness(registry=registry_with(request.param))
+    return care.with_guardians(harness.populate(), PAUL, DAN, DORA)
 
 
 def started(world: ContractHarness) -> ContractHarness:
@@ -79,7 +86,8 @@ def test_a_veto_in_the_last_block_comes_first(world: ContractHarness) -> None:
     assert known.keys == [PETRA.key.public]
 
 
-def test_only_guardians_take_part(world: ContractHarness) -> None:
+def test_only_guardians_take_part_in_version_1(world: ContractHarness) -> None:
+    world.registry = registry_with(contract.CONTRACT)
     for who in (NORTH, SOUTH, PETRA):
         assert world.refused(who, cases.proposing(world)) == "recovery.not_a_guardian"
     world.ok(PETRA, representation.Dismiss(PETRA.id, DORA.id))
@@ -162,6 +170,7 @@ def test_an_employer_does_not_become_the_patient_by_its_employees_guardianship()
     proposal = cases.proposing(world)
     assert world.refused(shift, proposal, sender=DORA.id) == "identity.session_key"
     world.ok(DORA, proposal)
+    world.ok(NORTH, cases.approving())
     world.time_ms += 4 * w.DAY_MS
     again = w.actor("another session key")
     world.ok(SOUTH, care.beginning_session(world, again))

@@ -13,7 +13,7 @@ import aiohttp
 from consilium.appkit.demo_actors import acting_as
 from consilium.appkit.demo_network import DemoPatient, DemoSite, DemoStaff
 from consilium.cli.demo import doctor
-from consilium.cli.demo.roles import patients
+from consilium.cli.demo.roles import family, patients
 from consilium.cli.demo.roles.gateway_client import REQUEST_TIMEOUT, GatewayClient
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.records import records
@@ -112,28 +112,38 @@ class Institution:
 
     async def admit(self, numbers: Iterable[int]) -> list[DemoPatient]:
         """Register the patients with these numbers through the gateway, as the hospital's own system would."""
+        name = await self._prepare_registration()
+        admissions = (self._admit(patients.person_of(one), *patients.chart_of(one, name)) for one in numbers)
+        return list(await asyncio.gather(*admissions))
+
+    async def admit_child(self) -> DemoPatient:
+        """Register the child of the demo's parent."""
+        return await self._admit(family.CHILD, *family.child_chart(await self._prepare_registration()))
+
+    async def _prepare_registration(self) -> str:
+        """Start the gateway with a registrar, and return the hospital's name."""
         async with self._gateway_lock:
             if not self._has_registrar:
                 await self.employ(REGISTRAR)
                 self._has_registrar = True
         await self.start_gateway()
         await wait_until_visible(self.session.rpc)
-        name = (await asyncio.to_thread(self.node.card)).name
-        return list(await asyncio.gather(*(self._admit(number, name) for number in numbers)))
+        return (await asyncio.to_thread(self.node.card)).name
 
-    async def _admit(self, number: int, institution: str) -> DemoPatient:
+    async def _admit(
+        self, person: patients.Person, chart: dict[str, Any], identifier: dict[str, str]
+    ) -> DemoPatient:
         registrar = self.client(REGISTRAR)
-        chart, identifier = patients.chart_of(number, institution)
         response = await registrar.request("POST", "/fhir", chart, "application/fhir+json")
         account = response["entry"][0]["response"]["location"].partition("Patient/")[2].partition("/")[0]
         anchor = await ANCHOR_POLL.poll(
             lambda: registrar.request("GET", f"/fhir/Patient/{account}/$anchor"), _is_anchored
         )
         if not _is_anchored(anchor):
-            raise Refused("demo.failed", f"{institution} did not record a patient's chart in time")
+            raise Refused("demo.failed", "a hospital did not record a patient's chart in time")
         wallet = await asyncio.to_thread(self._managed_wallet, bytes.fromhex(account))
         return DemoPatient(
-            **patients.person_of(number)._asdict(),
+            **person._asdict(),
             identifier=identifier,
             wallet=wallet,
             session=acting_as(self.session, wallet),

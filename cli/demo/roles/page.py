@@ -27,13 +27,18 @@ from consilium.runtime.net.listener import LOOPBACK, is_loopback, listen
 from consilium.testkit.cluster.folder import open_cluster
 
 PATIENT_ROLE: Final = "patient"
+PARENT_ROLE: Final = "parent"
 FILES: Final = {"/": "demo.html", "/demo.js": "demo.js", "/style.css": "style.css", "/icon.svg": "icon.svg"}
 
 
 def login_link(portal: str, role: RoleState, patient_data: dict[str, Any]) -> str:
     """Return the link that `web/portal/demo/link.ts` reads. Its secrets are in the fragment, which is never sent."""
-    is_staff = role.name != PATIENT_ROLE
-    options = {"page": role.page, "isStaff": is_staff, "data": {} if is_staff else patient_data}
+    is_staff = role.name not in (PATIENT_ROLE, PARENT_ROLE)
+    options = {
+        "page": role.page,
+        "isStaff": is_staff,
+        "data": patient_data if role.name == PATIENT_ROLE else {},
+    }
     name = quote(role.person, safe="").replace(".", "%2E")
     return f"{portal}#{name}.{_base64url(role.root)}.{_base64url(msgspec.json.encode(options))}"
 

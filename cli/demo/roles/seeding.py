@@ -15,7 +15,7 @@ import structlog
 from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoRole, DemoSite
 from consilium.cli.demo import doctor
-from consilium.cli.demo.roles import patients
+from consilium.cli.demo.roles import family, oversight, patients
 from consilium.cli.demo.roles.application_view import ApplicationView
 from consilium.cli.demo.roles.institutions import open_institutions
 from consilium.cli.demo.roles.page import PATIENT_ROLE
@@ -56,12 +56,17 @@ _log = structlog.get_logger("demo")
 
 
 def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
-    """Import the `demo_data` modules of all applications, or of `only` some. This call blocks."""
-    return {
+    """Import the `demo_data` modules of all applications, or of `only` some. This call blocks.
+
+    The console and the audit workspace count as one application, `audit`.
+    """
+    built_in = {"audit": oversight} if only is None or "audit" in only else {}
+    applications = {
         name: plugin.module(plugin.manifest.demo_data)
         for name, plugin in plugins.installed().items()
         if plugin.manifest.demo_data and (only is None or name in only)
     }
+    return applications | built_in
 
 
 async def seed(
@@ -71,7 +76,7 @@ async def seed(
 
     `stack` closes the connections of the returned view.
     """
-    declared = [("", PATIENT), ("", DOCTOR)]
+    declared = [("", PATIENT), ("", family.PARENT), ("", DOCTOR)]
     declared += [(name, role) for name, module in modules.items() for role in module.ROLES]
     state.roles = {role.name: _role_state(application, role) for application, role in declared}
     state.steps = {name: Step() for name in (PEOPLE, *modules)}
@@ -133,9 +138,10 @@ async def _create_people(folder: Path, demo: ApplicationView, roles: Collection[
         for site in {role.site for role in roles}:
             tasks.create_task(demo.institutions[site].start_gateway())
         for role in roles:
-            if role is not PATIENT:
+            if role not in (PATIENT, family.PARENT):
                 tasks.create_task(_create_staff(folder, demo, role))
     demo.state.roles[PATIENT_ROLE].root = demo.patients[0].wallet.root
+    demo.state.roles[family.PARENT.name].root = demo.patients[family.PARENT_NUMBER].wallet.root
     for name, person in demo.staff_by_role.items():
         demo.state.roles[name].root = person.wallet.root
 
@@ -155,7 +161,12 @@ async def _create_staff(folder: Path, demo: ApplicationView, role: DemoRole) -> 
 
 
 async def _create_patients(demo: ApplicationView) -> None:
-    demo.patients.extend(await demo.add_patients(DemoSite.HOSPITAL, len(patients.PEOPLE)))
+    adults, child = await asyncio.gather(
+        demo.add_patients(DemoSite.HOSPITAL, len(patients.PEOPLE)),
+        demo.institutions[DemoSite.HOSPITAL].admit_child(),
+    )
+    demo.patients.extend(adults)
+    await family.appoint_guardian(child, adults[family.PARENT_NUMBER])
     members = [
         {"entity": {"reference": f"Patient/{one.account.hex()}", "display": one.name}}
         for one in demo.patients

@@ -794,7 +794,11 @@ async def check_author(session: Session, key: bytes, author: bytes) -> None:
     if entry is not None and entry.identity == author:
         return
     signer = None if entry is None else await session.state(identities.IDENTITIES, entry.identity)
-    if signer is None or (signer.kind, signer.sponsor) != (identities.PRACTITIONER, author):
+    if signer is not None and (signer.kind, signer.sponsor) == (identities.PRACTITIONER, author):
+        return
+    # The ledger checked the representative who anchored a patient-supplied record, and the anchor covers the header.
+    known = None if signer is None else await session.state(identities.IDENTITIES, author)
+    if known is None or known.kind != identities.PATIENT:
         raise Refused(
             "sealing.bad_signature",
             f"key {key.hex()[:16]}… is not authorised to sign for the record's author",

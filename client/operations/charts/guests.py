@@ -31,9 +31,9 @@ from consilium.client.private_data import fetch, leave, letter_digest
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
-from consilium.contracts.access import consent
+from consilium.contracts.access import consent, relatives
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.contracts.people import guests
+from consilium.contracts.people import guests, vital_status
 from consilium.contracts.records import tombstones
 from consilium.contracts.registry import operation
 from consilium.ledger import codec
@@ -96,17 +96,19 @@ async def invite(
     name: str | None = None,
     passcode: str | None = None,
     clients: Sequence[RpcClient] = (),
+    patient: bytes | None = None,
 ) -> Invited:
     """Create a share link that lets its holder read the patient's records for at most 90 days.
 
     Args:
-        session: The patient's session.
+        session: The session of the patient or a guardian.
         label: The intended recipient. The guest sees it; the ledger does not.
         not_after_ms: The expiry time.
         classes: The sensitivity categories to share.
         name: The sharer's name, shown only to the guest. The default is the wallet's label.
         passcode: The passcode. None generates six digits, and an empty string means no passcode.
         clients: Additional nodes that should store the link's private data.
+        patient: The patient, if a guardian shares their general records (from protocol version 6).
 
     Returns:
         The link's token and passcode.
@@ -114,18 +116,19 @@ async def invite(
     Raises:
         Refused: `guest.bad_text`, or an error from the ledger or from storing the private data.
     """
-    named = await _compartments(session, classes)
+    patient = patient or session.identity
+    named = await _compartments(session, patient, classes)
     own = Own(share_link.new_secret(), share_link.new_passcode() if passcode is None else passcode, label)
     wallet = Wallet.create("", "guest")
     shared = Shared(
         wallet.root,
-        session.identity,
+        patient,
         named,
         label,
         session.wallet.label[: share_link.TEXT_CHARS_MAX] if name is None else name,
     )
-    patient = await session.identity_of(session.identity)
-    letter = share_link.seal(own, shared, patient.encryption_key)
+    sender = await session.identity_of(session.identity)
+    letter = share_link.seal(own, shared, sender.encryption_key)
     door = share_link.link_key_of(own.secret).public
     digest = guests.guest_digest(
         chain_id=session.chain_id,
@@ -152,7 +155,7 @@ async def invite(
         not_after=not_after_ms,
         conditional=False,
     )
-    granting = consent.GrantConsent(new_id(), session.identity, [permitting])
+    granting = consent.GrantConsent(new_id(), patient, [permitting])
     operations = [operation("guest.invite", inviting), operation("consent.grant", granting)]
     # nodes store only data that certified state references
     done = await session.submit(operations, certified=True)
@@ -199,15 +202,20 @@ async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Lin
     ]
     if not invited:
         return []
-    read = [one for one in await accesses_of(session.rpc, session.identity) if one.allow]
-    now_ms, erased_ms = await session.tip_ms(), await _erased_ms(session, session.identity)
-    granted = await consents_of(session.rpc, session.identity)
+    now_ms, granted = await session.tip_ms(), await consents_of(session.rpc, session.identity)
+    # A guardian's link opens another patient's records.
+    invited_ids = {one.guest for one, _ in invited}
+    patients = {one.grantee: one.patient for one in granted if one.grantee in invited_ids}
+    concerned = sorted({session.identity, *patients.values()})
+    read = [one for patient in concerned for one in await accesses_of(session.rpc, patient) if one.allow]
+    closed_ms = {patient: await _closed_ms(session, patient) for patient in concerned}
 
     async def link_of(made: tuple[guests.GuestChanged, int]) -> Link:
         one, made_ms = made
         known = await session.state(guests.GUESTS, one.door)
-        shut_ms = await _shut_ms(session, one.guest, granted, now_ms)
-        end_ms = min(one.not_after if known is None else known.not_after, erased_ms, shut_ms)
+        patient = patients.get(one.guest, session.identity)
+        shut_ms = await _shut_ms(session, patient, one.guest, granted, now_ms)
+        end_ms = min(one.not_after if known is None else known.not_after, closed_ms[patient], shut_ms)
         standing: Standing = (
             "ended" if end_ms < one.not_after else "active" if now_ms < one.not_after else "over"
         )
@@ -245,7 +253,7 @@ async def open_link(
             "guest.unknown",
             "the link belongs to another network, or the patient's invitation is not on this ledger",
         )
-    if min(known.not_after, await _erased_ms(session, known.patient)) <= await session.tip_ms():
+    if min(known.not_after, await _closed_ms(session, known.patient)) <= await session.tip_ms():
         raise Refused("guest.over")
     try:
         letter = await fetch(session, clients, guests.LETTER, place, door, digest=known.sealed, answer=answer)
@@ -282,29 +290,34 @@ async def read(
         yield part
 
 
-async def _compartments(session: Session, classes: Sequence[int]) -> tuple[SharedClass, ...]:
+async def _compartments(session: Session, patient: bytes, classes: Sequence[int]) -> tuple[SharedClass, ...]:
     if list(classes) == [GENERAL]:  # the chain identifies the general compartment
-        general, _, _ = await general_compartment(session, session.identity)
+        general, _, _ = await general_compartment(session, patient)
         return (SharedClass(general, GENERAL),)
+    if patient != session.identity:
+        raise Refused("consent.beyond_bounds", "a guardian's link can share only the general category")
     known = await class_map_from(session, session.wallet)
     return tuple(SharedClass(known.compartment(code), code) for code in sorted({*classes}))
 
 
-async def _erased_ms(session: Session, patient: bytes) -> int:
-    """Return when the patient was fully erased, which ends all their links, or UINT_MAX if they were not."""
+async def _closed_ms(session: Session, patient: bytes) -> int:
+    """Return when a full erasure or a death ends all of the patient's links, or UINT_MAX if there is neither."""
     found = await session.state(tombstones.ERASED_PATIENTS, patient)
-    return codec.UINT_MAX if found is None else found.stones[0].until_ms
+    status = await session.state(vital_status.STATUSES, patient) or vital_status.LIVING
+    erased_ms = codec.UINT_MAX if found is None else found.stones[0].until_ms
+    return min(erased_ms, status.effective_ms or codec.UINT_MAX)
 
 
-async def _shut_ms(session: Session, guest: bytes, granted: Sequence[ConsentLine], now_ms: int) -> int:
+async def _shut_ms(
+    session: Session, patient: bytes, guest: bytes, granted: Sequence[ConsentLine], now_ms: int
+) -> int:
     """Return when the guest's last permitting consent ended, or UINT_MAX while one is in force."""
 
     def opens(state: StateReader) -> bool:
         return any(
-            consent.stands(state, one)
-            and consent.opens(state, one)
-            and any(provision.effect == consent.PERMIT for provision in one.provisions)
-            for _, one in consent.consents_between(state, session.identity, guest)
+            provision.effect == consent.PERMIT and provision.not_after > 0
+            for _, one in relatives.guest_consents(state, guest, patient, now_ms)
+            for provision in one.provisions
         )
 
     if await CertifiedState(session.rpc).judge(opens):

@@ -120,6 +120,11 @@ async def move(
             "erasure.unknown_record",
             f"record {record.hex()} does not belong to patient {wallet.identity.hex()}",
         )
+    if old.record.author == old.patient:  # The copy would appear as the institution's own record.
+        raise Refused(
+            "erasure.not_yours",
+            f"record {record.hex()} is patient-supplied; the patient can erase it and add it again",
+        )
     if wallet is None and old.record.author != session.identity:
         raise Refused(
             "erasure.not_yours",

@@ -123,7 +123,8 @@ async def grant_provisions(
         if len(keys) < CUSTODIANS_MAX:
             keys.append((await session.identity_of(whose)).encryption_key)
         sealed, digest = seal_conditions(session.chain_id, consent_id, conditions, keys)
-        for vault in (session.rpc, *vaults):
+        stored_here = await _store_conditions(session.rpc, sealed)
+        for vault in vaults:
             await vault.put_envelopes([sealed])
     body = consent.GrantConsent(
         consent=consent_id,
@@ -136,10 +137,23 @@ async def grant_provisions(
     )
     done = await session.submit([operation("consent.grant", body)])
     if conditions:
-        missing = await _deliver_conditions(session, consent_id, sealed, done, custodians, vaults)
+        missing = await _deliver_conditions(
+            session, consent_id, sealed, done, custodians, vaults, stored_here
+        )
         if missing:
             on_undelivered(missing)
     return consent_id, done
+
+
+async def _store_conditions(rpc: RpcClient, sealed: bytes) -> bool:
+    """Store conditions on the session's node. Return False if the caller lacks its token, as a patient usually does."""
+    try:
+        await rpc.put_envelopes([sealed])
+    except Refused as refusal:
+        if refusal.code != "rpc.unauthorised":
+            raise
+        return False
+    return True
 
 
 async def _deliver_conditions(
@@ -149,12 +163,13 @@ async def _deliver_conditions(
     done: Committed,
     custodians: Sequence[bytes],
     vaults: Sequence[RpcClient],
+    stored_here: bool,
 ) -> list[bytes]:
     """Send a granted consent's conditions to the patient's custodians. Return those that did not confirm them."""
     served: set[bytes] = set()
 
     async def send(institution: bytes, client: RpcClient) -> None:
-        if client is not session.rpc:
+        if client is not session.rpc or not stored_here:
             await client.wait(done.id)
             await client.ask("custodian.conditions", {"consent": consent_id.hex(), "sealed": sealed}, dict)
         served.add(institution)

@@ -12,7 +12,7 @@ from typing import Final
 
 from consilium.client.operations.network.history import events_of
 from consilium.client.rpc import RpcClient
-from consilium.client.session import Session, new_id
+from consilium.client.session import Keep, Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
 from consilium.contracts.network import ballot, quotas
@@ -161,12 +161,15 @@ async def propose_research(
     return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
-async def vote(session: Session, proposal: bytes, *, approve: bool = True) -> VoteCounted:
+async def vote(
+    session: Session, proposal: bytes, *, approve: bool = True, keep: Keep | None = None
+) -> VoteCounted:
     """Approve or reject a proposal, and return its vote count.
 
     Args:
         proposal: The proposal's id.
         approve: True to approve, or False to reject.
+        keep: As in `Session.submit`.
 
     Returns:
         The vote count after this vote.
@@ -177,7 +180,7 @@ async def vote(session: Session, proposal: bytes, *, approve: bool = True) -> Vo
     """
     if approve:
         await _require_current(session, proposal)
-    done = await session.submit([operation("governance.vote", Vote(proposal, approve))])
+    done = await session.submit([operation("governance.vote", Vote(proposal, approve))], keep=keep)
     return codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 

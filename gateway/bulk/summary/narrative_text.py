@@ -91,6 +91,8 @@ def warnings(record: Record, now: ClinicalDate) -> list[str]:
 
 def who(record: Record, chart: OpenChart, names: Names = NO_NAMES) -> str:
     """Return the person whom the resource names as its source, and the institution that recorded it."""
+    if record.entry.is_patient_supplied:
+        return "patient-supplied"
     resource, author = record.resource, record.entry.author
     institution = names.get(author, f"institution {author.hex()}")
     for name in _SAID_BY:

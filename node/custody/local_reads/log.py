@@ -9,6 +9,7 @@ backup continues from the chain's last commitment.
 from __future__ import annotations
 
 import threading
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeAlias
 
@@ -21,6 +22,7 @@ from consilium.client.rpc.local_access_log import (
     LoggedReading,
     OwnReading,
 )
+from consilium.client.rpc.readings import ReadsPage
 from consilium.contracts.access.readings import FIRST, LINES_PER_BATCH_MAX, ReadingBatch, ReadingLog
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
@@ -31,6 +33,9 @@ from consilium.storage import schema
 from consilium.storage.kv import KeyValue
 
 LOGGED_BYTES_MAX: Final = LINE_BYTES_MAX + 128
+PAGE_ENTRIES: Final = 1_000
+DISORDER_MS_MAX: Final = 10 * 60 * 1000
+"""Entries carry their readers' clocks, so one can be this much older than an entry before it."""
 
 Logged: TypeAlias = LoggedReading | LoggedDisclosure
 
@@ -118,6 +123,28 @@ class OwnReadingLog:
         found = self._store.iterate(schema.OWN_READING_OF + patient, start=start, limit=limit)
         lines = (self.line(int.from_bytes(raw, "big")) for _, raw in found)
         return [one for one in lines if isinstance(one, LoggedReading)]
+
+    def page(self, since_ms: int, after: int) -> ReadsPage:
+        """Return the reads since a time among the next entries after sequence number `after`.
+
+        Raises Refused `readings.bad_log`.
+        """
+        self._require_sound()
+        start = after + 1 if after else self._first_since(since_ms - DISORDER_MS_MAX)
+        found = self._entries_from(start, PAGE_ENTRIES)
+        reads = [one for one in found if isinstance(one, OwnReading) and one.read_ms >= since_ms]
+        following = found[-1].sequence if len(found) == PAGE_ENTRIES else None
+        return ReadsPage([codec.encode(one) for one in reads], following, self.missing)
+
+    def _entries_from(self, sequence: int, limit: int) -> list[OwnReading | DisclosureLeaf]:
+        rows = self._store.iterate(schema.OWN_READING, start=schema.reading_key(sequence), limit=limit)
+        return [self.line(int.from_bytes(key[1:], "big")).entry for key, _ in rows]
+
+    def _first_since(self, time_ms: int) -> int:
+        def is_recent(sequence: int) -> bool:
+            return all(one.read_ms >= time_ms for one in self._entries_from(sequence, 1))
+
+        return bisect_left(range(self.count + 1), True, lo=1, key=is_recent)
 
     def proof(self, sequence: int, batch: ReadingBatch) -> InclusionProof:
         """Return an entry's inclusion proof in a commitment. Raises Refused `readings.bad_log` on a mismatch."""

@@ -14,6 +14,9 @@ from consilium.ledger.errors import Refused
 
 DEPOSITS_PER_PATIENT_MAX: Final = 128
 KEPT_MS_MAX: Final = 2 * 366 * DAY_MS
+PERMANENT_APPLICATION: Final = "recovery"
+"""Its deposits back up a class map, which a patient may need after many years without a login."""
+PERMANENT_MS: Final = 150 * 366 * DAY_MS
 
 SCHEMA: Final = StoreSchema("deposits")
 TEXTS: Final = SCHEMA.table(
@@ -40,11 +43,12 @@ def put(transaction: DatabaseTransaction, deposit: Deposit, now_ms: int) -> None
     count = transaction.execute(sa.select(sa.func.count()).where(TEXTS.c.patient == patient)).scalar_one()
     if count >= DEPOSITS_PER_PATIENT_MAX:
         raise Refused("letters.full", f"the patient has {count} deposits at this institution")
+    kept_ms = PERMANENT_MS if deposit.application == PERMANENT_APPLICATION else KEPT_MS_MAX
     row = {
         "key": key,
         "patient": patient,
         "ticket": database.lookup("deposits.ticket", deposit.ticket),
-        "last_day": min(deposit.until_ms, now_ms + KEPT_MS_MAX) // DAY_MS,
+        "last_day": min(deposit.until_ms, now_ms + kept_ms) // DAY_MS,
         "deposit": transaction.pack(patient, deposit),
     }
     transaction.insert(TEXTS, row)

@@ -279,6 +279,8 @@ class PatientDataService:
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
+    from consilium.ingest.review import correction_requests
+    from consilium.node.services.notifications import store as notifications
     from consilium.node.services.patient_data import deposits
     from consilium.node.services.patient_index import directory, tag_table
 
@@ -286,6 +288,10 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("patient_index", section, json_value(value))
     for one in deposits.of_patient(transaction, patient):
         yield DataItem(one.application, "deposits", {"reference": one.reference.hex(), "text": one.text})
+    for section, value in notifications.export(transaction, patient):
+        yield DataItem("notifications", section, json_value(value))
+    for request in correction_requests.requests_of(transaction, patient):
+        yield DataItem("corrections", "requests", json_value(request))
     for application, hooks in plugins.privacy_hooks().items():
         for section, value in hooks.export(transaction, patient):
             yield DataItem(application, section, json_value(value))

@@ -22,6 +22,7 @@ from consilium.contracts.kernel.signaling_kinds import Room, RoomKind
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
+from consilium.node.services.signaling import pairing
 from consilium.node.services.signaling.api import PollResult, Relays, SignalingMessage, SignalingRequest
 from consilium.node.services.signaling.relays import RelayServers
 from consilium.runtime.clock import NodeClock
@@ -111,12 +112,12 @@ class SignalingService:
         self._relays = relays
         self._rooms_max = rooms_max
         self._rooms: dict[bytes, _Open] = {}
+        self._pairings = pairing.Pairings(lambda: _Open(0, 0.0))
         self._threads = Bulkhead(ROOMS, "rpc.busy")
 
     async def say(self, asked: SignalingRequest, text: bytes) -> int | None:
         """See `api.SignalingApi`."""
-        room, side = await self._threads.run(self._entered, asked, SAY, text)
-        here = self._open(asked.thing, room)
+        here, side = await self._enter(asked, SAY, text)
         own, said = here.sides[side], SignalingMessage(asked.time_ms, text, asked.signature)
         if said in own.texts:
             return None
@@ -130,8 +131,7 @@ class SignalingService:
     async def hear(self, asked: SignalingRequest, after_ms: int) -> PollResult:
         """See `api.SignalingApi`."""
         payload = after_ms.to_bytes(TIME_BYTES, "big")
-        room, side = await self._threads.run(self._entered, asked, HEAR, payload)
-        here = self._open(asked.thing, room)
+        here, side = await self._enter(asked, HEAR, payload)
         own, other = here.sides[side], here.sides[1 - side]
         # A relayed request occupies a slot at the forwarding node, so it must not long-poll.
         is_through = not asked.passed_on and not other.after(after_ms) and await _waited(own.listeners)
@@ -145,6 +145,19 @@ class SignalingService:
         """See `api.SignalingApi`."""
         room, _ = await self._threads.run(self._entered, asked, RELAYS, b"")
         return await self._threads.run(self._relays.given, self._clock(), room.until_ms)
+
+    async def _enter(self, asked: SignalingRequest, method: str, payload: bytes) -> tuple[_Open, int]:
+        """Verify a request, and return its in-memory channel and participant index."""
+        if asked.thing.startswith(pairing.PREFIX):
+            opener = await self._threads.run(self._opener, asked, method, payload)
+            return self._pairings.enter(asked.thing, asked.key, opener, self._clock())
+        room, side = await self._threads.run(self._entered, asked, method, payload)
+        return self._open(asked.thing, room), side
+
+    def _opener(self, asked: SignalingRequest, method: str, payload: bytes) -> bytes | None:
+        """Verify a request, and return the identity for which it may open a pairing channel. Blocks on disk I/O."""
+        now_ms = self._verify(asked, method, payload)
+        return pairing.host_of(self._state(), asked.key, now_ms) if method == SAY else None
 
     def _open(self, thing: bytes, room: Room) -> _Open:
         """Return the in-memory channel, creating it if there is space. Raises Refused `rooms.full`."""
@@ -169,14 +182,19 @@ class SignalingService:
         for thing in over:
             del self._rooms[thing]
 
-    def _entered(self, asked: SignalingRequest, method: str, payload: bytes) -> tuple[Room, int]:
-        """Verify a request, and return its channel and participant index. Blocks on disk I/O."""
+    def _verify(self, asked: SignalingRequest, method: str, payload: bytes) -> int:
+        """Verify a request's time and signature, and return the current time."""
         now_ms = self._clock()
         if self._clock.apart_ms(asked.time_ms) > CLOCK_MS_MAX:
             raise Refused("rooms.wrong_time", f"sent at {asked.time_ms} ms; the time is {now_ms} ms")
         signed = call_digest(self._chain_id, method, asked.thing, asked.key, asked.time_ms, payload)
         if not verify(asked.key, signed, asked.signature):
             raise Refused("rooms.bad_signature", asked.key.hex())
+        return now_ms
+
+    def _entered(self, asked: SignalingRequest, method: str, payload: bytes) -> tuple[Room, int]:
+        """Verify a request, and return its channel and participant index. Blocks on disk I/O."""
+        now_ms = self._verify(asked, method, payload)
         room = self._room(asked.thing)
         if room is None:
             raise Refused("rooms.unknown", asked.thing.hex())

@@ -50,6 +50,7 @@ from consilium.testkit.contracts import APP, DORA, NOBODY, NORTH, PAUL, PETRA, S
 from tests.unit.contracts import (
     golden_care_cases,
     golden_custody_cases,
+    golden_death_cases,
     golden_disclosure_cases,
     golden_erasure_cases,
     golden_key_cases,
@@ -130,6 +131,7 @@ def build() -> dict[str, list[dict[str, Any]]]:
         **CASES,
         **golden_care_cases.CASES,
         **golden_custody_cases.CASES,
+        **golden_death_cases.CASES,
         **golden_disclosure_cases.CASES,
         **golden_erasure_cases.CASES,
         **golden_key_cases.CASES,

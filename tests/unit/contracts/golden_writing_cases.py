@@ -6,8 +6,10 @@ As `golden_cases`, which merges them with its own.
 
 from __future__ import annotations
 
+import msgspec
+
 from consilium.contracts.people import representation
-from consilium.contracts.writing import corrections, writing
+from consilium.contracts.writing import contributions, corrections, writing
 from consilium.ledger import codec
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.testkit import contracts as w
@@ -33,6 +35,10 @@ def ordering(
     not_after: int = w.START_MS + 30 * w.DAY_MS,
 ) -> writing.PlaceOrder:
     return writing.PlaceOrder(w.some(f"order/{label}"), patient.id, author.id, not_after)
+
+
+def contributing(label: str = "own", **more: int | tuple[int, ...]) -> contributions.Contribute:
+    return contributions.Contribute(*msgspec.structs.astuple(w.anchoring(label, PETRA, bundle=label, **more)))
 
 
 def _stopped(world: ContractHarness) -> tuple[bytes, codec.Wire]:
@@ -96,6 +102,15 @@ CASES["corrections.correct"] = [
     ("a second time", by(NORTH, CORRECT, FOUNDED, CORRECTING, (NORTH, CORRECT))),
     ("by somebody else", by(SOUTH, CORRECT, FOUNDED, CORRECTING)),
     ("by nothing", by(NORTH, CORRECT, FOUNDED)),
+]
+CASES["contributions.add"] = [
+    ("by the patient", by(PETRA, contributing())),
+    ("the first of two", by(PETRA, contributing(count=2))),
+    ("by a representative", by(PAUL, contributing(classes=(1, 2)), (PETRA, care.appointing(PAUL)))),
+    ("by a stranger", by(PAUL, contributing())),
+    ("by the manager", by(NORTH, contributing())),
+    ("in another epoch", by(PETRA, contributing(epoch=1))),
+    ("a second time", by(PETRA, contributing(), (PETRA, contributing()))),
 ]
 AMENDED: dict[str, list[Case]] = {
     "records.anchor": [

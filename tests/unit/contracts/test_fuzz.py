@@ -54,7 +54,7 @@ from consilium.contracts.records import (
     takeover,
 )
 from consilium.contracts.registry import Registry
-from consilium.contracts.writing import writing
+from consilium.contracts.writing import contributions, writing
 from consilium.ledger import codec
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.crypto import SigningKey
@@ -108,6 +108,7 @@ SLOW = settings(max_examples=EXAMPLES)
 FRESH_IDS: Mapping[type[codec.Wire], str] = {
     ballot.Propose: "proposal",
     consent.GrantConsent: "consent",
+    contributions.Contribute: "record",
     credentials.IssueCredential: "credential",
     delegation.PassOn: "consent",
     Declare: "glass",

@@ -70,6 +70,7 @@ def test_ranks() -> None:
         "allowance.propose",
         "consent.revoke",
         "credential.revoke",
+        "death.remove_executor",
         "emergency.close",
         "erasure.carry_out",
         "erasure.contest",

@@ -127,6 +127,8 @@ class Twin:
                 if purpose in below(("ETREAT",))
             ],
             "matching_deny": [],
+            "executor": [],
+            "deceased": [],
             "matching_permit": [],
             "representative": self._represents(reader, patient, compartment, purpose, now),
             "network_policy": self._policy(reader, patient, compartment, purpose, now),

@@ -46,6 +46,7 @@ export const PHRASES = {
   "dosage.maxDose": ["at most {amount} per dose", "höchstens {amount} pro Gabe"],
   "dosage.maxLifetime": ["at most {amount} in a lifetime", "höchstens {amount} im ganzen Leben"],
   "dosage.offset.HS": ["{duration} before bedtime", "{duration} vor dem Schlafengehen"],
+  "warning.patientSupplied": ["Patient-supplied", "Patientenangabe"],
   "warning.unconfirmed": ["Not confirmed", "Nicht bestätigt"],
   "warning.doNotGive": ["Do not give or take", "Nicht geben oder einnehmen"],
   "warning.doNotPerform": ["Do not perform", "Nicht durchführen"],

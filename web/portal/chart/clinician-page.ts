@@ -2,6 +2,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { Staffroom } from "../../client/staffroom.js";
+import "../family/chart-notice.ts";
 import { recordedDay, t } from "../parts/language.js";
 import { short } from "../parts/names.js";
 import { Part } from "../parts/part.js";
@@ -67,7 +68,8 @@ class ClinicianPage extends Part {
     const notePath = [source.patient, ...this.path.slice(1)].join("/");
     const actions = html`${(source.scope && source.access === "open") || source.records.length > 0 ? html`<a class="button quiet" href="#/note/${notePath}">${t("chart.note")}</a>` : nothing}
       <a class="button quiet" href="#/glass/${source.patient}">${t("chart.glass")}</a>`;
-    const request = html`<cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`;
+    const request = html`<cs-chart-death-notice .session=${this.shift.session} .patient=${source.patient}></cs-chart-death-notice>
+      <cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`;
     return html`<cs-chart-view .source=${source} .known=${this.#listed(source.patient)} .additions=${{ actions, notice: request }}
       @described=${this.#described}></cs-chart-view>`;
   }

@@ -1,7 +1,7 @@
 // What every part of a rendered chart needs to know: the records, the reader, and the page around it.
 
 import { buildChart, type Chart, type Entry, type ListItem } from "../../clinical/index.ts";
-import { addTexts, locale } from "../parts/language.js";
+import { addTexts, locale, t } from "../parts/language.js";
 import type { ChartSource, SourceRecord } from "../records/source.ts";
 import { loadNames, sourceName } from "./source-names.ts";
 import de from "./texts/de.ts";
@@ -32,7 +32,7 @@ export interface ChartContext {
   sourceName(id: string): string;
 }
 
-const audienceOf = ({ reader }: ChartSource): Audience => (reader === "patient" || reader === "representative" ? "patient" : "clinician");
+const audienceOf = ({ reader }: ChartSource): Audience => (["patient", "representative", "relative"].includes(reader) ? "patient" : "clinician");
 
 export const isSensitive = (record: SourceRecord): boolean => record.categories.length > 0;
 
@@ -40,7 +40,9 @@ export const isSensitive = (record: SourceRecord): boolean => record.categories.
 export function contextOf(source: ChartSource, records: readonly PortalRecord[], hidesSensitive: boolean): ChartContext {
   const audience = audienceOf(source);
   const chart = buildChart(hidesSensitive ? records.filter((record) => !isSensitive(record)) : records, { locale: locale(), audience });
-  return { chart, source, audience, isStatic: false, hidesSensitive, sourceName: (id) => sourceName(source.session, id) };
+  const suppliers = new Set(records.filter((record) => record.isPatientSupplied).map((record) => record.source));
+  const nameOf = (id: string) => (suppliers.has(id) ? t("chart.patientSource") : sourceName(source.session, id));
+  return { chart, source, audience, isStatic: false, hidesSensitive, sourceName: nameOf };
 }
 
 /** Describes the records that a source has now, for a page that is rendered only once. */

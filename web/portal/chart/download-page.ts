@@ -26,6 +26,13 @@ function resourceBytes({ isFhir, original, resource, mediaType }: SourceRecord):
   return JSON.stringify({ resourceType: "Binary", contentType: mediaType, data: toBase64(original ?? new Uint8Array()) });
 }
 
+/** Returns a Bundle entry that names the patient as a record's author, as the ledger does. */
+function patientProvenance({ source, recordedMs }: SourceRecord, fullUrl: string): string {
+  const who = { type: "Patient", identifier: { system: "urn:consilium:identity", value: source }, display: t("uploads.mark") };
+  const resource = { resourceType: "Provenance", target: [{ reference: fullUrl }], recorded: new Date(recordedMs).toISOString(), agent: [{ who }] };
+  return JSON.stringify({ fullUrl: `urn:uuid:${crypto.randomUUID()}`, resource });
+}
+
 function bundleOf(records: SourceRecord[], made: Date): Blob {
   const parts: BlobPart[] = [`{"resourceType":"Bundle","type":"collection","timestamp":${JSON.stringify(made.toISOString())}`];
   const seen = new Set<string>();
@@ -34,6 +41,7 @@ function bundleOf(records: SourceRecord[], made: Date): Blob {
     const fullUrl = record.fullUrl && !seen.has(record.fullUrl) ? record.fullUrl : uuid(record.recordId);
     seen.add(fullUrl);
     parts.push(index ? "," : ',"entry":[', `{"fullUrl":${JSON.stringify(fullUrl)},"resource":`, resourceBytes(record), "}\n");
+    if (record.isPatientSupplied) parts.push(",", patientProvenance(record, fullUrl), "\n");
   });
   return new Blob([...parts, records.length ? "]}" : "}"]);
 }

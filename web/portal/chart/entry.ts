@@ -100,7 +100,9 @@ export function entryDetails(context: ChartContext, entry: PortalEntry, withResu
   const { isFhir, link } = entry.record;
   return html`${withResults ? resultTable(entry) : nothing}${attachments(context, entry)}${entryFacts(entry)}${related(context, entry)}
     ${isFhir ? html`<cs-source .entry=${entry}></cs-source>` : nothing}
-    ${context.audience === "patient" && !link ? html`<p class="erase"><a href="#/erase/${entry.recordId}">${t("records.erase")}</a></p>` : nothing}`;
+    ${context.audience === "patient" && context.source.reader !== "relative" && !link ? html`<p class="erase">
+      ${entry.record.isPatientSupplied ? nothing : html`<a href="#/corrections/${entry.recordId}">${t("chart.correct")}</a> · `}
+      <a href="#/erase/${entry.recordId}">${t("records.erase")}</a></p>` : nothing}`;
 }
 
 /** Renders a record as a list item. */

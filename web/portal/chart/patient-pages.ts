@@ -3,10 +3,11 @@
 import { html, nothing, type PropertyDeclarations, type TemplateResult } from "lit";
 import type { Session } from "../../client/session.js";
 import type { Home } from "../home.js";
+import { refreshSummaries } from "../offline/summary.ts";
 import { about, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
+import { learnPersonName } from "../parts/people.ts";
 import "../parts/refusal.js";
-import { learnName } from "../parts/whose.js";
 import { SourceController } from "../records/controller.ts";
 import type { ChartSource } from "../records/source.ts";
 import { walletSource } from "../records/wallet-source.ts";
@@ -45,6 +46,10 @@ abstract class PatientPage extends Part {
     if (this.isOwn) void this.#loadPrescriptions();
   }
 
+  override updated(): void {
+    refreshSummaries(this.source, this.home).catch(() => {}); // The card shows its date, and the next visit tries again.
+  }
+
   async #loadPrescriptions(): Promise<void> {
     this.prescriptions = { ...NO_PRESCRIPTIONS, unavailable: () => html`<p class="busy hidden" role="status">${t("shell.loading")}</p>` };
     try {
@@ -60,7 +65,7 @@ abstract class PatientPage extends Part {
     const { source, prescriptions } = this;
     const isEmpty = !source.loading && !source.failure && !source.records.length && !source.large.length && !prescriptions.records.length;
     const notice = isEmpty && tab !== "medications" ? html`<p>${about(this.isOwn, "records.none")}</p>` : nothing;
-    const described = ({ detail }: CustomEvent<PortalChart>) => this.isOwn || learnName(this.session, this.home, this.patient, detail.banner.name);
+    const described = ({ detail }: CustomEvent<PortalChart>) => this.isOwn || learnPersonName(this.session, this.patient, detail.banner.name);
     return html`<cs-chart-view .source=${source} tab=${tab} .hasTabs=${hasTabs} .extraRecords=${prescriptions.records}
       .additions=${{ notice, introduction, medicationNotice: prescriptions.unavailable() }} @described=${described}></cs-chart-view>`;
   }
@@ -68,7 +73,7 @@ abstract class PatientPage extends Part {
 
 customElements.define("cs-home", class extends PatientPage {
   override render(): TemplateResult {
-    return this.chart("summary", false, news);
+    return this.chart("summary", false, this.source.reader === "relative" ? undefined : news);
   }
 });
 

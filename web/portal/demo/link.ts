@@ -69,6 +69,7 @@ export async function followDemoLink(loadNetwork: () => Promise<Network>, fragme
   }
   const home = await Home.ofGuest(await walletOf(link), network);
   for (const [application, value] of Object.entries(link.data ?? {})) await home.keepThings(application, () => value);
+  if (fragment && link.page) location.replace(`#/${link.page}`);
   return home;
 }
 

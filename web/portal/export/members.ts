@@ -57,6 +57,15 @@ export const disclosures = (draft: Asker): Promise<Disclosed[]> =>
 export const sealedConditions = (session: Session, consent: string): Promise<Uint8Array[]> =>
   collect({ session, omit: ignoreRefusal }, "consent", (member) => fetchItems(session, member, "conditions", { consent }));
 
+/** Returns the text that the patient has deposited for an application, by institution. `failed` receives each member's error. */
+export async function fetchDeposits(session: Session, application: string, failed: (error: unknown) => void): Promise<Map<string, string>> {
+  return new Map(await collect({ session, omit: (_part, _subject, error) => failed(error) }, "applications", async (member) => {
+    const items = (await fetchItems(session, member, "data")).map((raw) => JSON.parse(itemOf(raw, member.institution)));
+    return items.filter((one) => one.application === application && one.section === "deposits")
+      .map((one): [string, string] => [member.institution, String(one.value?.text)]);
+  }));
+}
+
 function ignoreRefusal(_part: Part, _subject: string, error: unknown): void {
   if (!(error instanceof Refused)) throw error;
 }

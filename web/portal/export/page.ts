@@ -20,7 +20,7 @@ const [TIME_MS_MIN, TIME_MS_MAX] = [1e12, 8.64e15];
 export async function indexPage(source: ChartSource, records: Entry[], omissions: Omission[], sections: Record<string, object[]>): Promise<string> {
   const describe = describer(source.session);
   const files = await Promise.all(records.map(async ({ file, resource_type, media_type, author, recorded_ms, status, notice }) =>
-    html`<li><a href=${file.slice("data/".length)}>${resource_type || media_type}</a>, ${await describe(author, "author")},
+    html`<li><a href=${file.slice("data/".length)}>${resource_type || media_type}</a>, ${author === source.patient ? t("uploads.mark") : await describe(author, "author")},
       ${moment(new Date(recorded_ms))}${status === "current" ? nothing : ` (${t(`export.status.${status}`)})`} ${notice}</li>`));
   const others = await Promise.all(Object.entries(sections).map(async ([name, items]) =>
     html`<h2>${t(`export.section.${name}`)}</h2>${items.length > 0 ? await describe(items) : html`<p>${t("export.none")}</p>`}`));

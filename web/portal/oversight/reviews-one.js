@@ -1,18 +1,16 @@
 // An emergency that waits for its review: since when, who may review it, and, for who works there, how.
 
 import { html, nothing } from "lit";
+import { until } from "lit/directives/until.js";
 import { t } from "../parts/language.js";
 import { when } from "../parts/marks.js";
-import { short } from "../parts/names.js";
 import { Part } from "../parts/part.js";
+import { permissionsOf } from "../parts/permissions.ts";
 import { name, sentence } from "../parts/sentence.js";
 import { people } from "./people.js";
 
-const OUTCOMES = ["justified", "unjustified", "unclear"];
-
 class Review extends Part {
-  static properties = { session: { attribute: false }, shift: { attribute: false }, review: { attribute: false }, institutions: { attribute: false },
-    outcome: { state: true } };
+  static properties = { session: { attribute: false }, shift: { attribute: false }, review: { attribute: false }, institutions: { attribute: false } };
 
   constructor() {
     super();
@@ -24,8 +22,6 @@ class Review extends Part {
     this.review = null;
     /** @type {string[]} */
     this.institutions = [];
-    /** What the reader decided: nothing is suggested, since it stands for ever. */
-    this.outcome = "";
   }
 
   render() {
@@ -40,14 +36,10 @@ class Review extends Part {
   }
 
   #next(employers) {
-    const { id, patient, clinician } = this.review;
     if (employers.includes(this.shift.institution)) return html`<p class="soft">${t("reviews.not_ours")}</p>`;
-    return html`<details ?open=${this.review.isOverdue}><summary>${t("reviews.next")}</summary><ol>
-      <li>${sentence("reviews.next.ask", { who: name(this.session, clinician), patient: t("proofs.patient", { id: short(patient) }) })}</li>
-      <li><label>${t("reviews.next.decide")}<select @change=${(event) => (this.outcome = event.target.value)}>
-        <option value=""></option>${OUTCOMES.map((one) => html`<option value=${one}>${t(`proofs.word.${one}`)}</option>`)}</select></label></li>
-      ${this.outcome ? html`<li>${t("reviews.next.write")}
-        <code class="code">consilium emergency review ${id} <span>--node node</span> <span>--outcome ${this.outcome}</span></code></li>` : nothing}</ol></details>`;
+    const link = permissionsOf(this.shift).then((permissions) => permissions.has("audit.review")
+      ? html`<a href="#/emergencies/${this.review.id}">${t("reviews.next.open")}</a>` : t("reviews.next.auditor"));
+    return html`<p>${until(link)}</p>`;
   }
 }
 customElements.define("cs-review", Review);

@@ -1,5 +1,5 @@
 // Emergencies that wait for their review, alarms, and evidence against validators. Everybody may read this page: it names
-// institutions and no patient. Who works at an institution also reads whom an emergency was about, and what to do next.
+// institutions and no patient. Auditors get a link to their workspace.
 
 import { html, nothing } from "lit";
 import { contradictions, openReviews, rateAlarms } from "../../client/reviews.js";

@@ -27,6 +27,8 @@ class AccessPage extends Page {
     this.glasses = new Map();
     /** Who read through a link. @type {Set<string>} */
     this.guests = new Set();
+    /** The guests whom the user invited. @type {Set<string>} */
+    this.ownGuests = new Set();
     /** The guests that are apps. @type {Set<string>} */
     this.apps = new Set();
   }
@@ -44,7 +46,9 @@ class AccessPage extends Page {
     const readers = [...new Set(this.lines.map((one) => one.who).filter(Boolean))];
     const named = await Promise.all(readers.map((one) => nameOf(session, one, 0)));
     this.guests = new Set(readers.filter((_, i) => named[i].isGuest));
-    this.apps = new Set(isOwn && this.guests.size ? (await invited(session)).filter(isApp).map((one) => one.guest) : []);
+    const invitations = this.guests.size ? await invited(session) : [];
+    this.ownGuests = new Set(invitations.map((one) => one.guest));
+    this.apps = new Set(invitations.filter(isApp).map((one) => one.guest));
     const glasses = [...new Set(this.lines.filter((one) => one.basis === "break-glass").map((one) => one.ground))];
     this.glasses = new Map(await Promise.all(glasses.map(async (id) => /** @type {[string, any]} */ ([id, await session.state("glass", id)]))));
   }
@@ -102,7 +106,7 @@ class AccessPage extends Page {
       compartments.length ? whatText(this.facts, compartments) : "",
       isAllowed ? about(this.isOwn, `access.because.${basis}`) : "",
       automated ? t("access.automated") : "",
-      isOther && !["looked", "own"].includes(kind) ? html`<a href=${this.apps.has(who) ? "#/apps" : this.guests.has(who) ? "#/links" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",
+      isOther && !["looked", "own"].includes(kind) ? html`<a href=${this.apps.has(who) ? "#/apps" : this.ownGuests.has(who) ? "#/links" : this.guests.has(who) ? "#/sharing" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",
     ].filter(Boolean);
   }
 

@@ -8,6 +8,7 @@ import { entryLine } from "../chart/entry.ts";
 import { about, day, t } from "../parts/language.js";
 import { verified, when } from "../parts/marks.js";
 import "../parts/names.js";
+import { removeSummary } from "../offline/storage.ts";
 import { Page } from "../parts/page.js";
 import { sign } from "../parts/sign.js";
 import { calledHere } from "../parts/whose.js";
@@ -54,13 +55,21 @@ class ErasePage extends Page {
     if (!this.entry) return html`<p>${t("erase.gone")}</p>`;
     return html`<h2>${t("erase.one")}</h2>
       <div class="card"><ul class="lines">${entryLine(this.context, this.entry)}</ul></div>
-      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: [this.entry.recordId] }, "one")}>${t("erase.one.button")}</button></div>`;
+      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: this.#chosenRecords() }, "one")}>${t("erase.one.button")}</button></div>`;
+  }
+
+  // An upload is erased with its file, and a health card with the vaccinations that came from it.
+  #chosenRecords() {
+    const { record } = this.entry;
+    if (!record.isPatientSupplied) return [record.recordId];
+    const { records, large } = walletSource(this);
+    return [...records, ...large].filter((one) => one.isPatientSupplied && one.bundleId === record.bundleId).map((one) => one.recordId);
   }
 
   /** @param {{records?: string[]}} what @param {"one" | "all"} scope */
   async #ask(what, scope) {
     // Whoever speaks for others must not take one for another here.
-    const whose = this.isOwn ? nothing : html`<p><b>${t("erase.whose", { name: await calledHere(this.session, this.patient) })}</b></p>`;
+    const whose = this.isOwn ? nothing : html`<p><b>${t("erase.whose", { name: calledHere(this.session, this.patient) })}</b></p>`;
     const means = ["closed", scope, "holders", "kept", "read", "copy"];
     const done = await sign({
       title: t(`erase.${scope}.ask`), button: t(scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
@@ -76,6 +85,7 @@ class ErasePage extends Page {
       },
     });
     if (!done) return;
+    if (scope === "all") removeSummary(this.session.identity, this.patient);
     walletSource(this).refresh();
     location.hash = "#/erase";
     this.reload();

@@ -4,7 +4,7 @@
 import { html, nothing } from "lit";
 import { standing } from "../../client/chart.js";
 import { CLASSES } from "../../client/enrolment.js";
-import { number, t } from "../parts/language.js";
+import { about, number, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { begun, untilText, whatText } from "./sharing-words.js";
 
@@ -15,7 +15,7 @@ const USUAL_DAYS = 7;
 const NAME_CHARS_MAX = 60;
 
 /**
- * @typedef {{classes: Record<string, string>, isOwn: boolean, nowMs: number, counts: Map<string, number>, name: string}} Facts
+ * @typedef {{classes: Record<string, string>, isOwn: boolean, nowMs: number, counts: Map<string, number>, name: string, termMs?: number}} Facts
  *   `counts` has how many records there are by their compartment, `name` what the patient is called
  */
 
@@ -27,9 +27,9 @@ export function countsOf(chart) {
 }
 
 /** What a filled-in form means, as `invite` of the client takes it. @param {FormData} given @param {Facts} facts */
-export const wanted = (given, { nowMs }) => ({
+export const wanted = (given, { nowMs, termMs = Infinity }) => ({
   label: String(given.get("label")).trim(), name: String(given.get("name")).trim(), compartments: given.getAll("compartment").map(String),
-  until: nowMs + Number(given.get("days")) * DAY_MS,
+  until: Math.min(termMs, nowMs + Number(given.get("days")) * DAY_MS),
 });
 
 /** Returns a checkbox for each compartment. Only the general ones begin checked. @param {Facts} facts */
@@ -56,7 +56,7 @@ class LinksForm extends Part {
     const { name } = this.facts;
     return html`<div @input=${() => this.requestUpdate()}>
       <label>${t("links.form.who")}<input name="label" maxlength=${NAME_CHARS_MAX} autocomplete="off" required></label>
-      <label>${t("links.form.name")}<input name="name" maxlength=${NAME_CHARS_MAX} autocomplete="name" required .defaultValue=${name.slice(0, NAME_CHARS_MAX)}></label>
+      <label>${about(this.facts.isOwn, "links.form.name")}<input name="name" maxlength=${NAME_CHARS_MAX} autocomplete="name" required .defaultValue=${name.slice(0, NAME_CHARS_MAX)}></label>
       ${this.#what()}
       <fieldset><legend>${t("links.form.until")}</legend><div class="pick">
         ${LENGTHS_DAYS.map((one) => html`<label class="check"><input type="radio" name="days" value=${one} ?checked=${one === USUAL_DAYS}>
@@ -70,7 +70,7 @@ class LinksForm extends Part {
   #what() {
     const { general, sensitive } = compartmentBoxes(this.facts);
     return html`<fieldset><legend>${t("sharing.form.what")}</legend>${general}
-      <details><summary>${t("sharing.form.sensitive")}</summary>${sensitive}</details></fieldset>`;
+      ${sensitive.length ? html`<details><summary>${t("sharing.form.sensitive")}</summary>${sensitive}</details>` : nothing}</fieldset>`;
   }
 
   #preview() {

@@ -4,18 +4,20 @@
 import { html, nothing } from "lit";
 import { accessLog } from "../../client/access-log.js";
 import { chartOf } from "../../client/chart.js";
-import { classesOf } from "../../client/enrolment.js";
+import { relationTo } from "../../client/family.ts";
 import { dismiss, invite } from "../../client/guests.js";
 import { invited, isApp } from "../parts/guests.js";
 import { t } from "../parts/language.js";
 import { verified, when } from "../parts/marks.js";
 import { nodeAddress } from "../parts/node.js";
 import { Page } from "../parts/page.js";
+import { personName } from "../parts/people.ts";
 import { qr } from "../parts/qr.js";
 import { name, sentence } from "../parts/sentence.js";
 import { sign } from "../parts/sign.js";
 import { accesses, visits } from "./access-lines.js";
 import { countsOf, wanted } from "./links-form.js";
+import { classesBy } from "./sharing-facts.js";
 import { untilText, whatText } from "./sharing-words.js";
 
 /** @typedef {import("../../client/guests.js").Invitation} Invitation */
@@ -35,12 +37,15 @@ class LinksPage extends Page {
   }
 
   async load() {
-    const { session } = this;
-    const [links, classes, { timeMs }] = await Promise.all([invited(session), classesOf(session), session.stateAt("identity", session.identity)]);
-    this.links = links.filter((one) => !isApp(one)).toReversed();
-    this.facts = { classes, isOwn: true, nowMs: timeMs, name: session.wallet.label, counts: new Map() };
+    const { session, patient, isOwn } = this;
+    const [links, all, { timeMs }, relation] = await Promise.all([invited(session), classesBy(session, patient), session.stateAt("identity", patient),
+      isOwn ? null : relationTo(session, patient)]);
+    this.links = links.filter((one) => one.patient === patient && !isApp(one)).toReversed();
+    // A guardian shares only the general records, and only within their term.
+    const classes = Object.fromEntries(Object.entries(all).filter(([, category]) => isOwn || category === "general"));
+    this.facts = { classes, isOwn, nowMs: timeMs, termMs: relation?.untilMs ?? Infinity, name: isOwn ? session.wallet.label : personName(session, patient), counts: new Map() };
     if (this.path[0]) return;
-    const [log, chart] = await Promise.all([accessLog(session), chartOf(session)]);
+    const [log, chart] = await Promise.all([accessLog(session, patient), chartOf(session, patient)]);
     this.facts.counts = countsOf(chart);
     [this.provedMs, this.accesses] = [log.timeMs, accesses(log.lines)];
   }
@@ -109,14 +114,14 @@ class LinksPage extends Page {
   async #make() {
     let made;
     const done = await sign({ title: t("links.make"), button: t("links.sign"), shows: html`<cs-links-form .facts=${this.facts}></cs-links-form>`,
-      act: async (given) => (made = await invite(this.session, wanted(given, this.facts))) });
+      act: async (given) => (made = await invite(this.session, { ...wanted(given, this.facts), patient: this.patient })) });
     if (done) location.hash = `#/links/${made.guest}`;
   }
 
   /** @param {Invitation} one */
   async #end(one) {
     const done = await sign({ title: t("links.end"), button: t("links.end"), danger: true,
-      shows: html`<p>${this.#may(one)}</p><p>${t("links.end.means")}</p>`, act: () => dismiss(this.session, one.guest) });
+      shows: html`<p>${this.#may(one)}</p><p>${t("links.end.means")}</p>`, act: () => dismiss(this.session, one.guest, one.patient) });
     if (!done) return;
     if (this.path[0]) location.hash = "#/links";
     else this.reload(`[data-guest="${one.guest}"]`);

@@ -13,7 +13,7 @@ const SETTINGS = { policy_purposes: ["TREAT"], glass_ms_max: 4 * 3_600_000, revi
  * @typedef {Omit<import("./sharing-rules.js").Facts, "consents" | "mandates"> & {
  *   people: Map<string, string | null>, classes: Record<string, string>, preferences: any, settings: typeof SETTINGS, isOwn: boolean,
  *   mandates: any[], consents: Awaited<ReturnType<typeof consents>>, leaseMs: number | null, capacity: string, guests: Set<string>,
- *   researchByOptOut: boolean}} Known
+ *   ownGuests: Set<string>, relatives: Set<string>, researchByOptOut: boolean}} Known
  *   `people` are those who can be chosen: institutions, and persons with the institution that they work for; `guests` read through a link
  */
 
@@ -34,17 +34,19 @@ export async function factsOf(session, patient, also = []) {
     proved(session, "relationship", heard.relationships), proved(session, "mandate", heard.mandates),
   ]);
   const people = new Map([...[...institutions].map((one) => /** @type {[string, null]} */ ([one, null])), ...heard.people]);
-  const guests = new Set();
+  const [guests, ownGuests, relatives] = [new Set(), new Set(), new Set()];
   for (const one of [...granted.map((each) => each.grantee), ...also]) {
     if (!one || people.has(one) || guests.has(one)) continue;
     const { kind, sponsor } = (await session.state("identity", one)) ?? {};
+    if (kind === "patient") relatives.add(one);
+    if (kind === "guest" && sponsor === session.identity) ownGuests.add(one);
     if (kind === "guest") guests.add(one);
     else people.set(one, kind === "practitioner" ? sponsor : null);
   }
   const ofMe = account?.representatives.find((one) => one.identity === session.identity);
   const known = { ...SETTINGS, ...settings };
   return {
-    isOwn, people, guests, classes, settings: known, nowMs: timeMs, leaseMs: ofMe ? Number(ofMe.not_after) : null, capacity: ofMe?.capacity ?? "patient",
+    isOwn, people, guests, ownGuests, relatives, classes, settings: known, nowMs: timeMs, leaseMs: ofMe ? Number(ofMe.not_after) : null, capacity: ofMe?.capacity ?? "patient",
     consents: granted,
     treatments: treatments.filter((one) => one.ended_ms === null && timeMs < one.not_after).map((one) =>
       ({ relationship: one.id, institution: one.institution, practitioners: one.practitioners, until: Number(one.not_after) })),

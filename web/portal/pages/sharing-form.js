@@ -82,9 +82,10 @@ class Form extends Part {
   }
 
   #who() {
-    const all = [...this.names].sort(([, one], [, other]) => one.localeCompare(other));
+    // The page "Family and carers" gives access to relatives.
+    const all = [...this.names].filter(([id]) => this.effect === "deny" || !this.facts.relatives.has(id)).sort(([, one], [, other]) => one.localeCompare(other));
     const options = (some) => some.map(([id, name]) => html`<option value=${id} ?selected=${id === this.chosen}>${name}</option>`);
-    const { institutions = [], persons = [] } = Object.groupBy(all, ([id]) => (this.facts.people.get(id) ? "persons" : "institutions"));
+    const { institutions = [], persons = [] } = Object.groupBy(all, ([id]) => (this.facts.people.get(id) || this.facts.relatives.has(id) ? "persons" : "institutions"));
     return html`<label>${t("sharing.form.who")}
       <select name="grantee" required>
         <option value="">${t("sharing.form.choose")}</option>

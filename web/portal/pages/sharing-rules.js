@@ -44,6 +44,10 @@ export function basisOf(facts, parties, compartment, purpose) {
 
 const OPEN = new Set(["mandate", "consent", "policy"]);
 
+/** @param {Facts} facts @returns {Facts} */
+const withoutSelections = (facts) =>
+  ({ ...facts, consents: facts.consents.filter(({ provisions }) => !provisions.every((one) => one.conditional && one.effect === "permit")) });
+
 /**
  * What changes for somebody between `before` and `after`: which compartments open and close, for which purposes; and what
  * stays open nevertheless, on which basis.
@@ -56,7 +60,9 @@ export function changesFor(before, after, parties, purposes = MAIN_PURPOSES) {
   const found = { opens: new Map(), closes: new Map(), stays: new Map() };
   for (const purpose of purposes) {
     for (const compartment of before.compartments) {
-      const [was, is] = [before, after].map((facts) => basisOf(facts, parties, compartment, purpose));
+      // A permit for selected records, such as one gene, must not conceal that the whole compartment opens or closes.
+      const whole = [before, after].map((facts) => basisOf(withoutSelections(facts), parties, compartment, purpose));
+      const [was, is] = whole.some((one) => OPEN.has(one)) ? whole : [before, after].map((facts) => basisOf(facts, parties, compartment, purpose));
       if (!OPEN.has(was) && !OPEN.has(is)) continue;
       const [kind, basis] = !OPEN.has(was) ? ["opens", is] : OPEN.has(is) ? ["stays", is] : ["closes", was];
       found[kind].set(`${purpose}/${basis}`, [...(found[kind].get(`${purpose}/${basis}`) ?? []), { compartment, purpose, basis }]);

@@ -36,7 +36,8 @@ export function consentText(consent, facts) {
   const { effect, compartments, purposes, until, provisions } = consent;
   const isPlain = effect === "deny" && compartments === null;
   const kind = effect === "permit" ? "permit" : isPlain ? "deny.all" : "deny";
-  return { key: `sharing.${kind}`, what: whatText(facts, compartments), why: whyText(purposes),
+  const what = whatText(facts, compartments);
+  return { key: `sharing.${kind}`, what: effect === "permit" && provisions[0].conditional ? t("sharing.selected", { what }) : what, why: whyText(purposes),
     until: untilText(until) + (provisions.length > 1 ? ` ${t("sharing.exceptions")}` : "") };
 }
 

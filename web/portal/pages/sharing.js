@@ -54,10 +54,10 @@ class Sharing extends Page {
       <button class="quiet" @click=${() => this.#revoke(one, change)}>${t(change)}</button></li>`)}</ul>`;
   }
 
-  #isGuest = ({ grantee }) => this.facts.isOwn && this.facts.guests.has(grantee);
+  #isGuest = ({ grantee }) => this.facts.guests.has(grantee);
 
   #sentence(consent) {
-    if (this.#isGuest(consent)) {
+    if (this.#isGuest(consent) || (consent.effect === "permit" && this.facts.relatives.has(consent.grantee))) {
       return sentence("links.may", { who: name(this.session, consent.grantee), what: whatText(this.facts, consent.compartments), until: untilText(consent.until) });
     }
     const { key, ...values } = consentText(consent, this.facts);
@@ -116,7 +116,7 @@ class Sharing extends Page {
   async #revoke(consent, change) {
     const { facts, session } = this;
     const after = { ...facts, consents: facts.consents.filter((one) => one !== consent) };
-    await this.#sign({ title: t(change), button: t(change), act: () => (this.#isGuest(consent) ? dismiss(session, consent.grantee) : revoke(session, consent.consent)),
+    await this.#sign({ title: t(change), button: t(change), act: () => (facts.ownGuests.has(consent.grantee) ? dismiss(session, consent.grantee, this.patient) : revoke(session, consent.consent)),
       shows: html`<p>${this.#sentence(consent)}</p><h3>${t("sharing.form.effect")}</h3>
         ${consent.grantee ? preview(facts, after, consent.grantee, consent.purposes ?? undefined) : nothing}` }, `[data-consent="${consent.consent}"]`);
   }

@@ -67,10 +67,10 @@ class WalletPage extends Page {
 
   #unlocking() {
     return html`<h2>${t("wallet.unlock")}</h2>
-      <p>${this.home.hasPasskey ? t("wallet.passkey.there") : arePossible() ? t("wallet.passkey.why") : t("wallet.passkey.cannot")}</p>
+      <p>${this.home.hasPasskey ? t(this.home.hasPassphrase ? "wallet.passkey.there" : "wallet.passkey.only") : arePossible() ? t("wallet.passkey.why") : t("wallet.passkey.cannot")}</p>
       <div class="buttons">
         ${arePossible() && !this.home.hasPasskey ? html`<button class="second" @click=${() => this.#try(() => this.home.addPasskey())}>${t("wallet.passkey")}</button>` : nothing}
-        <button class="second" @click=${() => this.#changePassphrase()}>${t("wallet.passphrase")}</button>
+        <button class="second" @click=${() => this.#try(() => this.#changePassphrase())}>${this.#passphraseTitle}</button>
       </div>`;
   }
 
@@ -88,8 +88,12 @@ class WalletPage extends Page {
       } });
   }
 
+  get #passphraseTitle() {
+    return t(this.home.hasPassphrase ? "wallet.passphrase" : "wallet.passphrase.add");
+  }
+
   #changePassphrase() {
-    return sign({ title: t("wallet.passphrase"), button: t("wallet.change"), shows: this.#passphrase(),
+    return sign({ title: this.#passphraseTitle, button: t(this.home.hasPassphrase ? "wallet.change" : "wallet.passphrase.save"), shows: this.#passphrase(),
       act: (given) => this.home.changePassphrase(given.get("passphrase")) });
   }
 

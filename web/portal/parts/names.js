@@ -10,6 +10,7 @@ import { html, nothing } from "lit";
 import { guestName } from "./guests.js";
 import { t } from "./language.js";
 import { Part } from "./part.js";
+import { personName } from "./people.ts";
 import { staffName } from "./staff.js";
 
 const DIGITS_MIN = 8;
@@ -62,7 +63,7 @@ export async function nameOf(session, id, waitMs = WAIT_MS) {
     const name = one.sponsor === session.identity ? await guestName(session, id) : "";
     return { name, voucher: "", at: "", short: digits, isGuest: true };
   }
-  if (one?.kind !== "practitioner") return { name: "", voucher: "", at: "", short: digits };
+  if (one?.kind !== "practitioner") return { name: personName(session, id), voucher: "", at: "", short: digits };
   const employer = all.get(one.sponsor);
   const [name, at] = [await staffName(session, one.sponsor, id, waitMs), employer?.name ?? ""];
   return { name, voucher: name ? at || short(one.sponsor) : employer?.voucher ?? "", at, short: digits };

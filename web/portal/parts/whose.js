@@ -1,99 +1,74 @@
-// Whose records a page is about, where somebody speaks for others too: a child, a parent. Draws nothing for everybody else.
-// The shell shows it above every page but those that are one's own (pages/index.js).
+// The switcher between the user's own records and those of the people whom they represent or who share with them.
+// The shell shows it above the patient pages. It renders nothing if there are no such people.
 
 import { html, nothing } from "lit";
-import { t } from "./language.js";
-import { nameOf } from "./names.js";
+import { knownRelations, rolesFor } from "../family/relations.ts";
+import { t } from "../family/texts.ts";
+import { short } from "./names.js";
 import { Part } from "./part.js";
-import { speaksFor } from "./speaks-for.js";
+import { NAME_CHARS_MAX, choosePersonName, peopleChanges, personName } from "./people.ts";
 
-const KEPT = "consilium.called";
+/** The people whose names were already looked up during a login. @type {WeakMap<object, Set<string>>} */
+const lookedUp = new WeakMap();
 
-/** What somebody calls the people for whom they speak: the network has no names of patients. @returns {Record<string, string>} */
-function called() {
-  try {
-    return JSON.parse(localStorage.getItem(KEPT) ?? "{}");
-  } catch {
-    return {};
+/** Returns what the user calls another patient. @param {import("../../client/session.js").Session} session @param {string} id */
+export const calledHere = (session, id) => personName(session, id) || t("whose.nameless", { id: short(id) });
+
+/** Looks up missing names in the charts. If a lookup fails, opening the chart supplies the name. @param {import("../../client/session.js").Session} session */
+function lookUpNames(session) {
+  const done = lookedUp.get(session) ?? new Set();
+  lookedUp.set(session, done);
+  for (const relation of knownRelations(session)) {
+    if (done.has(relation.patient) || !relation.compartments.length || personName(session, relation.patient)) continue;
+    done.add(relation.patient);
+    import("../family/chart-name.ts").then(({ learnNameFromChart }) => learnNameFromChart(session, relation)).catch(() => {});
   }
 }
 
-/** The key under which the wallet's home keeps, encrypted, the names that the charts of those people give. */
-const CHART_NAMES = "chart-names";
-/** @type {WeakMap<object, Record<string, string>>} */
-const chartNames = new WeakMap();
-const learnt = new EventTarget();
-
-/**
- * Remembers the name in a chart, so that the list of people can show it before that chart is opened again.
- * @param {import("../../client/session.js").Session} session @param {import("../home.js").Home} home @param {string} id @param {string} name
- */
-export function learnName(session, home, id, name) {
-  if (!name || chartNames.get(session)?.[id] === name) return;
-  chartNames.set(session, { ...chartNames.get(session), [id]: name });
-  home.keepThings(CHART_NAMES, (before) => ({ ...before, [id]: name })).catch(() => {}); // The next visit learns it again.
-  learnt.dispatchEvent(new Event("name"));
-}
-
-/** What the reader calls somebody for whom they speak. @param {import("../../client/session.js").Session} session @param {string} id */
-export const calledHere = async (session, id) =>
-  called()[id] || chartNames.get(session)?.[id] || t("whose.nameless", { id: (await nameOf(session, id)).short });
-
 class Whose extends Part {
-  static properties = { session: { attribute: false }, patient: { attribute: false }, others: { state: true } };
+  static properties = { session: { attribute: false }, patient: { attribute: false } };
 
   constructor() {
     super();
     /** @type {any} */
     this.session = null;
-    /** @type {import("../home.js").Home} */
-    this.home = null;
     this.patient = "";
-    /** @type {{id: string, name: string}[]} */
-    this.others = [];
   }
 
   connectedCallback() {
     super.connectedCallback();
-    chartNames.set(this.session, { ...this.home.things(CHART_NAMES), ...chartNames.get(this.session) });
-    learnt.addEventListener("name", this.#refresh);
+    peopleChanges.addEventListener("change", this.#refresh);
     this.#refresh();
   }
 
   disconnectedCallback() {
     super.disconnectedCallback();
-    learnt.removeEventListener("name", this.#refresh);
+    peopleChanges.removeEventListener("change", this.#refresh);
   }
 
-  #refresh = () => this.#find().catch(() => {}); // whoever speaks for nobody misses nothing, and the page says what is wrong
-
-  async #find() {
-    const all = await speaksFor(this.session);
-    this.others = await Promise.all(all.map(async (id) => ({ id, name: await calledHere(this.session, id) })));
-  }
+  #refresh = () => {
+    lookUpNames(this.session);
+    this.requestUpdate();
+  };
 
   render() {
-    if (!this.others.length) return nothing;
-    const isOther = this.patient !== this.session.identity;
-    const isCalled = Boolean(called()[this.patient] || chartNames.get(this.session)?.[this.patient]);
-    const naming = html`<label>${t("whose.called")}<input maxlength="60" autocomplete="off" .value=${called()[this.patient] ?? ""}
-      @change=${(event) => this.#call(event.target.value.trim())}></label>`;
-    return html`<div class="whose"><label>${t("whose.label")}
+    const { session, patient } = this;
+    const isOther = patient !== session.identity;
+    // The selected person stays in the list after the role has ended, until the user selects someone else.
+    const others = [...new Set([...knownRelations(session).map((one) => one.patient), ...(isOther ? [patient] : [])])];
+    if (!others.length) return nothing;
+    const name = personName(session, patient);
+    const [role] = rolesFor(session, patient);
+    const naming = html`<label>${t("whose.called")}<input maxlength=${NAME_CHARS_MAX} autocomplete="off" .value=${name}
+      @change=${(event) => choosePersonName(session, patient, event.target.value.trim())}></label>`;
+    return html`<div class="whose ${isOther ? "other" : ""}"><label>${t("whose.label")}
       <select @change=${(event) => this.dispatchEvent(new CustomEvent("patient", { detail: event.target.value, bubbles: true }))}>
-        <option value=${this.session.identity} ?selected=${!isOther}>${t("whose.own")}</option>
-        ${this.others.map(({ id, name }) => html`<option value=${id} ?selected=${id === this.patient}>${name}</option>`)}
+        <option value=${session.identity} .selected=${!isOther}>${t("whose.own")}</option>
+        ${others.map((id) => html`<option value=${id} .selected=${id === patient}>${calledHere(session, id)}</option>`)}
       </select></label>
-      ${isOther && !isCalled ? naming : nothing}
-      ${isOther && isCalled ? html`<details><summary>${t("whose.rename")}</summary>${naming}</details>` : nothing}</div>`;
-  }
-
-  #call(name) {
-    try {
-      localStorage.setItem(KEPT, JSON.stringify({ ...called(), [this.patient]: name }));
-    } catch {
-      return; // a browser that keeps nothing
-    }
-    this.#find();
+      ${role ? html`<p role="status">${t(`family.acting.${role}`, { name: calledHere(session, patient) })}</p>` : nothing}
+      ${isOther && !name ? naming : nothing}
+      ${isOther && name ? html`<details><summary>${t("whose.rename")}</summary>${naming}</details>` : nothing}</div>`;
   }
 }
 customElements.define("cs-whose", Whose);

@@ -28,6 +28,8 @@ export interface WorklistOptions<Row> {
   href?: (row: Row) => string;
   /** Renders the row's buttons. */
   actions?: (row: Row) => unknown;
+  /** Renders controls below the table that act on all rows that match the filters. */
+  footer?: (rows: readonly Row[]) => unknown;
   /** Set it if the server has more rows than it returned. The worklist then shows a notice. */
   isTruncated?: boolean;
 }
@@ -111,7 +113,8 @@ class Worklist<Row> extends Part {
         <button type="button" class="quiet" @click=${() => this.#export()}>${t("worklist.export")}</button>
       </div>
       ${matching.length ? this.#table(matching.slice(page * PAGE_ROWS, (page + 1) * PAGE_ROWS)) : this.#noMatches()}
-      ${pages > 1 ? this.#pagination(page, pages) : nothing}`;
+      ${pages > 1 ? this.#pagination(page, pages) : nothing}
+      ${matching.length ? this.options.footer?.(matching) : nothing}`;
   }
 
   #filters(): TemplateResult {

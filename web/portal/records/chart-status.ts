@@ -35,7 +35,7 @@ class ChartStatus extends SourceElement {
     if (ended === "sensitive") return html`<p class="chart-notice strong">${t("source.ended.sensitive")}</p>`;
     // <cs-chart-asking> tells a clinician, next to the button that requests more.
     if (!scope || reader === "clinician" || (scope.general === "all" && scope.sensitive === "all")) return nothing;
-    if (reader === "link") return html`<p class="chart-notice">${t("source.withheld.link")}</p>`;
+    if (reader === "link" || reader === "relative") return html`<p class="chart-notice">${t(`source.withheld.${reader}`)}</p>`;
     return html`<details class="chart-notice"><summary>${t("source.withheld.representative")}</summary><p>${t("source.withheld.representative.how")}</p></details>`;
   }
 

@@ -95,7 +95,7 @@ export class ClinicianSource extends ChartSource {
       if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
       this.#mark = status.mark;
       this.large = status.large.filter(({ record }) => !this.records.some((one) => one.recordId === record)).map((one) => ({
-        recordId: one.record, source: one.author, recordedMs: one.recorded_ms, confirmed: one.confirmed,
+        recordId: one.record, source: one.author, recordedMs: one.recorded_ms, confirmed: one.confirmed, isPatientSupplied: one.author === this.patient,
         categories: status.sensitive.includes(one.record) ? ["restricted"] : [] }));
       this.failure = status.incomplete ? new Refused("gateway.unreachable") : null;
     } catch (error) {
@@ -239,6 +239,7 @@ function recordOf(resource: Resource, fullUrl: string, sensitive: ReadonlySet<st
     source: origin.find((extension) => extension.url === "author")?.valueIdentifier?.value ?? "",
     recordedMs: Date.parse(resource.meta?.lastUpdated ?? "") || 0,
     confirmed: !resource.meta?.tag?.some((tag) => tag.system === "urn:consilium:written" && tag.code === "unconfirmed"),
+    isPatientSupplied: resource.meta?.tag?.some((tag) => tag.system === "urn:consilium:written" && tag.code === "patient-supplied"),
     categories: sensitive.has(recordId) ? ["restricted"] : [],
     mediaType: "application/fhir+json",
     isFhir: true,

@@ -4,7 +4,7 @@
 import type { Session } from "../../client/session.js";
 import { type Category, type ChartRecord, parseFhir } from "../../clinical/index.ts";
 
-export type Reader = "clinician" | "patient" | "representative" | "link";
+export type Reader = "clinician" | "patient" | "representative" | "relative" | "link";
 
 /** How much of a group of records the reader may see. It follows from the ledger's rules, not from which records exist. */
 export type Coverage = "all" | "some" | "none";
@@ -45,6 +45,8 @@ export interface LargeRecord {
   source: string;
   recordedMs: number;
   confirmed: boolean;
+  isPatientSupplied?: boolean;
+  bundleId?: string;
   categories: readonly string[];
 }
 
@@ -205,12 +207,16 @@ export interface RecordHeader {
   full_url: string;
 }
 
+/** Any other patient-supplied content is shown as a file, so that it never passes for an order or a diagnosis. */
+const PATIENT_SUPPLIED_TYPES = ["DocumentReference", "Immunization", "Observation"];
+
 /** Decodes a decrypted record. A file that is not a FHIR resource becomes a Binary without data. */
 export function decodeRecord(metadata: LargeRecord, header: RecordHeader, original: Uint8Array): SourceRecord {
   const record = { ...metadata, original, mediaType: header.media_type, fullUrl: header.full_url };
   try {
     const resource = parseFhir(new TextDecoder("utf-8", { fatal: true }).decode(original)) as SourceRecord["resource"] | null;
-    if (typeof resource?.resourceType === "string") return { ...record, resource, isFhir: true };
+    const isAllowed = !metadata.isPatientSupplied || PATIENT_SUPPLIED_TYPES.includes(resource?.resourceType ?? "");
+    if (isAllowed && typeof resource?.resourceType === "string") return { ...record, resource, isFhir: true };
   } catch {
     // The record is a file of another kind.
   }

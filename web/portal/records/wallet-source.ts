@@ -5,6 +5,7 @@ import { KINDS } from "../../client/chart.js";
 import { follow } from "../../client/events.js";
 import { Refused } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
+import { onlyReads, rolesFor } from "../family/relations.ts";
 import { task } from "../parts/work.js";
 import type { WorkerReport } from "../workers/chart.ts";
 import { ChartSource, type LargeRecord, type Reader, type SourceRecord, UPDATE_INTERVAL_MS, decodeRecord, sleep } from "./source.ts";
@@ -14,7 +15,8 @@ export interface WalletHome {
   forWorker: object;
 }
 
-const ACCESS_EVENTS = ["consent.granted", "consent.revoked", "representation.appointed", "representation.dismissed"];
+const ACCESS_EVENTS = ["consent.granted", "consent.revoked", "representation.appointed", "representation.dismissed",
+  "death.attested", "death.vetoed", "death.reversed"];
 /** A record is readable only once its delivery is complete, so its own anchor is no reason to update. */
 const EVENTS = [...KINDS.filter((kind) => kind !== "records.anchored"), ...ACCESS_EVENTS];
 const RECONNECT_MS = 3_000;
@@ -114,8 +116,10 @@ const sources = new WeakMap<WalletHome, Map<string, ChartSource>>();
 export function walletSource({ session, home, patient }: { session: Session; home: WalletHome; patient: string }): ChartSource {
   const byPatient = sources.get(home) ?? new Map<string, ChartSource>();
   sources.set(home, byPatient);
-  const reader = "shared" in home.forWorker ? "link" : patient === session.identity ? "patient" : "representative";
-  const source = byPatient.get(patient) ?? new WalletSource(reader, session, patient, home);
+  const reader = "shared" in home.forWorker ? "link" : patient === session.identity ? "patient" : onlyReads(session, patient) ? "relative" : "representative";
+  const known = byPatient.get(patient);
+  // If a relative's access ends, the open chart reports that itself, so it keeps its source.
+  const source = known && (known.reader === reader || !rolesFor(session, patient).length) ? known : new WalletSource(reader, session, patient, home);
   byPatient.set(patient, source);
   return source;
 }

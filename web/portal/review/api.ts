@@ -3,7 +3,7 @@
 import type { Fhir } from "../../client/fhir.js";
 
 export type State = "open" | "resolved" | "discarded";
-export type Action = "assign" | "edit" | "confirm" | "reject" | "replay" | "discard";
+export type Action = "assign" | "edit" | "confirm" | "reject" | "replay" | "discard" | "accept" | "decline";
 
 export interface Summary {
   id: number;

@@ -29,7 +29,10 @@ function facts(item: Item): TemplateResult {
   </dl>`;
 }
 
-function problems({ details }: Item): TemplateResult | typeof nothing {
+function problems({ kind, details }: Item): TemplateResult | typeof nothing {
+  if (kind === "correction-request") {
+    return html`<h3>${t("queue.request")}</h3><p class="written" dir="auto">${details[0].value}</p><p class="soft code">${details[0].location}</p>`;
+  }
   if (!details.length) return nothing;
   return html`<h3>${t("queue.problems")}</h3><ul class="rows">${details.map((one) => html`<li>
     <p><span class="code">${one.location}</span> <span lang="en">${one.reason}</span></p>
@@ -96,7 +99,7 @@ class QueueItem extends Part {
         <span>${t(`queue.do.${action}`)}</span></label>`)}</fieldset>
       ${chosen ? html`<p class="soft">${t(`queue.about.${chosen}`)}</p>
         ${this.#fields(chosen)}
-        <label>${t(chosen === "replay" ? "queue.reason.optional" : "queue.reason")}
+        <label>${t(item.kind === "correction-request" ? "queue.answer" : chosen === "replay" ? "queue.reason.optional" : "queue.reason")}
           <input name="reason" maxlength=${REASON_CHARS_MAX} ?required=${chosen !== "replay"} autocomplete="off"></label>
         <cs-refusal .error=${this.error}></cs-refusal>
         ${this.error instanceof Refused && this.error.code.startsWith("review.") ? html`<p class="soft written" lang="en">${this.error.detail}</p>` : nothing}

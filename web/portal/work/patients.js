@@ -68,13 +68,15 @@ class Patients extends Page {
 
   #listed() {
     const [type, id] = this.path;
+    const shown = this.lists.find((one) => one.resourceType === type && one.id === id) ?? this.lists[0];
     const name = (one) => one.name || one.title || one.code?.text || one.id;
     return html`<h2>${this.lists.length > 1 ? t("patients.lists") : name(this.lists[0])}</h2>
       ${this.lists.length > 1 ? html`<p class="pick">${this.lists.map((one, at) => html`<a class="button quiet" href="#/patients/${one.resourceType}/${one.id}"
         aria-current=${id ? one.id === id && one.resourceType === type : at === 0}>${name(one)}</a>`)}</p>` : nothing}
       ${this.people?.length ? html`<ul class="people">${this.people.map((one) => html`<li><a href="#/chart/${one.id}">
         <b>${one.name || t("person.nameless")}</b> ${one.born ? html`<span class="soft">${recordedDay(one.born)}</span>` : nothing}</a></li>`)}</ul>`
-        : html`<p class="soft">${this.people ? t("patients.nobody") : t("shell.loading")}</p>`}`;
+        : html`<p class="soft">${this.people ? t("patients.nobody") : t("shell.loading")}</p>`}
+      ${this.people?.length ? html`<p><a href="#/overdue/${shown.resourceType}/${shown.id}">${t("overdue.title")}</a></p>` : nothing}`;
   }
 
   /** @param {SubmitEvent} event */

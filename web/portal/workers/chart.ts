@@ -3,14 +3,13 @@
 
 import { readChart } from "../../client/chart-reading.js";
 import { type Line, chartOf, standing } from "../../client/chart.js";
-import { stands } from "../../client/consents.js";
-import { CLASSES, classesOf } from "../../client/enrolment.js";
+import { CLASSES } from "../../client/enrolment.js";
 import { LARGE, fetchRecords, request } from "../../client/reading.js";
 import { Refused } from "../../client/refused.js";
-import { pause } from "../../client/rpc.js";
+import { UNAUTHORISED, pause } from "../../client/rpc.js";
 import type { Session } from "../../client/session.js";
-import type { Provision } from "../pages/sharing-rules.js";
 import { serve, sessionOf } from "../parts/work.js";
+import { NO_PERMISSION, type Permission, readableCategories } from "../records/permission.ts";
 import type { LargeRecord, RecordHeader, Scope } from "../records/source.ts";
 
 export type WorkerReport =
@@ -29,14 +28,6 @@ interface Fetched {
   withheld: { record: string; refusal: Refused }[];
 }
 
-/** The compartments that the reader may read, with their categories, and when that permission expires. */
-interface Permission {
-  categories: Record<string, string>;
-  untilMs: number | null;
-}
-
-/** The party under which the ledger indexes consents that name nobody. */
-const EVERYBODY = "00".repeat(16);
 const GENERAL = "general";
 const SENSITIVE_CATEGORIES = CLASSES.length - 1;
 /** The most records that one access request can name. */
@@ -49,10 +40,10 @@ const WAIT_PAUSE_MS = 250;
 serve(async ({ patient, shared, known, height, ...wallet }, report: (report: WorkerReport) => void) => {
   const session = await sessionOf(wallet);
   await waitForHeight(session, patient, height);
-  const [lines, { categories, untilMs }] = await Promise.all([chartOf(session, patient), permission(session, patient, shared)]);
+  const [lines, { categories, untilMs }] = await chartAndPermission(session, patient, shared);
   const byId = new Map(lines.map((line) => [line.record, line]));
   const readable = standing(lines, categories);
-  report({ kind: "index", records: readable.map((record) => describe(byId.get(record)!, categories)), scope: scopeOf(categories), untilMs });
+  report({ kind: "index", records: readable.map((record) => describe(byId.get(record)!, patient, categories)), scope: scopeOf(categories), untilMs });
 
   const loaded = new Set<string>(known);
   const wanted = readable.filter((record) => !loaded.has(record));
@@ -87,48 +78,14 @@ async function readNamed(session: Session, records: string[], progress: (count: 
   }
 }
 
-async function permission(session: Session, patient: string, shared?: Record<string, string>): Promise<Permission> {
-  if (patient === session.identity) return { categories: await classesOf(session), untilMs: null };
-  const [granted, isDenied] = await Promise.all([shared ? linkPermission(session, patient, shared) : guardianPermission(session, patient),
-    denialsToEverybody(session, patient)]);
-  return { ...granted, categories: Object.fromEntries(Object.entries(granted.categories).filter(([compartment]) => !isDenied(compartment))) };
-}
-
-async function guardianPermission(session: Session, patient: string): Promise<Permission> {
-  // A guardian reads the general records. Other representatives read nothing.
-  const { value: account, timeMs } = await session.stateAt("account", patient);
-  const representatives: { identity: string; capacity: string; not_after: number }[] = account?.representatives ?? [];
-  const guardian = representatives.find((one) => one.identity === session.identity && one.capacity === "guardian" && timeMs < one.not_after);
-  if (!guardian) return { categories: {}, untilMs: null };
-  const compartments: string[] = (await session.state("patient", patient))?.compartments ?? [];
-  const entries = await Promise.all(compartments.map((compartment) => session.state("compartment", compartment)));
-  const general = compartments.filter((_, at) => entries[at].general);
-  return { categories: Object.fromEntries(general.map((compartment) => [compartment, GENERAL])), untilMs: Number(guardian.not_after) };
-}
-
-async function linkPermission(session: Session, patient: string, shared: Record<string, string>): Promise<Permission> {
-  const consents = await consentsFor(session, patient, session.identity);
-  return { categories: consents.length > 0 ? shared : {}, untilMs: null };
-}
-
-/** A patient's denial to everybody also binds guardians and links. Returns whether it closes a compartment. */
-async function denialsToEverybody(session: Session, patient: string): Promise<(compartment: string) => boolean> {
-  const consents = await consentsFor(session, patient, EVERYBODY);
-  const nowMs = Date.now();
-  return (compartment) => consents.some(({ provisions }) => {
-    const matching = provisions.filter((one) => !one.conditional && one.not_before <= nowMs && nowMs < one.not_after &&
-      (one.actors?.includes(session.identity) ?? true) && (one.purposes?.includes("PATRQT") ?? true) && (one.compartments?.includes(compartment) ?? true));
-    const depth = Math.max(...matching.map((one) => one.depth));
-    return matching.some((one) => one.depth === depth && one.effect === "deny"); // The deepest provision decides.
-  });
-}
-
-/** Returns the consents that name a party and have not been revoked. */
-async function consentsFor(session: Session, patient: string, party: string): Promise<{ provisions: Provision[] }[]> {
-  const ids: string[] = (await session.state("grants", patient, party))?.consents ?? [];
-  const consents = await Promise.all(ids.map((id) => session.state("consent", id)));
-  const valid = await Promise.all(consents.map((consent) => stands(session, consent)));
-  return consents.filter((_, at) => valid[at]);
+/** A portal listener shows nothing about a patient to a reader whose access has ended. */
+async function chartAndPermission(session: Session, patient: string, shared?: Record<string, string>): Promise<[Line[], Permission]> {
+  try {
+    return await Promise.all([chartOf(session, patient), readableCategories(session, patient, shared)]);
+  } catch (error) {
+    if (patient === session.identity || (error as Refused).code !== UNAUTHORISED) throw error;
+    return [[], NO_PERMISSION];
+  }
 }
 
 function scopeOf(categories: Record<string, string>): Scope {
@@ -140,10 +97,10 @@ function scopeOf(categories: Record<string, string>): Scope {
   };
 }
 
-function describe(line: Line, categories: Record<string, string>): LargeRecord & { bundleId: string } {
+function describe(line: Line, patient: string, categories: Record<string, string>): LargeRecord & { bundleId: string } {
   const sensitive = [line.compartment, ...line.also].map((compartment) => categories[compartment]).filter((category) => category !== GENERAL);
   // An author who cannot tell the patient's compartments apart files a record under all of them. That names no category.
   const isUnsorted = sensitive.length === SENSITIVE_CATEGORIES;
   return { recordId: line.record, source: line.author, recordedMs: line.recordedMs, bundleId: line.bundle, confirmed: line.part === 0,
-    categories: isUnsorted ? ["restricted"] : sensitive };
+    isPatientSupplied: line.author === patient, categories: isUnsorted ? ["restricted"] : sensitive };
 }

@@ -53,9 +53,9 @@ def test_nobody_needs_anything_to_switch_off() -> None:
 
 
 def test_nobody_votes_for_rules_that_this_program_lacks() -> None:
-    assert _version_of("recovery", None) == _version_of("recovery", 1) == 1
+    assert _version_of("recovery", None) == _version_of("recovery", 2) == 2
     for name, version in (("recovery", 9), ("recovering", 1), ("Recovery", None)):
-        with pytest.raises(Refused, match=r"rules\.unknown.*this program has shared .* recovery 1"):
+        with pytest.raises(Refused, match=r"rules\.unknown.*this program has shared .* recovery 2"):
             _version_of(name, version)
 
 

@@ -81,8 +81,8 @@ def test_ids_are_used_once_even_after_revocation(world: ContractHarness) -> None
     assert world.refused(PETRA, w.granting("c", SOUTH)) == "consent.id_taken"
 
 
-@pytest.mark.parametrize("grantee", [NOBODY, PAUL, APP])
-def test_grantees_are_institutions_and_practitioners(world: ContractHarness, grantee: w.Actor) -> None:
+@pytest.mark.parametrize("grantee", [NOBODY, PETRA, APP])
+def test_ineligible_grantees_are_refused(world: ContractHarness, grantee: w.Actor) -> None:
     assert world.refused(PETRA, w.granting("c", grantee)) == "consent.unknown_grantee"
 
 

@@ -54,6 +54,8 @@ def test_the_table_is_the_file_in_the_order_of_the_design() -> None:
         ("legal_mandate", True),
         ("break_glass", True),
         ("matching_deny", False),
+        ("executor", True),
+        ("deceased", False),
         ("matching_permit", True),
         ("representative", True),
         ("network_policy", True),

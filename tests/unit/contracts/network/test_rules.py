@@ -40,7 +40,7 @@ def noting(version: int) -> Contract:
     return Contract("notes", (OperationSpec("notes.keep", Note, keep),), (NOTES,), version=version)
 
 
-BOOK = Rulebook([*plugins.contracts(), noting(1), noting(2)])
+BOOK = Rulebook([*plugins.in_every_version(), noting(1), noting(2)])
 
 
 @pytest.fixture
@@ -214,7 +214,7 @@ def test_the_list_stays_short(world: ContractHarness) -> None:
 def test_a_program_that_lacks_what_is_in_force_does_not_run(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     switch(world, "notes", 1, from_ms)
-    lacking = Rulebook(plugins.contracts())
+    lacking = Rulebook(plugins.in_every_version())
     lacking.at(world.state, from_ms - 1)
     with pytest.raises(Refused, match=r"rules\.missing.*notes, version 1"):
         lacking.at(world.state, from_ms)

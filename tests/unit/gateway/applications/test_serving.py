@@ -276,7 +276,7 @@ async def test_only_what_the_network_runs_is_served_and_described(database, tmp_
         described = await (await at.http.get("/apps/openapi.json")).json()
         assert [await ran[NAME].get(), await ran[NAME].get(), ran["absent"].empty()] == [True, True, True]
     paths = described["paths"]
-    assert set(paths) == {
+    assert {one for one in paths if not one.startswith(("/apps/console/", "/apps/audit/"))} == {
         f"{BASE}/{one}" for one in ("bills", "bills/{id}", "raw", "about/{id}", "greeting.json")
     }
     post = paths[f"{BASE}/bills"]["post"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from decimal import Decimal
 
-from consilium.gateway.charts.assembly import ORIGIN, ChartRecord, assemble_chart
+from consilium.gateway.charts.assembly import ORIGIN, PATIENT_SUPPLIED, ChartRecord, assemble_chart
 from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION, sender_base
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.unit.gateway.endpoints import CHAIN, CLINIC, DECISION, HOSPITAL, PATIENT, chart_of, record_id
@@ -176,3 +176,17 @@ def test_a_deleted_resource_is_only_in_the_history_and_a_moved_one_continues_its
     versions = chart.versions("Observation", "00" * 16)
     assert [(one.version, one.deleted) for one in versions] == [("4", True), ("3", False)]
     assert FIRST_VERSION.encode() not in versions[1].body
+
+
+def test_only_the_ledger_marks_a_record_as_patient_supplied() -> None:
+    claimed = json.dumps({"resourceType": "Observation", "meta": {"tag": [PATIENT_SUPPLIED]}})
+    own = {"author": PATIENT, "is_patient_supplied": True}
+    person, forged, supplied, order, name = arranged(
+        written(claimed),
+        written('{"resourceType":"Observation","meta":{"tag":5}}', **own),
+        written('{"resourceType":"MedicationRequest","status":"active"}', **own),
+        written('{"resourceType":"Patient","name":[{"text":"Somebody Else"}]}', **own),
+    )
+    assert "tag" not in forged["meta"]
+    assert [one["meta"]["tag"] for one in (supplied, order, name)] == [[PATIENT_SUPPLIED]] * 3
+    assert (order["resourceType"], name["resourceType"], person.get("name")) == ("Binary", "Binary", None)

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.integration
 
 ID = "a" * 32
 VALUES = (ID, 2 * ID, "Observation", "Consent", "AuditEvent", "ward", "1", f"proposed-{ID}", f"granted-{ID}")
-VALUES += (f"summary-{ID}", f"devices-{ID}")
+VALUES += (f"summary-{ID}", f"devices-{ID}", "order-sign", "Group")
 """Candidates for the variables in a route's path."""
 WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift", "/apps/permissions")
 """Routes that return the requester's own subscriptions or permissions, or that only the portal may use."""

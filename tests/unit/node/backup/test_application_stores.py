@@ -10,7 +10,9 @@ from consilium.applications.claims.database.schema import INTERCHANGES, QUEUE
 from consilium.applications.claims.tests import test_store as claims
 from consilium.applications.prescription.database.schema import DRAFTS
 from consilium.applications.prescription.tests import test_slip_store as prescription
+from consilium.applications.questions.database.aggregations import AggregationTables
 from consilium.applications.questions.database.tables import AnswerTables
+from consilium.applications.questions.database.values import SavedRound, UsedRow
 from consilium.applications.questions.tests import test_store as questions
 from consilium.applications.rewards.database.schema import SCHEMA as REWARDS
 from consilium.applications.trials.tests import test_store as trials
@@ -29,6 +31,10 @@ def fill(database):
     with database.write() as transaction:
         EntryRow(transaction, REWARDS, "key").put(Kept(b"transaction", ()), 1_800_000_000.25)
         AnswerTables(transaction).keep_values(b"table", {questions.PATIENTS[0]: {"weight": 70}})
+        aggregations = AggregationTables(transaction)
+        aggregations.put_rows(b"table", {questions.PATIENTS[0]: UsedRow({"weight": 70})})
+        aggregations.add_participation(b"aggregation", b"secret")
+        aggregations.add_round(b"aggregation", 0, SavedRound(b"", b"vector"))
         for patient in (None, prescription.ADA):
             slip = prescription.slips.new()
             prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code), patient)

@@ -36,7 +36,7 @@ def watch(world: ContractHarness, *known: Any) -> tuple[RuleWatch, Speaker, list
     speaker, silent = Speaker(world), list[int]()
     made = RuleWatch(
         key=KEY,
-        book=Rulebook([*plugins.contracts(), *known]),
+        book=Rulebook([*plugins.in_every_version(), *known]),
         state=lambda: world.state,
         tip_ms=lambda: world.time_ms,
         validators=lambda: world.validators,

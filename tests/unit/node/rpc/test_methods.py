@@ -272,6 +272,7 @@ async def test_discover_lists_every_method_with_a_schema(rpc: Rpc) -> None:
         "patients.register",
         "vault.put",
         "vault.get",
+        "readings.list",
         "readings.open",
         "summary.open",
     }

@@ -1,6 +1,8 @@
 // The texts of the chart.
 
 export default {
+  "chart.patientSource": "Patient oder Vertretung",
+  "chart.correct": "Berichtigung beantragen",
   "chart.whose": "Angaben zur Person",
   "chart.nameless": "Name unbekannt",
   "chart.born": "geboren am {date}",

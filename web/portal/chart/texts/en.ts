@@ -1,6 +1,8 @@
 // The texts of the chart.
 
 export default {
+  "chart.patientSource": "Patient or representative",
+  "chart.correct": "Ask for a correction",
   "chart.whose": "Patient details",
   "chart.nameless": "Name unknown",
   "chart.born": "born {date}",

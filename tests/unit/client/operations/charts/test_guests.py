@@ -11,13 +11,14 @@ from consilium.client.documents import share_link
 from consilium.client.operations.charts import guests
 from consilium.client.operations.consent import consent, representation
 from consilium.client.operations.network.history import accesses_of, consents_of
-from consilium.client.operations.records import erasure
+from consilium.client.operations.records import erasure, records
 from consilium.client.rpc.private_data_calls import TRIES_MAX
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.people.guests import GUESTS, door_id
 from consilium.gateway.consent.actors import reference_of_identity
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, note
+from tests.unit.contracts.care import QUARTER_DAY
 
 
 @pytest.fixture
@@ -182,3 +183,22 @@ async def test_a_link_whose_letter_no_node_takes_is_ended(care: MemoryNetwork) -
 
 def _full(*_: Any) -> None:
     raise guests.Refused("letters.full")
+
+
+async def test_a_guardian_shares_the_general_records_by_link(care: MemoryNetwork) -> None:
+    mother = care.session(Wallet.create("Grace", "patient"))
+    await records.enrol(care.north, "patient", mother.wallet)
+    appointment = await representation.appointment(care.patient, mother.identity, "guardian", QUARTER_DAY)
+    await representation.appoint(care.patient, appointment)
+    child = care.petra.identity
+    sensitive = guests.invite(mother, "Nurse", not_after_ms=later(care), classes=[HIV], patient=child)
+    assert await code_of(sensitive) == "consent.beyond_bounds"
+    made = await guests.invite(mother, "Nurse", not_after_ms=later(care), patient=child)
+    await care.tick()
+    opened = await guests.open_link(care.south, made.token, made.passcode)
+    assert sorted(await read(care, opened)) == sorted(note("note", index) for index in range(2))
+    await care.tick()
+    assert [(one.standing, one.opened) for one in await guests.links(mother)] == [("active", 1)]
+    await representation.dismiss(care.patient, mother.identity)
+    await care.tick()
+    assert [one.standing for one in await guests.links(mother)] == ["ended"]

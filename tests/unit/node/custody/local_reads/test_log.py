@@ -5,8 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from consilium.client.rpc.local_access_log import OwnReading
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.node.custody.local_reads import log as local_log
 from consilium.storage import schema
 from consilium.testkit.contracts import PAUL, PETRA
 from tests.unit.node.custody.local_reads.test_committer import Hospital
@@ -72,3 +74,20 @@ def test_a_line_that_was_removed_is_named() -> None:
     assert hospital.log.damage == "entry 2 is missing"
     hospital.start()
     assert hospital.log.damage == "entry 2 is missing"
+
+
+def test_pages_begin_at_a_time_and_tolerate_readers_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_log, "PAGE_ENTRIES", 2)
+    hospital, minute_ms = Hospital(), 60_000
+    start_ms = hospital.clock_ms
+    for minutes in (0, 20, 40, 61, 57, 62, 80, 90):
+        hospital.clock_ms = start_ms + minutes * minute_ms
+        hospital.read()
+    found: list[int] = []
+    after: int | None = 0
+    while after is not None:
+        page = hospital.log.page(start_ms + 60 * minute_ms, after)
+        found += [codec.decode(one, OwnReading, len(one)).sequence for one in page.entries]
+        after = page.next
+    assert found == [4, 6, 7, 8]
+    assert Hospital().log.page(0, 0).entries == []

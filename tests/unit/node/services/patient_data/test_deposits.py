@@ -25,6 +25,12 @@ def texts(database, now_ms=0):
         return [deposits.text_of(transaction, one.ticket, now_ms) for one in (ADA, BEA)]
 
 
+def test_a_backup_of_the_categories_outlasts_other_deposits(database):
+    forever = 1 << 53
+    put(database, replace(ADA, application="recovery", until_ms=forever), replace(BEA, until_ms=forever))
+    assert texts(database, 40 * 366 * DAY_MS) == [ADA.text, None]
+
+
 def test_an_erasure_deletes_only_that_patients_deposits(database):
     put(database, ADA, BEA)
     assert leaked(database, deposits.SCHEMA, b"7946", ADA.ticket, ADA.patient, ADA.reference) == []

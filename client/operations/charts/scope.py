@@ -1,6 +1,6 @@
 """Predict which of a patient's compartments a reader may read, by running the decision table on certified state.
 
-A prediction grants nothing and is not logged. It keeps the endpoint from requesting records that the ledger would
+A prediction grants nothing and is not logged. It keeps a reader from requesting records that the ledger would
 refuse, and it does not depend on which records exist.
 """
 
@@ -13,11 +13,11 @@ from typing import Final
 from consilium.client.certified_state import CertifiedState
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import RecordLine
+from consilium.client.session import Session
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
 from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.records import records
-from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
 CERTIFIED_WAIT_S: Final = 3.0
@@ -38,18 +38,48 @@ class Scope:
     conditional: frozenset[bytes] = frozenset()
     denied: frozenset[bytes] = frozenset()
 
+    @property
+    def has_all_general(self) -> bool:
+        """Whether the reader may read every general record, whoever wrote it."""
+        return bool(self.general) and (self.permitted - self.conditional - self.denied).issuperset(
+            self.general
+        )
+
     def permits(self, line: RecordLine) -> bool:
-        """Return whether the reader may read all compartments of a record."""
+        """Return whether the reader may read all compartments of a record.
+
+        Args:
+            line: The record, from `history.records_of`.
+
+        Returns:
+            True if each of its compartments is permitted.
+        """
         return self.permitted.issuperset((line.compartment, *line.also))
 
     def denies(self, line: RecordLine) -> bool:
-        """Return whether the patient has denied one of a record's compartments to the reader by name."""
+        """Return whether the patient has denied one of a record's compartments to the reader by name.
+
+        Args:
+            line: The record, from `history.records_of`.
+
+        Returns:
+            True if one of its compartments is denied.
+        """
         return not self.denied.isdisjoint((line.compartment, *line.also))
 
 
-async def scope_of(asker: FhirRequester, patient: bytes, *, wait: bool = True) -> Scope:
-    """Predict a requester's scope. With `wait`, it includes a consent that was granted or revoked a moment ago."""
-    session = asker.session
+async def scope_of(session: Session, purpose: str, patient: bytes, *, wait: bool = True) -> Scope:
+    """Predict a reader's scope. With `wait`, it includes a consent that was granted or revoked a moment ago.
+
+    Args:
+        session: The reader's session.
+        purpose: The purpose of use code.
+        patient: The patient's id.
+        wait: Whether to wait until the state includes the newest block.
+
+    Returns:
+        The patient's compartments, and those that the reader may read.
+    """
     if wait:
         with suppress(Refused):  # Without a quorum, the older state is the best that there is.
             await wait_until_visible(session.rpc, timeout_s=CERTIFIED_WAIT_S)
@@ -65,12 +95,11 @@ async def scope_of(asker: FhirRequester, patient: bytes, *, wait: bool = True) -
     facts, denied = await CertifiedState(session.rpc).judge(
         lambda state: (
             gather(state, session.identity, patient, time_ms),
-            denied_compartments(state, session.identity, patient, asker.purpose, time_ms),
+            denied_compartments(state, session.identity, patient, purpose, time_ms),
         )
     )
     rulings = {
-        one: decide(Question(facts, one, general, asker.purpose, time_ms))
-        for one, general in is_general.items()
+        one: decide(Question(facts, one, general, purpose, time_ms)) for one, general in is_general.items()
     }
     return Scope(
         general=tuple(one for one, general in is_general.items() if general),

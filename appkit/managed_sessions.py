@@ -1,0 +1,29 @@
+"""Sign with the wallet that an institution manages for a patient."""
+
+from __future__ import annotations
+
+import asyncio
+
+from consilium.appkit.route_context import JobContext
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.people import identity
+from consilium.database.managed_wallets import ManagedWallets
+
+
+async def managed_session(context: JobContext, patient: bytes) -> Session | None:
+    """Return a session that signs as the patient, or None if the institution holds no valid key of theirs.
+
+    Raises Refused `wallet.*` if an operator's private passphrase protects the wallet.
+    """
+
+    def load() -> Wallet | None:
+        wallets = ManagedWallets(context.database)
+        stored = wallets.of_account(patient)
+        return None if stored is None else wallets.open(stored, lambda: "")
+
+    institution, wallet = context.session, await asyncio.to_thread(load)
+    known = await institution.state(identity.IDENTITIES, patient)
+    if wallet is None or known is None or wallet.signing.public not in known.keys:
+        return None
+    return Session(institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms)

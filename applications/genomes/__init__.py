@@ -1,0 +1,1 @@
+"""Genomes with consent by gene, and pharmacogenomic phenotypes."""

@@ -1,0 +1,65 @@
+"""Join the stored parts of a genome into one VCF, and select a range from it."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from io import BytesIO
+from typing import Final
+
+from consilium.applications.genomes.formats.builds import CHROMOSOME_LENGTHS
+from consilium.applications.genomes.formats.splitting import REGION_LINE, RegionBudget, encode_header, pieces
+from consilium.applications.genomes.formats.vcf import Line, Vcf, read_vcf
+from consilium.applications.genomes.model.panel import Interval
+
+_REGION: Final = re.compile(rf"{REGION_LINE}\S+ (\S+):([0-9]{{1,10}})-([0-9]{{1,10}})")
+_ORDER: Final = {name: index for index, name in enumerate(CHROMOSOME_LENGTHS)}
+
+
+def open_part(data: bytes) -> Vcf:
+    """Open the payload of a region's or the remainder's record."""
+    return read_vcf(BytesIO(data))
+
+
+def intervals_of(region: Vcf) -> list[Interval]:
+    """Return the intervals that a region's file covers."""
+    matches = filter(None, map(_REGION.fullmatch, region.header))
+    return [Interval(one[1], int(one[2]), int(one[3])) for one in matches]
+
+
+def merged_header(regions: Sequence[Vcf], remainder: Vcf | None) -> bytes:
+    """Return the header for these parts. It lists the regions that are included."""
+    parts = regions if remainder is None else (remainder, *regions)
+    return encode_header(line for part in parts for line in part.header)
+
+
+def merged_lines(regions: Sequence[Vcf], remainder: Vcf | None) -> Iterator[Line]:
+    """Yield the lines of all parts. They are sorted if the imported file was."""
+    waiting: dict[str, deque[Line]] = {}
+    for line in sorted(
+        _bounded(regions), key=lambda one: (_ORDER.get(one.chromosome, len(_ORDER)), one.position)
+    ):
+        waiting.setdefault(line.chromosome, deque()).append(line)
+    chromosome, queue = "", deque[Line]()
+    for line in () if remainder is None else remainder.lines:
+        if line.chromosome != chromosome:
+            yield from queue
+            chromosome, queue = line.chromosome, waiting.pop(line.chromosome, deque())
+        while queue and queue[0].position < line.position:
+            yield queue.popleft()
+        yield line
+    for rest in (queue, *waiting.values()):
+        yield from rest
+
+
+def within(lines: Iterable[Line], wanted: Interval) -> Iterator[Line]:
+    """Yield the lines that overlap a range, with reference blocks cut to it."""
+    for line in lines:
+        if wanted.overlaps(Interval(line.chromosome, line.position, line.last)):
+            yield from (piece for interval, piece in pieces(line, [wanted]) if interval or piece is line)
+
+
+def _bounded(regions: Sequence[Vcf]) -> Iterator[Line]:
+    budget = RegionBudget()
+    return (budget.count(line) for part in regions for line in part.lines)

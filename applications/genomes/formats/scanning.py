@@ -1,0 +1,158 @@
+"""Pick the lines near a panel's positions from a stream, parse them with pysam, and call the panel's genes."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Any, Final
+
+from consilium.applications.genomes.errors import BAD_VCF, TOO_LARGE
+from consilium.applications.genomes.formats import builds, libraries
+from consilium.applications.genomes.formats.vcf import (
+    COLUMNS,
+    FORMAT,
+    ID,
+    INFO,
+    QUAL,
+    SAMPLE,
+    Line,
+    Vcf,
+    open_vcf,
+)
+from consilium.applications.genomes.model.calling import Call, call_gene
+from consilium.applications.genomes.model.panel import Interval, Panel
+from consilium.applications.genomes.model.variants import SHIFT_BASES_MAX, Variant
+
+NEAR_BYTES_MAX: Final = 16 * 1024 * 1024
+"""The limit on the lines near a panel's positions, which stay in memory."""
+
+_PASSED: Final = frozenset({"PASS", "."})
+_QUALITIES: Final = ("DP", "MIN_DP", "GQ", "RGQ")
+"""If one of these is 0, the caller had no evidence. GATK nevertheless writes the genotype 0/0."""
+_HEADER: Final = "\n".join(
+    (
+        "##fileformat=VCFv4.4",
+        *(
+            f'##FORMAT=<ID={key},Number=1,Type=String,Description="">'
+            for key in ("GT", "FT", "PS", "PID", *_QUALITIES)
+        ),
+        f"{COLUMNS}\n",
+    )
+).encode()
+"""Pipelines omit definitions or give them different types, so pysam gets the same ones for every file."""
+
+
+class IntervalIndex:
+    """Finds the intervals that a line overlaps. The intervals must not overlap each other."""
+
+    def __init__(self, intervals: Iterable[Interval]) -> None:
+        self._by_chromosome: dict[str, tuple[list[int], list[Interval]]] = {}
+        for one in sorted(intervals):
+            lasts, known = self._by_chromosome.setdefault(one.chromosome, ([], []))
+            lasts.append(one.last)
+            known.append(one)
+
+    def overlapping(self, line: Line) -> Sequence[Interval]:
+        """Return the overlapping intervals from left to right."""
+        if line.chromosome not in self._by_chromosome:
+            return ()
+        lasts, known = self._by_chromosome[line.chromosome]
+        start = end = bisect_left(lasts, line.position)
+        while end < len(known) and known[end].first <= line.last:
+            end += 1
+        return known[start:end]
+
+
+class Scanner:
+    """Watches the lines of a file go by, and then calls the panel's genes."""
+
+    def __init__(self, vcf: Vcf, panel: Panel) -> None:
+        self._pysam = libraries.pysam()
+        self._is_build_stated = builds.states_grch38(vcf.header)
+        self._panel = panel
+        self._index = IntervalIndex(_neighbourhoods(panel))
+        self._near: list[tuple[int, int, bytes]] = []
+        self._size = 0
+
+    def add(self, line: Line) -> None:
+        """Keep a line if it could affect a position of the panel."""
+        if not self._index.overlapping(line):
+            return
+        columns = line.columns.copy()
+        columns[ID] = columns[QUAL] = columns[INFO] = b"."
+        if columns[SAMPLE].count(b":") > columns[FORMAT].count(b":"):
+            raise BAD_VCF(f"the line at {line.chromosome}:{line.position} has more values than FORMAT names")
+        self._near.append((line.position, line.last, text := line._replace(columns=columns).encode()))
+        self._size += len(text)
+        if self._size > NEAR_BYTES_MAX:
+            raise TOO_LARGE(f"the lines near the panel's positions have more than {NEAR_BYTES_MAX} bytes")
+
+    def calls(self) -> list[Call]:
+        """Return the result for each gene. Raises Refused `genomes.bad_vcf`, `.other_build` or `.unknown_build`."""
+        variants = list(self._variants())
+        builds.require_grch38(self._panel, variants, is_stated=self._is_build_stated)
+        return [call_gene(gene, variants) for gene in self._panel.genes]
+
+    def _variants(self) -> Iterator[Variant]:
+        with TemporaryFile() as file:
+            file.writelines((_HEADER, *(text for _, _, text in self._near)))
+            file.seek(0)
+            with self._pysam.VariantFile(file) as records:
+                for position, last, text in self._near:
+                    try:
+                        yield _variant(next(records), last)
+                    except (OSError, ValueError, StopIteration):
+                        chromosome = text.partition(b"\t")[0].decode()
+                        raise BAD_VCF(f"the line at {chromosome}:{position} is malformed") from None
+
+
+def call_file(path: Path, panel: Panel) -> list[Call]:
+    """Call the phenotypes of a panel's genes. This needs no network, and blocks until the whole file is read.
+
+    Args:
+        path: One person's VCF or BCF file on GRCh38.
+        panel: The panel, from `read_panel`.
+
+    Returns:
+        The result for each gene of the panel.
+
+    Raises:
+        Refused: `genomes.other_build`, `genomes.unknown_build`, `genomes.multi_sample`, `genomes.truncated`,
+            `genomes.bad_vcf`, `genomes.extra_missing` or `cli.unreadable`.
+    """
+    with open_vcf(path) as vcf:
+        scanner = Scanner(vcf, panel)
+        for line in vcf.lines:
+            scanner.add(line)
+    return scanner.calls()
+
+
+def _neighbourhoods(panel: Panel) -> list[Interval]:
+    """Return disjoint intervals that contain every representation of the panel's variants."""
+    merged: list[Interval] = []
+    for site in sorted(site for gene in panel.genes for site in gene.sites):
+        near = Interval(site.chromosome, site.position - SHIFT_BASES_MAX, site.last + SHIFT_BASES_MAX)
+        if merged and merged[-1].overlaps(near):
+            merged[-1] = merged[-1]._replace(last=max(merged[-1].last, near.last))
+        else:
+            merged.append(near)
+    return merged
+
+
+def _variant(record: Any, last: int) -> Variant:
+    sample = record.samples[0]
+    indexes = tuple(sample.allele_indices or ()) if "GT" in record.format else ()
+    filters = {*record.filter, *(sample.get("FT") or ".").split(";")} - _PASSED
+    # DeepVariant marks a candidate that it has called as the reference with the filter RefCall.
+    has_passed = not filters or (filters == {"RefCall"} and indexes == (0, 0))
+    has_evidence = not any(sample.get(key) in ("0", "0.0", "0.00") for key in _QUALITIES)
+    # A single allele on its own is a half call, because the panel's genes are diploid.
+    genotype = (
+        (*indexes, None, None)[:2] if has_passed and has_evidence and len(indexes) <= 2 else (None, None)
+    )
+    named = [value for key in ("PS", "PID") if (value := sample.get(key)) not in (None, ".")]
+    phase_set = "".join(named[:1]) if len(indexes) == 2 and sample.phased else None
+    alts = tuple(alt.upper() for alt in record.alts or ())
+    return Variant(record.chrom, record.pos, last, record.ref.upper(), alts, genotype, phase_set)

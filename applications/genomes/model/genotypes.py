@@ -1,0 +1,204 @@
+"""Work out which genotypes a VCF allows at each position of a gene.
+
+Every line that concerns a position restricts its two alleles. A position without such a line allows every genotype, so
+an absent position is never taken as the reference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+from itertools import product
+from typing import Final, NamedTuple
+
+from consilium.applications.genomes.model.panel import Gene, Site
+from consilium.applications.genomes.model.variants import (
+    ANY_OTHER,
+    SHIFT_BASES_MAX,
+    Edit,
+    Match,
+    Variant,
+    compare,
+    edit_of,
+)
+
+UNKNOWN_ALLELE: Final = "?"
+"""Stands for every sequence that the panel does not list at a position. No named allele has it."""
+_BASES: Final = frozenset("ACGTN")
+
+
+class Genotypes(NamedTuple):
+    """The ordered pairs of alleles that are possible at a site. The order has a meaning only within a phase set."""
+
+    site: Site
+    pairs: frozenset[tuple[str, str]]
+    phase_set: str | None
+
+    @property
+    def is_called(self) -> bool:
+        """Whether at most one genotype is possible, apart from its phase."""
+        return len({frozenset(pair) for pair in self.pairs}) <= 1
+
+
+class _Evidence(NamedTuple):
+    """What one line says about one site.
+
+    Attributes:
+        effects: For each allele of the line, the site's alleles that it may be. None means that it changes nothing.
+        shows_reference: Whether an allele that changes nothing is evidence for the reference at the site.
+    """
+
+    variant: Variant
+    effects: tuple[frozenset[str] | None, ...]
+    shows_reference: bool
+
+    @property
+    def listed(self) -> frozenset[str]:
+        """The site's alleles that the line lists."""
+        return frozenset(allele for effect in self.effects for allele in effect or ())
+
+    @property
+    def carried(self) -> frozenset[str]:
+        """The listed alleles that the person has, or may have because the call is missing."""
+        indexes = [index for index in self.variant.genotype if index is not None]
+        if len(indexes) < len(self.variant.genotype):
+            return self.listed
+        return frozenset(allele for index in indexes for allele in self.effects[index] or ())
+
+
+def genotypes_of(gene: Gene, variants: Sequence[Variant]) -> list[Genotypes]:
+    """Return the possible genotypes at each of the gene's sites."""
+    return [_SiteReader(gene, site, variants).genotypes() for site in gene.sites]
+
+
+class _SiteReader:
+    """Interprets the lines near one site."""
+
+    def __init__(self, gene: Gene, site: Site, variants: Sequence[Variant]) -> None:
+        first, last = site.position - SHIFT_BASES_MAX, site.last + SHIFT_BASES_MAX
+
+        def is_near(one: Variant | Site) -> bool:
+            return one.chromosome == site.chromosome and one.position <= last and first <= one.last
+
+        self._site = site
+        self._variants = list(filter(is_near, variants))
+        sites = list(filter(is_near, gene.sites))
+        sources: list[Variant | Site] = [*self._variants, *sites]
+        self._bases = {
+            at: base
+            for one in sources
+            for at in range(max(first, one.position), min(last + 1, one.position + len(one.ref)))
+            if (base := one.ref[at - one.position]) != "N"
+        }
+        self._edits = {alt: edit_of(site.position, site.ref, alt) for alt in site.alts}
+        self._other_edits = [
+            edit_of(one.position, one.ref, alt) for one in sites if one != site for alt in one.alts
+        ]
+
+    def genotypes(self) -> Genotypes:
+        """Return the pairs of alleles that agree with every line."""
+        site = self._site
+        everything = frozenset({site.ref, *site.alts, UNKNOWN_ALLELE})
+        lines = [one for one in map(self._evidence, self._variants) if one.shows_reference or one.listed]
+        carried = frozenset(allele for one in lines for allele in one.carried)
+        pairs, phase_set = set(product(everything, everything)), None
+        for line in lines:
+            # In a split multi-allelic line, 0 also stands for the alleles of the other lines.
+            unchanged = {site.ref} | (carried - line.listed) if line.shows_reference else everything
+            first, second = (
+                everything if index is None else line.effects[index] or unchanged
+                for index in line.variant.genotype
+            )
+            allowed = set(product(first, second))
+            own = _phase_set(line.variant)
+            if first != second and own is not None and phase_set in (None, own):
+                phase_set = own
+            else:
+                allowed.update(product(second, first))
+            pairs &= allowed
+        return Genotypes(site, frozenset(pairs), phase_set)
+
+    def _evidence(self, variant: Variant) -> _Evidence:
+        site = self._site
+        effects = (None, *(self._effect(variant, alt) for alt in variant.alts))
+        covers = variant.position <= site.position <= variant.last
+        lists_allele = any(one is not None and len(one) == 1 and one <= set(site.alts) for one in effects)
+        lists_other = variant.position == site.position and any(effects) and _has_sequences(variant)
+        is_exhaustive = variant.is_reference or not ANY_OTHER.isdisjoint(variant.alts)
+        is_substitution = not any(edit.growth for edit in self._edits.values()) and all(
+            _BASES.issuperset(alt) and len(alt) == len(variant.ref) for alt in variant.alts
+        )
+        shows_reference = lists_allele or (
+            covers and (lists_other or is_exhaustive or is_substitution) and self._is_covered
+        )
+        return _Evidence(variant, effects, shows_reference)
+
+    @cached_property
+    def _is_covered(self) -> bool:
+        """Whether each of the site's reference bases has a call, which may take several lines."""
+        called = [one for one in self._variants if one.genotype != (None, None)]
+        return all(
+            any(one.position <= at <= one.last for one in called)
+            for at in range(self._site.position, self._site.last + 1)
+        )
+
+    def _effect(self, variant: Variant, alt: str) -> frozenset[str] | None:
+        """Return the site's alleles that a line's allele may be, or None if it leaves the site unchanged."""
+        site = self._site
+        if not _BASES.issuperset(alt):
+            overlaps = variant.position <= site.last and site.position <= variant.last
+            if not overlaps or (alt == "*" and self._is_deleted_by_other_site):
+                return None
+            return frozenset({UNKNOWN_ALLELE})
+        if len(alt) == len(variant.ref):
+            return self._substitution(dict(enumerate(alt, variant.position)))
+        edit = edit_of(variant.position, variant.ref, alt)
+        matches = {name: compare(edit, known, self._bases) for name, known in self._edits.items()}
+        if same := [name for name, match in matches.items() if match is Match.YES]:
+            return frozenset(same)
+        is_unknown = self._touches(edit) and not self._belongs_to_other_site(edit)
+        otherwise = UNKNOWN_ALLELE if is_unknown else site.ref
+        if possible := [name for name, match in matches.items() if match is Match.POSSIBLE]:
+            return frozenset({*possible, otherwise})
+        return frozenset({UNKNOWN_ALLELE}) if is_unknown else None
+
+    def _substitution(self, bases: dict[int, str]) -> frozenset[str] | None:
+        site = self._site
+        sequence = "".join(bases.get(at, base) for at, base in enumerate(site.ref, site.position))
+        if sequence == site.ref or self._belongs_to_other_site(edit_of(site.position, site.ref, sequence)):
+            return None
+        return frozenset({sequence if sequence in site.alts else UNKNOWN_ALLELE})
+
+    def _touches(self, edit: Edit) -> bool:
+        """Return whether an indel removes one of the site's bases, or inserts where the site's own indels do."""
+        site = self._site
+        if edit.start < edit.end:
+            is_indel_site = any(one.growth for one in self._edits.values())
+            return edit.start <= site.last + is_indel_site and site.position < edit.end
+        return any(one.growth for one in self._edits.values()) and site.position < edit.start <= site.last + 1
+
+    def _belongs_to_other_site(self, edit: Edit) -> bool:
+        return any(compare(edit, known, self._bases) is Match.YES for known in self._other_edits)
+
+    @cached_property
+    def _is_deleted_by_other_site(self) -> bool:
+        """Whether the person has a deletion of the panel that spans this site, and so explains a `*`."""
+        edits = (
+            edit_of(one.position, one.ref, one.alts[index - 1])
+            for one in self._variants
+            for index in one.genotype
+            if index and _BASES.issuperset(one.alts[index - 1])
+        )
+        return any(self._touches(edit) and self._belongs_to_other_site(edit) for edit in edits)
+
+
+def _phase_set(variant: Variant) -> str | None:
+    """Return a line's phase set. A line that replaces several bases phases them, even if its genotype is unphased."""
+    if variant.phase_set is None and len(variant.ref) > 1 and len(variant.ref) in map(len, variant.alts):
+        return f"line {variant.position}"
+    return variant.phase_set
+
+
+def _has_sequences(variant: Variant) -> bool:
+    """Return whether the line lists a sequence, and not only structural variants."""
+    return any(map(_BASES.issuperset, variant.alts))

@@ -1,0 +1,1 @@
+"""The operations that import, read and share a genome on a network."""

@@ -1,0 +1,3 @@
+// The portal's pages for genomes (web/portal/areas.js).
+
+export default { patient: () => import("./patient.ts") };

@@ -1,0 +1,128 @@
+"""`prescription issue` and the prescribing page warn of an allergy, and need a reason to go ahead."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.async_api import expect
+from typer.testing import CliRunner
+
+from consilium.appkit import DemoSite, utc_now
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.prescription.demo_alerts import ALLERGIC_PATIENT
+from consilium.applications.prescription.tests.test_fhir import bundle, raw, request
+from consilium.cli.main import app
+from consilium.client import wallet as wallets
+from tests.cluster.application_gateway import LOCAL_POLL
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
+from tests.portal.demo import Demo, demo_of
+from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+async def test_penicillin_for_an_allergic_patient(
+    visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(PASSPHRASE_VARIABLE, PASSPHRASE)
+    async with demo_of(tmp_path, "prescription") as demo:
+        await _in_the_browser(demo, visitor)
+        await _with_the_command(demo, tmp_path)
+        await _overdue_care(demo, visitor)
+
+
+async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
+    page, (name,) = visitor.page, demo.codes("doctor")
+    sign = page.get_by_role("button", name="Sign and prescribe")
+
+    async def draft(patient: str) -> None:
+        for label, text in {
+            "The patient's name": patient,
+            "Medicine": "Amoxicillin 500 mg",
+            "How much": "20 capsules",
+        }.items():
+            await page.get_by_label(label, exact=True).fill(text)
+        await page.keyboard.press("Enter")
+
+    await demo.log_in(visitor, "doctor", "prescribe")
+    await draft(name.split()[-1])
+    await page.get_by_text("Allergies and interactions were not checked").wait_for()
+    await visitor.look("alerts-no-chart")
+    await page.get_by_role("button", name=f"Check the chart of {name}").click()
+    await page.get_by_text("reaction: Anaphylaxis").wait_for()
+    await page.get_by_role("button", name="Change it").click()
+
+    await draft(name)
+    await page.get_by_role("heading", name="Allergy: Amoxicillin 500 mg (Allergy to penicillin)").wait_for()
+    await expect(sign).to_have_count(0)
+    await visitor.look("alerts")
+    await page.get_by_label("The patient has tolerated this before").check()
+    await page.get_by_role("button", name="Override the alert").click()
+    await sign.click()
+    await page.get_by_text("Hand out this slip").wait_for()
+    patient = demo.network.patients[ALLERGIC_PATIENT].account.hex()
+    found = await demo.network.request("doctor", "GET", f"/fhir/DetectedIssue?patient={patient}")
+    (issue,) = [one["resource"] for one in found["entry"] if one["search"]["mode"] == "match"]
+    assert issue["mitigation"][0]["action"]["coding"][0]["code"] == "tolerated"
+    # The queue records in order, so the command will find the allergy on the ledger.
+    await LOCAL_POLL.poll(
+        lambda: demo.network.request("doctor", "GET", f"/fhir/DetectedIssue/{issue['id']}/$anchor"),
+        lambda status: '"anchored"' in json.dumps(status),
+    )
+    await demo.wait_level()
+
+
+async def _overdue_care(demo: Demo, visitor: Visitor) -> None:
+    page, (name,) = visitor.page, demo.codes("doctor")
+    await visitor.turn_to("patients")
+    await page.get_by_role("link", name="Overdue care").click()
+    await page.get_by_text("8 of 8 patients were checked.").wait_for()
+    await expect(
+        page.get_by_role("row").filter(has_text=name).filter(has_text="Influenza vaccination")
+    ).to_have_count(1)
+    await visitor.look("overdue")
+
+
+async def _with_the_command(demo: Demo, folder: Path) -> None:
+    patient, wallet, file = (
+        demo.network.patients[ALLERGIC_PATIENT],
+        folder / "lee.wallet",
+        folder / "order.json",
+    )
+    today = utc_now().isoformat()
+    await asyncio.to_thread(wallets.save, demo.network.staff("doctor").wallet, wallet, PASSPHRASE, CHEAP)
+    await asyncio.to_thread(
+        file.write_bytes, raw(bundle(request(authoredOn=today, dispenseRequest={"quantity": {"value": 20}})))
+    )
+
+    async def issue(*words: str) -> Any:
+        shared = ["--node", str(demo.network.folder(DemoSite.HOSPITAL)), "--doctor", str(wallet)]
+        return await asyncio.to_thread(CliRunner().invoke, app, ["prescription", "issue", *words, *shared])
+
+    typed = (
+        "--medicine",
+        "Penicillin V",
+        "--amount",
+        "20",
+        "--for",
+        patient.name,
+        "--patient",
+        patient.account.hex(),
+    )
+    for words in (typed, (str(file), "--chart", patient.account.hex())):
+        refused = json.loads((await issue(*words, "--json")).stdout)
+        assert (refused["error"]["code"], refused["slips"]) == ("prescription.critical_alert", [])
+        assert refused["cards"][0]["summary"].startswith("Allergy")
+    done = await issue(*typed, "--override", "Desensitised")
+    assert done.exit_code == 0, done.output
+    assert "CRITICAL: Allergy: Penicillin V" in done.stderr
+    assert "recorded by Riverside" in done.stderr
+    assert "Alert overridden: Desensitised" in done.stdout

@@ -1,0 +1,98 @@
+"""Check the orders of `prescription issue` against the patient's chart before any of them is issued."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from consilium.appkit import Node, advise
+from consilium.applications.prescription.errors import CRITICAL_ALERT
+from consilium.applications.prescription.formats.fhir_values import document_of
+from consilium.applications.prescription.formats.orders import Ordered
+from consilium.applications.prescription.model.document import (
+    NAMES_MAX,
+    OVERRIDE_PREFIX,
+    WORD_CHARS_MAX,
+    Prescription,
+    account_of,
+)
+from consilium.client import Session, Wallet
+from consilium.formats import decision_support, in_a_line, terminology
+from consilium.ledger.api import Refused
+
+REASON_CHARS_MAX: Final = WORD_CHARS_MAX - len(OVERRIDE_PREFIX)
+_NO_ACCOUNT: Final = (
+    "The order does not name the patient's account. Give it with --patient, or for a file with --chart."
+)
+
+
+def reason(text: str) -> str:
+    """Check the reason for an override. Raises Refused `cli.bad_value`."""
+    if not 0 < len(text.strip()) <= REASON_CHARS_MAX:
+        raise Refused("cli.bad_value", f"give a reason of 1 to {REASON_CHARS_MAX} characters")
+    return in_a_line(text.strip())
+
+
+async def check(
+    session: Session,
+    node: Node,
+    doctor: Wallet,
+    orders: Sequence[Ordered],
+    account: bytes | None,
+    tables: terminology.Tables,
+) -> list[decision_support.Card]:
+    """Return the cards for the orders. `account` is the patient of the orders that name none.
+
+    Raises Refused `cli.bad_value` if an order names another account.
+    """
+    by_patient: dict[bytes | None, list[dict[str, Any]]] = {}
+    for position, order in enumerate(orders):
+        own = account_of(order.prescription.patient)
+        if account is not None and own not in (None, account):
+            raise Refused("cli.bad_value", "--chart: the order is for another patient")
+        by_patient.setdefault(own or account, []).extend(_resources(order.prescription, _id(position)))
+    cards = []
+    for patient, resources in by_patient.items():
+        if patient is None:
+            cards += decision_support.not_checked(_NO_ACCOUNT)
+        else:
+            reader = Session(session.rpc, session.genesis, doctor, clock_ms=lambda: session.clock_ms)
+            cards += await advise(reader, patient, resources, tables, node)
+    return cards
+
+
+def overridden(
+    orders: Sequence[Ordered], cards: Sequence[decision_support.Card], why: str | None
+) -> Sequence[Ordered]:
+    """Add the reason to each order with a critical alert, so that the prescriber signs it and the pharmacist sees it.
+
+    Raises Refused `prescription.critical_alert` if there is such an order and no reason.
+    """
+    critical = {one.order: one.summary for one in cards if one.indicator == "critical"}
+    if critical and why is None:
+        raise CRITICAL_ALERT("; ".join(critical.values()))
+    found = list(orders)
+    for position, order in enumerate(orders):
+        if f"MedicationRequest/{_id(position)}" in critical:
+            # The last place is left for the reason why an order is not a duplicate.
+            rules = (*order.limits.rules[: NAMES_MAX - 2], f"{OVERRIDE_PREFIX}{why}")
+            found[position] = order._replace(limits=msgspec.structs.replace(order.limits, rules=rules))
+    return found
+
+
+def _id(position: int) -> str:
+    return f"order-{position + 1}"
+
+
+def _resources(prescription: Prescription, identifier: str) -> list[dict[str, Any]]:
+    """Return a prescription's MedicationRequest with a new id, and the Medications to which it refers."""
+    document = document_of(prescription.bundle)
+    requests = document.of("MedicationRequest")
+    request = next((one for one in requests if one.id == prescription.request), requests[0])
+    order = {**request.value, "id": identifier}
+    if (medication := document.follow(order.get("medicationReference"), request)) is None:
+        return [order]
+    order["medicationReference"] = {"reference": f"Medication/{identifier}"}
+    return [order, {**medication.value, "id": identifier}, *(one.value for one in document.of("Medication"))]

@@ -1,0 +1,110 @@
+"""The handlers for secure aggregations, and the job that computes the rounds of those that a steward has approved."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from consilium.appkit import Context, JobContext, Request
+from consilium.applications.questions import client, contract_v2
+from consilium.applications.questions.routes import bodies
+from consilium.applications.questions.routes.tables import UNREADABLE, path_id, store_of
+from consilium.applications.questions.secure import reports
+from consilium.client import Session, in_parts
+from consilium.contracts.api import ID_BYTES
+from consilium.ledger.api import Refused
+
+INTERVAL_S: Final = 3.0
+WAIT_S: Final = 10.0
+"""How long one run of the job waits for the other institutions of a running aggregation."""
+
+
+async def list_aggregations(context: Context, _request: Request) -> list[bodies.Aggregation]:
+    """List the recent aggregations that the institution requested or was asked to join."""
+    listed = await reports.aggregations(context.session)
+    return await in_parts([identifier for identifier, _ in listed], partial(_describe, context.session))
+
+
+async def read_aggregation(context: Context, request: Request) -> bodies.Aggregation:
+    """Return an aggregation, even if it has ended."""
+    return await _describe(context.session, path_id(request))
+
+
+async def request_aggregation(context: Context, request: Request) -> bodies.Aggregation:
+    """Request a model or counts."""
+    wanted: bodies.NewAggregation = request.value
+    identifier = await client.aggregate(
+        context.session,
+        [bytes.fromhex(one) for one in wanted.tables],
+        None if wanted.model is None else msgspec.json.encode(wanted.model),
+        identifier=context.stable_secret("aggregation")[:ID_BYTES],
+    )
+    return await _describe(context.session, identifier)
+
+
+async def decide(context: Context, request: Request) -> bodies.Aggregation:
+    """Join or decline an aggregation. Repeating a decision has no second effect."""
+    session, identifier = context.session, path_id(request)
+    if request.value.decision == "approve":
+        await client.join(session, identifier, store_of(context))
+    elif (await reports.stored(session, identifier)).stopped is None:
+        await client.decline(session, identifier)
+    return await _describe(session, identifier)
+
+
+async def advance(context: JobContext) -> None:
+    """Take the possible steps of every aggregation that the institution has joined. One failure blocks no other."""
+    session, store = context.session, context.state.setdefault("store", store_of(context))
+    failure: Refused | None = None
+    for identifier in await store.aggregations(lambda tables: tables.unfinished()):
+        try:
+            about = await reports.stored(session, identifier)
+            status = contract_v2.status_of(about, await session.tip_ms())
+            if status != "joining":
+                await client.contribute(session, identifier, store, WAIT_S)
+        except Refused as refused:
+            failure = refused
+    if failure is not None:
+        raise failure
+
+
+async def _describe(session: Session, identifier: bytes) -> bodies.Aggregation:
+    try:
+        report = await reports.aggregation(session, identifier)
+    except Refused as refused:
+        if refused.code not in UNREADABLE:
+            raise
+        about = await reports.stored(session, identifier)
+        outline = _outline(session, identifier, about, contract_v2.status_of(about, await session.tip_ms()))
+        return msgspec.structs.replace(outline, error=refused.words)
+    return msgspec.structs.replace(
+        _outline(session, identifier, report.about, report.status),
+        study=bodies.study_of(report.about.study, report.study),
+        model=report.formula.definition if report.formula else None,
+        findings=report.findings,
+        responsible=report.responsible.hex() if report.responsible else None,
+        variables=report.variables,
+    )
+
+
+def _outline(
+    session: Session, identifier: bytes, about: contract_v2.Aggregation, status: contract_v2.Status
+) -> bodies.Aggregation:
+    awaited = [] if status in ("completed", "stopped") else contract_v2.awaited(about)
+    return bodies.Aggregation(
+        id=identifier.hex(),
+        asker=about.asker.hex(),
+        is_own=about.asker == session.identity,
+        until_ms=about.until_ms,
+        status=status,
+        round=contract_v2.round_of(about),
+        participants=[
+            bodies.Participant(
+                one.owner.hex(), one.owner == session.identity, bool(one.key), one.owner in awaited
+            )
+            for one in about.participants
+        ],
+        reason=about.stopped.reason if about.stopped else None,
+    )

@@ -1,0 +1,1 @@
+"""Secure aggregation of counts and regression models across three or more institutions."""

@@ -1,0 +1,273 @@
+"""Version 2 of the recovery contract: institutions can vouch for a patient, but no institution can do so alone.
+
+A guardian, the institution that enrolled the patient, or one of the patient's custodians proposes the new key.
+Guardians and institutions that enrol patients can approve it. The waiting period starts when either group agrees:
+
+- two institutions, or as many as must cooperate to decrypt the patient's records if that is more; or
+- more than half of the guardians, unless one institution controls everyone who has approved.
+
+The state is that of version 1, so open proposals continue under these rules.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.applications.recovery import contract
+from consilium.applications.recovery.contract import (
+    PROPOSALS,
+    ApproveRecovery,
+    CompleteRecovery,
+    ProposeRecovery,
+    Recoveries,
+    Recovery,
+    RecoveryChanged,
+    VetoRecovery,
+)
+from consilium.contracts.api import (
+    ID_BYTES,
+    EventKind,
+    OperationSpec,
+    Quota,
+    Rank,
+    Refusal,
+    check_new_key,
+    classes,
+    custody_of,
+    fields,
+    has_died,
+    identity,
+    institution_of,
+    replace_class_commitments,
+    replace_keys,
+    representation,
+    settings,
+)
+from consilium.ledger.api import OperationContext, StateReader, codec
+
+INSTITUTIONS_MIN: Final = 2
+ENTRIES_MAX: Final = representation.REPRESENTATIVES_MAX
+"""The most proposals for one patient, and the most approvals of one proposal."""
+NOTIFIED_GUARDIANS_MAX: Final = 6
+
+
+class CancelRecovery(codec.Wire, frozen=True):
+    """`recovery.cancel`: the proposer withdraws the proposal for `key`."""
+
+    patient: fields.Patient
+    key: fields.SigningKey
+
+
+class Recommit(codec.Wire, frozen=True):
+    """`recovery.recommit`: the patient replaces the compartments' category commitments with those of a new wallet.
+
+    The commitments are in the order of the compartments' ids.
+    """
+
+    class_commitments: Annotated[
+        list[codec.Bytes32], msgspec.Meta(max_length=classes.CLASSES_MAX), fields.CLASS
+    ]
+
+
+FULL: Final = Refusal(
+    "recovery.full",
+    "The patient has the maximum number of open recoveries, or this one has the maximum number of approvals.",
+    "Complete or cancel an open recovery.",
+)
+NOT_THE_PROPOSER: Final = Refusal(
+    "recovery.not_the_proposer",
+    "Only the guardian or institution that started a recovery can cancel it.",
+    "Ask the proposer to cancel it, or ask the patient to veto it.",
+)
+
+CANCELLED: Final = EventKind("recovery.cancelled", RecoveryChanged)
+
+
+class Participants:
+    """The parties that may take part in one patient's recovery at one time."""
+
+    def __init__(self, state: StateReader, patient: bytes, time_ms: int) -> None:
+        self._state, self._patient, self._time_ms = state, patient, time_ms
+        sponsor = representation.require_patient(state, patient).sponsor
+        account = representation.account_of(state, patient)
+        custodians, threshold = custody_of(state, patient)
+        self._responsible = [sponsor, *custodians]
+        self._institutions_needed = min(max(INSTITUTIONS_MIN, threshold), ENTRIES_MAX)
+        appointed = representation.current(account, representation.GUARDIAN, time_ms)
+        self.guardians = [one.identity for one in appointed if not has_died(state, one.identity, time_ms)]
+
+    def may_approve(self, who: bytes) -> bool:
+        """Return whether `who` is a guardian, or an active institution that enrols patients."""
+        return who in self.guardians or self._enrols_patients(who)
+
+    def may_propose(self, who: bytes) -> bool:
+        """Return whether `who` is a guardian, or an approving institution that is responsible for the patient."""
+        return who in self.guardians or (who in self._responsible and self._enrols_patients(who))
+
+    def have_agreed(self, approvers: list[bytes]) -> bool:
+        """Return whether these approvals are enough."""
+        if sum(map(self._enrols_patients, approvers)) >= self._institutions_needed:
+            return True
+        guardians = sum(one in self.guardians for one in approvers)
+        controllers = dict.fromkeys(map(self._controller, approvers))
+        is_independent = None in controllers or len(controllers) >= INSTITUTIONS_MIN
+        return is_independent and guardians >= contract.approvals_needed(len(self.guardians))
+
+    def proposals(self) -> list[Recovery]:
+        """Return the open proposals of current participants, with only current participants' approvals."""
+        return [
+            msgspec.structs.replace(one, approved_by=list(filter(self.may_approve, one.approved_by)))
+            for one in contract.open_proposals(self._state, self._patient, self._time_ms)
+            if self.may_propose(one.proposer)
+        ]
+
+    def _enrols_patients(self, who: bytes) -> bool:
+        return identity.has_role(self._state, who, identity.MANAGER)
+
+    def _controller(self, who: bytes) -> bytes | None:
+        """Return the institution that `who` is or works for, or that manages their wallet."""
+        account = representation.account_of(self._state, who)
+        is_managed = any(one.identity == account.manager for one in account.representatives)
+        return account.manager if is_managed else institution_of(self._state, who)
+
+
+def request_id(key: bytes) -> bytes:
+    """Return the event subject under which a new device, which has no identity yet, can follow its recovery."""
+    return key[:ID_BYTES]
+
+
+def _participants(patient: bytes, context: OperationContext) -> Participants:
+    """Return a recovery's participants. Raises Refused `recovery.not_a_guardian` if the sender is not one."""
+    participants = Participants(context.state, patient, context.time_ms)
+    if not participants.may_approve(context.sender):
+        raise contract.NOT_A_GUARDIAN(patient.hex())
+    identity.require_lasting_key(context)
+    return participants
+
+
+def _find(proposals: list[Recovery], patient: bytes, key: bytes) -> Recovery:
+    for one in proposals:
+        if one.key == key:
+            return one
+    raise contract.UNKNOWN(patient.hex())
+
+
+def _emit(kind: EventKind, patient: bytes, proposal: Recovery, context: OperationContext) -> None:
+    account = representation.account_of(context.state, patient)
+    guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
+    notified = [one.identity for one in guardians[:NOTIFIED_GUARDIANS_MAX]]
+    data = RecoveryChanged(proposal.key, len(proposal.approved_by), proposal.ready_ms)
+    kind.emit(context, [patient, request_id(proposal.key), *notified], data)
+
+
+def _store(
+    patient: bytes,
+    proposal: Recovery,
+    others: list[Recovery],
+    participants: Participants,
+    context: OperationContext,
+) -> Recovery:
+    """Store a proposal beside the others, and start its waiting period if it has just been agreed."""
+    if len(others) >= ENTRIES_MAX or len(proposal.approved_by) > ENTRIES_MAX:
+        raise FULL(patient.hex())
+    if proposal.ready_ms is None and participants.have_agreed(proposal.approved_by):
+        ready_ms = context.time_ms + settings.veto_period_ms(context.state)
+        proposal = msgspec.structs.replace(proposal, ready_ms=ready_ms)
+    ordered = sorted([*others, proposal], key=lambda one: one.proposed_ms)
+    PROPOSALS.put(context.state, Recoveries(ordered), patient)
+    return proposal
+
+
+def _propose(body: ProposeRecovery, context: OperationContext) -> None:
+    participants = _participants(body.patient, context)
+    check_new_key(body.patient, body.key, body.encryption_key, body.proof, context)
+    proposals = participants.proposals()
+    if any(one.key == body.key for one in proposals):
+        _approve(ApproveRecovery(body.patient, body.key), context)
+        return
+    if not participants.may_propose(context.sender):
+        raise contract.NOT_A_GUARDIAN(body.patient.hex())
+    for one in proposals:
+        if one.proposer == context.sender and one.approved_by != [context.sender]:
+            raise contract.PENDING(one.key.hex())
+    proposal = Recovery(
+        body.key, body.encryption_key, body.proof, context.sender, context.time_ms, [context.sender], None
+    )
+    others = [one for one in proposals if one.proposer != context.sender]
+    stored = _store(body.patient, proposal, others, participants, context)
+    _emit(contract.PROPOSED, body.patient, stored, context)
+
+
+def _approve(body: ApproveRecovery, context: OperationContext) -> None:
+    participants = _participants(body.patient, context)
+    proposals = participants.proposals()
+    proposal = _find(proposals, body.patient, body.key)
+    if context.sender in proposal.approved_by:
+        raise contract.APPROVED_ALREADY(body.patient.hex())
+    # If earlier approvals have stopped counting, the patient gets a whole waiting period again.
+    ready_ms = proposal.ready_ms if participants.have_agreed(proposal.approved_by) else None
+    approved = msgspec.structs.replace(
+        proposal, approved_by=[*proposal.approved_by, context.sender], ready_ms=ready_ms
+    )
+    others = [one for one in proposals if one.key != body.key]
+    stored = _store(body.patient, approved, others, participants, context)
+    _emit(contract.APPROVED, body.patient, stored, context)
+
+
+def _remove(patient: bytes, key: bytes, context: OperationContext) -> Recovery:
+    proposals = contract.open_proposals(context.state, patient, context.time_ms)
+    removed = _find(proposals, patient, key)
+    PROPOSALS.put(context.state, Recoveries([one for one in proposals if one.key != key]), patient)
+    return removed
+
+
+def _veto(body: VetoRecovery, context: OperationContext) -> None:
+    _emit(contract.VETOED, context.sender, _remove(context.sender, body.key, context), context)
+
+
+def _cancel(body: CancelRecovery, context: OperationContext) -> None:
+    identity.require_lasting_key(context)
+    removed = _remove(body.patient, body.key, context)
+    if removed.proposer != context.sender:
+        raise NOT_THE_PROPOSER(body.patient.hex())
+    _emit(CANCELLED, body.patient, removed, context)
+
+
+def _complete(body: CompleteRecovery, context: OperationContext) -> None:
+    participants = _participants(body.patient, context)
+    proposal = _find(participants.proposals(), body.patient, body.key)
+    if not participants.have_agreed(proposal.approved_by):
+        raise contract.TOO_FEW_APPROVALS(f"approvals so far: {len(proposal.approved_by)}")
+    if proposal.ready_ms is None or context.time_ms < proposal.ready_ms:
+        raise contract.NOT_READY(f"ready at {proposal.ready_ms} ms")
+    replace_keys(body.patient, proposal.key, proposal.encryption_key, proposal.proof, context)
+    context.state.delete(PROPOSALS.key(body.patient))
+    _emit(contract.COMPLETED, body.patient, proposal, context)
+
+
+def _recommit(body: Recommit, context: OperationContext) -> None:
+    representation.require_patient(context.state, context.sender)
+    replace_class_commitments(body.class_commitments, context)
+
+
+CONTRACT: Final = replace(
+    contract.CONTRACT,
+    version=2,
+    operations=(
+        OperationSpec("recovery.propose", ProposeRecovery, _propose),
+        OperationSpec("recovery.approve", ApproveRecovery, _approve),
+        OperationSpec(
+            "recovery.veto", VetoRecovery, _veto, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
+        ),
+        OperationSpec(
+            "recovery.cancel", CancelRecovery, _cancel, rank=Rank.TAKES_RIGHTS, quota=Quota.NEVER_REFUSED
+        ),
+        OperationSpec("recovery.complete", CompleteRecovery, _complete),
+        OperationSpec("recovery.recommit", Recommit, _recommit),
+    ),
+    events=(*contract.CONTRACT.events, CANCELLED),
+    refusals=(*contract.CONTRACT.refusals, FULL, NOT_THE_PROPOSER),
+)

@@ -1,0 +1,37 @@
+// What the reception pages share: the patient that the gateway describes, and the fields that find one.
+
+import { short } from "consilium-web/portal/parts/names.js";
+import { download, type Field, type FormValues, isoDay, t } from "consilium-web/portal/parts/kit.ts";
+
+export interface Patient {
+  account: string;
+  name: string;
+  is_managed: boolean;
+  generation: number;
+  compartments: string[];
+  guardians: { account: string; name: string; until_ms: number }[];
+  recovery_wait_ms: number;
+}
+
+const TEXT_CHARS_MAX = 200;
+const GUARDIANSHIP_QUARTERS_MAX = 20;
+
+export const textField = (name: string, label: string): Field => ({ name, label, maxLength: TEXT_CHARS_MAX });
+
+export const searchFields = (prefix = "reception"): Field[] => [
+  textField("number", t(`${prefix}.number`)),
+  { name: "born", type: "date", label: t(`${prefix}.born`), max: isoDay(new Date()) },
+];
+
+export const searchOf = (values: FormValues): { number: string; born: string } => ({ number: values.text("number"), born: values.text("born") });
+
+export const nameOrId = (name: string, account: string): string => name || t("reception.stranger", { id: short(account) });
+
+/** A guardianship ends at the start of a quarter, so that its end reveals no birthday. */
+export function quarterDays(): number[] {
+  const now = new Date();
+  const quarter = now.getUTCMonth() - (now.getUTCMonth() % 3);
+  return Array.from({ length: GUARDIANSHIP_QUARTERS_MAX }, (_, index) => Date.UTC(now.getUTCFullYear(), quarter + 3 * (index + 1)));
+}
+
+export const saveRequest = (name: string, request: unknown): void => download(name, new Blob([JSON.stringify(request, null, 2)], { type: "application/json" }));

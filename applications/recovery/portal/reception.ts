@@ -1,0 +1,156 @@
+// The desk: find or register a patient, and then enrol them, appoint a guardian or start a recovery.
+
+import { html, nothing } from "lit";
+import type { Channel } from "consilium-web/client/pairing.ts";
+import { pairingHost } from "consilium-web/portal/account/host.ts";
+import type { AccountOffer, GuardianOffer } from "consilium-web/portal/account/offers.ts";
+import { bullets, form, type FormValues, InputError, summaryList, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { short } from "consilium-web/portal/parts/names.js";
+import { quarterDay } from "consilium-web/portal/account/quarter-day.ts";
+import { nameOrId, type Patient, quarterDays, saveRequest, searchFields, searchOf, textField } from "./desk.ts";
+
+const HOUR_MS = 60 * 60 * 1000;
+
+type Task = "register" | "claim" | "recovery" | "guardian";
+
+class ReceptionPage extends WorkPage {
+  static override properties = { found: { state: true }, task: { state: true }, isChecked: { state: true }, appointment: { state: true } };
+  protected readonly application = "recovery";
+  declare found: Patient | undefined;
+  declare task: Task | undefined;
+  /** Whether the receptionist has confirmed the patient's identity for this task. */
+  declare isChecked: boolean | undefined;
+  /** The appointment that the patient is asked to sign. */
+  declare appointment: GuardianOffer | undefined;
+  #institution = "";
+  #search = { number: "", born: "" };
+
+  override async load(): Promise<void> {
+    this.#institution = (await this.session.state("identity", this.session.identity)).sponsor;
+  }
+
+  /** Shows a patient or a task, and removes the confirmation of the previous one. */
+  async #show(found: Patient | undefined, task?: Task, notice = ""): Promise<void> {
+    [this.found, this.task, this.isChecked, this.appointment] = [found, task, false, undefined];
+    await this.refresh(notice);
+    if (!notice) this.querySelector<HTMLElement>("h2")?.focus();
+  }
+
+  /** The write has succeeded, so a failed search must not look like its failure. */
+  async #finish(notice: string): Promise<void> {
+    await this.#show(await this.api.post<Patient>("search", this.#search, "").catch(() => undefined), undefined, notice);
+  }
+
+  #button(label: string, click: () => unknown, style = "second"): unknown {
+    return html`<button type="button" class=${style} @click=${click}>${label}</button>`;
+  }
+
+  override view(): unknown {
+    const { found, task } = this;
+    if (!found) return task === "register" ? this.#registration() : this.#finder();
+    if (!task || task === "register") return this.#summary(found);
+    return html`<p>${this.#button(t("shell.back"), () => this.#show(found), "link")}</p>
+      <h2 tabindex="-1">${t(`reception.${task}.title`, { name: found.name })}</h2>
+      ${task === "guardian" ? this.#guardian(found) : this.#newDevice(found, task)}`;
+  }
+
+  #finder(): unknown {
+    return html`<h2 tabindex="-1">${t("reception.find")}</h2>${form({
+      button: t("reception.search"),
+      fields: searchFields(),
+      secondary: this.#button(t("reception.register"), () => this.#show(undefined, "register")),
+      submit: async (values) => {
+        this.#search = searchOf(values);
+        await this.#show(await this.api.post<Patient>("search", this.#search, ""));
+      },
+    })}`;
+  }
+
+  #registration(): unknown {
+    return html`<h2 tabindex="-1">${t("reception.register")}</h2><p>${t("reception.register.why")}</p>${form({
+      button: t("reception.register.submit"),
+      fields: [textField("given", t("reception.given")), textField("family", t("reception.family")), ...searchFields()],
+      secondary: this.#button(t("shell.back"), () => this.#show(undefined)),
+      submit: async (values, key) => {
+        this.#search = searchOf(values);
+        const patient = await this.api.post<Patient>("patients", { ...this.#search, given: values.text("given"), family: values.text("family") }, key);
+        await this.#show(patient, undefined, t("reception.registered", { name: patient.name }));
+      },
+    })}`;
+  }
+
+  #summary(patient: Patient): unknown {
+    const guardians = patient.guardians.map((one) => t("reception.guardianUntil", { name: nameOrId(one.name, one.account), until: quarterDay(one.until_ms) }));
+    const task = (name: Task, style?: string): unknown => this.#button(t(`reception.${name}`), () => this.#show(patient, name), style);
+    const canEnrol = patient.is_managed && !guardians.length;
+    return html`<h2 tabindex="-1">${nameOrId(patient.name, patient.account)}</h2>
+      ${summaryList([
+        [t("reception.number"), this.#search.number],
+        [t("reception.account"), short(patient.account)],
+        [t("reception.access"), t(patient.is_managed ? "reception.access.none" : "reception.access.own")],
+        [t("reception.guardians"), bullets(guardians) || t("reception.guardians.none")],
+      ])}
+      ${patient.is_managed && !canEnrol ? html`<p>${t("refused.recovery.has_guardian")}</p>` : nothing}
+      <div class="buttons">
+        ${canEnrol ? task("claim", "") : nothing}${task("guardian")}${patient.is_managed ? nothing : task("recovery")}
+      </div>
+      <p>${this.#button(t("reception.next"), () => this.#show(undefined), "link")}</p>`;
+  }
+
+  #newDevice(patient: Patient, kind: AccountOffer["kind"]): unknown {
+    if (!this.isChecked) {
+      return html`<p>${t(`reception.${kind}.why`, { count: Math.ceil(patient.recovery_wait_ms / HOUR_MS) })}</p>${form({
+        button: t("reception.showCode"),
+        fields: [{ name: "checked", type: "checkbox", label: t("reception.checked") }],
+        submit: async () => (this.isChecked = true),
+      })}`;
+    }
+    return this.#pairing("join", async (channel) => {
+      const { account, name, generation, compartments } = patient;
+      await channel.send({ kind, institution: this.#institution, account, name, generation, compartments } satisfies AccountOffer);
+      const answer = await channel.receive<object>();
+      await this.api.post(kind === "claim" ? "handovers" : "recoveries", { ...answer, patient: account }, crypto.randomUUID());
+      await this.#finish(t(`reception.${kind}.done`, { name }));
+    });
+  }
+
+  #pairing(route: "join" | "guardian", exchange: (channel: Channel) => Promise<void>): unknown {
+    return pairingHost(route, { session: this.session, route, exchange, instruction: t(`reception.scan.${route}`),
+      numberHint: t("reception.numberHint"), waiting: t("reception.waiting") });
+  }
+
+  #guardian(patient: Patient): unknown {
+    const { appointment } = this;
+    if (appointment) {
+      return this.#pairing("guardian", async (channel) => {
+        await channel.send(appointment);
+        const { isAppointed } = await channel.receive<{ isAppointed: boolean }>();
+        await this.#finish(t(isAppointed ? "reception.appointed" : "reception.declined", { name: patient.name, guardian: appointment.guardianName }));
+      });
+    }
+    return html`<p>${t(patient.is_managed ? "reception.guardian.second" : "reception.guardian.patient")}</p>${form({
+      button: t(patient.is_managed ? "reception.saveRequest" : "reception.showCode"),
+      fields: [
+        ...searchFields("reception.guardian"),
+        { name: "until", type: "select", label: t("reception.until"), hint: t("reception.until.hint"),
+          choices: quarterDays().map((timeMs) => ({ value: String(timeMs), label: quarterDay(timeMs) })) },
+        { name: "checked", type: "checkbox", label: t(patient.is_managed ? "reception.checked.custody" : "reception.checked.guardian") },
+      ],
+      submit: (values) => this.#prepareAppointment(patient, values),
+    })}`;
+  }
+
+  async #prepareAppointment(patient: Patient, values: FormValues): Promise<void> {
+    const guardian = await this.api.post<Patient>("search", searchOf(values), "");
+    if (guardian.account === patient.account) throw new InputError(t("reception.guardian.same"), "number");
+    if (guardian.is_managed) throw new InputError(t("refused.recovery.not_enrolled"), "number");
+    const untilMs = Number(values.text("until"));
+    if (patient.is_managed) {
+      saveRequest("guardian-request.json", await this.api.post("guardian-requests", { patient: patient.account, guardian: guardian.account, until_ms: untilMs }, ""));
+      await this.#show(patient, undefined, t("reception.requestSaved", { guardian: guardian.name }));
+    } else {
+      this.appointment = { kind: "guardian", account: patient.account, guardian: guardian.account, guardianName: guardian.name, untilMs };
+    }
+  }
+}
+customElements.define("cs-reception", ReceptionPage);

@@ -1,0 +1,77 @@
+// The network's open recoveries. A second institution approves one here, and the first can cancel its own.
+
+import { html } from "lit";
+import { actionButton, backLink, form, formatTime, summaryList, t, tag, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { nameOrId } from "./desk.ts";
+
+interface Row {
+  patient: string;
+  name: string;
+  proposer: string;
+  proposer_name: string;
+  proposed_ms: number;
+  ready_ms: number | null;
+  is_ours: boolean;
+  is_approved: boolean;
+}
+
+const patientOf = (row: Row): string => nameOrId(row.name, row.patient);
+const proposerOf = (row: Row): string => row.proposer_name || t("recoveries.guardian");
+const statusOf = (row: Row): string => t(row.ready_ms === null ? "recoveries.unapproved" : "recoveries.waiting");
+
+class RecoveriesPage extends WorkPage {
+  protected readonly application = "recovery";
+  protected override refreshIntervalMs = 15_000;
+  #rows: Row[] = [];
+
+  override async load(): Promise<void> {
+    this.#rows = await this.api.get<Row[]>("recoveries");
+  }
+
+  override view(): unknown {
+    const [patient, proposer] = this.path;
+    const chosen = this.#rows.find((row) => row.patient === patient && row.proposer === proposer && !row.is_approved);
+    return chosen ? this.#approval(chosen) : this.#list();
+  }
+
+  #list(): unknown {
+    return worklist<Row>({
+      name: "recoveries", caption: t("recoveries.title"), empty: t("recoveries.none"), rows: this.#rows, key: (row) => row.patient + row.proposer,
+      columns: [
+        { label: t("reception.patient"), value: patientOf },
+        { label: t("recoveries.proposer"), value: proposerOf },
+        { label: t("recoveries.started"), type: "time", value: (row) => row.proposed_ms },
+        { label: t("recoveries.status"), value: statusOf, render: (row) => tag(statusOf(row), row.ready_ms === null ? "warning" : "info") },
+        { label: t("recoveries.due"), type: "time", value: (row) => row.ready_ms },
+      ],
+      actions: (row) => this.#action(row),
+    });
+  }
+
+  #action(row: Row): unknown {
+    if (!row.is_approved) return html`<a href="#/recoveries/${row.patient}/${row.proposer}" aria-label="${t("recoveries.review")}: ${patientOf(row)}">${t("recoveries.review")}</a>`;
+    if (!row.is_ours) return "";
+    return actionButton({ label: t("recoveries.cancel"), subject: patientOf(row), run: async (key) => {
+      await this.api.post("cancellations", { patient: row.patient }, key);
+      await this.refresh(t("recoveries.cancelled"));
+    } });
+  }
+
+  #approval(row: Row): unknown {
+    return html`${backLink("#/recoveries", t("shell.back"))}<h2>${t("recoveries.approve.title")}</h2>
+      ${summaryList([[t("reception.patient"), patientOf(row)], [t("recoveries.proposer"), proposerOf(row)], [t("recoveries.started"), formatTime(row.proposed_ms)]])}
+      <p>${t(row.name ? "recoveries.check" : "recoveries.check.stranger")}</p>
+      ${form({
+        button: t("recoveries.approve"),
+        fields: [
+          { name: "number", label: t("recoveries.number"), hint: t("recoveries.number.hint"), maxLength: 24 },
+          { name: "checked", type: "checkbox", label: t("recoveries.checked") },
+        ],
+        submit: async (values, key) => {
+          await this.api.post("approvals", { patient: row.patient, number: values.text("number") }, key);
+          await this.navigate("#/recoveries", t("recoveries.approved"));
+        },
+      })}`;
+  }
+}
+customElements.define("cs-recoveries", RecoveriesPage);

@@ -1,0 +1,170 @@
+"""Find and register patients, and hand a managed account to the patient's device."""
+
+from __future__ import annotations
+
+from datetime import date
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.appkit import Context, Request, Response, Retry, RouteError, managed_session
+from consilium.applications.recovery.errors import (
+    HAS_GUARDIAN,
+    HAS_OWN_KEY,
+    NO_NUMBER_SYSTEM,
+    NO_PATIENT,
+    NUMBER_TAKEN,
+)
+from consilium.client import CertifiedState, Session, events_of, handover
+from consilium.contracts.api import compartments_of, representation, settings
+from consilium.ledger.api import Refused
+
+RECORDING_POLL: Final = Retry(first_s=0.1, max_s=0.5, within_s=45)
+RECORDED_EVENTS: Final = ("writing.recorded", "writing.unfounded")
+MEDICAL_RECORD: Final = {
+    "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]
+}
+
+Id = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
+Text = Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[^\s\x00-\x1f][^\x00-\x1f]*\Z")]
+
+
+class Search(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A record number, and the date of birth that guards against a typing error."""
+
+    number: Text
+    born: date
+
+
+class Registration(Search, frozen=True, forbid_unknown_fields=True):
+    """A new patient's details."""
+
+    given: Text
+    family: Text
+
+
+class Handover(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The claim that the patient's device has encrypted for the institution."""
+
+    patient: Id
+    sealed: bytes
+
+
+class Guardian(msgspec.Struct, frozen=True):
+    """A current guardian. The name is empty if they are not this institution's patient."""
+
+    account: str
+    name: str
+    until_ms: int
+
+
+class Patient(msgspec.Struct, frozen=True):
+    """What reception and the patient's new device need to know about an account."""
+
+    account: str
+    name: str
+    is_managed: bool
+    generation: int
+    compartments: list[str]
+    guardians: list[Guardian]
+    recovery_wait_ms: int
+
+
+async def account_of(session: Session, patient: bytes) -> representation.Account:
+    """Return a patient's managing organisation and representatives."""
+    return await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, patient))
+
+
+async def require_own_patient(context: Context, account: str) -> bytes:
+    """Return an account's id. Raises Refused `recovery.no_patient` unless the caller may find the patient here."""
+    patient = bytes.fromhex(account)
+    if await context.birth_date(patient) is None:
+        raise NO_PATIENT()
+    return patient
+
+
+async def _describe(context: Context, patient: bytes) -> Response:
+    session = context.session
+    account = await account_of(session, patient)
+    guardians = representation.current(account, representation.GUARDIAN, await session.tip_ms())
+    names = await context.names([patient, *(one.identity for one in guardians)])
+    compartments, wait_ms = await CertifiedState(session.rpc).judge(
+        lambda state: (compartments_of(state, patient), settings.veto_period_ms(state))
+    )
+    described = Patient(
+        account=patient.hex(),
+        name=names.get(patient, ""),
+        is_managed=await managed_session(context, patient) is not None,
+        generation=account.generation,
+        compartments=[one.hex() for one in compartments],
+        guardians=[
+            Guardian(one.identity.hex(), names.get(one.identity, ""), one.not_after) for one in guardians
+        ],
+        recovery_wait_ms=wait_ms,
+    )
+    return Response(described, patients=list({patient, *names}))
+
+
+async def _by_number(context: Context, number: str) -> bytes | None:
+    system = context.settings.record_number_system
+    found = await context.account(f"{system}|{number}") if system else None
+    return found or await context.account(number)
+
+
+async def find(context: Context, request: Request) -> Response:
+    """Find one of the institution's patients. A wrong date of birth gets the same answer as an unknown number."""
+    search: Search = request.value
+    patient = await _by_number(context, search.number.strip())
+    born = None if patient is None else await context.birth_date(patient)
+    if patient is None or born is None or not search.born.isoformat().startswith(born):
+        raise RouteError(NO_PATIENT(), 404, field="number")
+    return await _describe(context, patient)
+
+
+async def register(context: Context, request: Request) -> Response:
+    """File a new Patient, and wait until it has an account. Repeating a registration returns the same patient."""
+    new: Registration = request.value
+    system, number = context.settings.record_number_system, new.number.strip()
+    if not system:
+        raise NO_NUMBER_SYSTEM()
+    if (patient := await _by_number(context, number)) is None:
+        resource = {
+            "resourceType": "Patient",
+            "id": f"new-{context.idempotency_key}",
+            "identifier": [{"type": MEDICAL_RECORD, "system": system, "value": number}],
+            "name": [{"use": "official", "family": new.family, "given": [new.given]}],
+            "birthDate": new.born.isoformat(),
+        }
+        (reference,) = await context.file(resource)
+        patient = bytes.fromhex(reference.removeprefix("Patient/"))
+    if not await RECORDING_POLL.poll(lambda: _is_recorded(context, patient)):
+        raise RouteError(Refused("rpc.timeout", "the new patient is not on the ledger yet"), 503)
+    stored = (await context.names([patient])).get(patient), await context.birth_date(patient)
+    if stored != (f"{new.given} {new.family}", new.born.isoformat()):
+        raise RouteError(NUMBER_TAKEN(), 409, field="number")
+    return await _describe(context, patient)
+
+
+async def _is_recorded(context: Context, patient: bytes) -> bool:
+    """Return whether the importer has finished with the patient's wallet, so that a claim cannot interrupt it."""
+    rpc = context.session.rpc
+    if not [one async for one in events_of(rpc, RECORDED_EVENTS, patient)]:
+        return False
+    return bool(await CertifiedState(rpc).judge(lambda state: compartments_of(state, patient)))
+
+
+async def hand_over(context: Context, request: Request) -> Response:
+    """Replace the managed wallet's keys with those of the patient's device. This works once for each account."""
+    patient = await require_own_patient(context, request.value.patient)
+    session = context.session
+    claim = handover.open_claim(session, request.value.sealed)
+    if bytes(claim.patient) != patient:
+        raise Refused("identity.bad_proof", "the claim is for another patient")
+    if claim.key not in (await session.identity_of(patient)).keys:
+        if (managed := await managed_session(context, patient)) is None:
+            raise HAS_OWN_KEY()
+        account = await account_of(session, patient)
+        if representation.current(account, representation.GUARDIAN, await session.tip_ms()):
+            raise HAS_GUARDIAN()
+        await handover.hand_over(managed, claim)
+    return Response(patients=[patient])

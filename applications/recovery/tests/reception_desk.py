@@ -1,0 +1,158 @@
+"""Two hospitals with receptionists, and the steps that the browser tests share."""
+
+from __future__ import annotations
+
+import secrets
+from dataclasses import dataclass, field
+from typing import Any
+
+from playwright.async_api import Locator
+
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.application_gateway import Caller, Gateway
+from tests.portal import at_work
+from tests.portal.visitor import PASSPHRASE, PHONE, Visitor
+
+WAIT_MINUTES = 10
+BORN = "1980-05-17"
+FIRST, SECOND = 0, 1
+CLERKS = ("Rosa Lindgren", "Felix Baumann")
+ROLE = "recovery.receptionist"
+AUTHENTICATOR = {
+    "protocol": "ctap2",
+    "ctap2Version": "ctap2_1",
+    "transport": "internal",
+    "hasResidentKey": True,
+    "hasUserVerification": True,
+    "isUserVerified": True,
+}
+
+
+@dataclass
+class Hospitals:
+    """`registrar` is the first hospital's own system, and `clerks` call the two hospitals' routes."""
+
+    cluster: LocalCluster
+    gateways: list[Gateway]
+    registrar: Caller = field(init=False)
+    clerks: list[Caller] = field(init=False)
+
+    async def log_in(self) -> None:
+        """Get new tokens, which a test also needs after it has advanced the clock."""
+        self.registrar = await self.gateways[FIRST].person(f"Registrar {secrets.token_hex(4)}")
+        self.clerks = [await one.person(f"Clerk {secrets.token_hex(4)}", ROLE) for one in self.gateways]
+
+    async def patient(self, given: str) -> tuple[bytes, str]:
+        """Register a patient at the first hospital, and return the account and the record number."""
+        number = secrets.token_hex(4)
+        details = {"given": given, "family": "Lovelace", "number": number, "born": BORN}
+        created = await self.clerks[FIRST].post("/apps/recovery/patients", details)
+        assert created.status == 201, created.text
+        await self.cluster.wait_level()
+        return bytes.fromhex(created.json["account"]), number
+
+    async def diagnose(self, patient: bytes, code: str, display: str) -> None:
+        condition = {
+            "resourceType": "Condition",
+            "code": {"coding": [{"system": "http://snomed.info/sct", "code": code, "display": display}]},
+            "subject": {"reference": f"Patient/{patient.hex()}"},
+        }
+        created = await self.registrar.post("/fhir/Condition", condition)
+        assert created.status == 201, created.text
+        await self.gateways[FIRST].anchored(self.registrar, f"Condition/{created.json['id']}")
+
+
+@dataclass
+class Story:
+    """Every browser of one story has the same width and kind of authenticator. Only the phone story runs axe."""
+
+    hospitals: Hospitals
+    visitor: Visitor
+    width: int = PHONE
+    has_prf: bool = True
+
+    async def browser(self) -> Visitor:
+        other = await self.visitor.somebody_else()
+        await other.page.set_viewport_size({"width": self.width, "height": 900})
+        return other
+
+    async def device(self) -> Visitor:
+        device = await self.browser()
+        devtools = await device.page.context.new_cdp_session(device.page)
+        await devtools.send("WebAuthn.enable")
+        options = {**AUTHENTICATOR, "hasPrf": self.has_prf}
+        await devtools.send("WebAuthn.addVirtualAuthenticator", {"options": options})
+        return device
+
+    async def desk(self, hospital: int) -> Visitor:
+        desk = await self.browser()
+        await at_work.log_in(desk, self.hospitals.cluster, hospital, CLERKS[hospital])
+        return desk
+
+    async def look(self, who: Visitor, name: str) -> None:
+        if self.width == PHONE:
+            await who.look(name)
+            await who.page.set_viewport_size({"width": self.width, "height": 900})
+
+    async def protect(self, device: Visitor) -> None:
+        """Create a passkey, and choose a passphrase if the passkey cannot derive a key."""
+        await button(device, "Create a passkey").click()
+        if not self.has_prf:
+            await device.page.get_by_text("so you need a passphrase").wait_for()
+            await device.page.get_by_label("Choose a passphrase").fill(PASSPHRASE)
+            await button(device, "Continue").click()
+
+    async def unlock(self, device: Visitor) -> None:
+        if self.has_prf:
+            await button(device, "Use my passkey").click()
+        else:
+            await device.page.get_by_label("Passphrase").fill(PASSPHRASE)
+            await button(device, "Unlock").click()
+
+    async def return_to(self, device: Visitor) -> None:
+        await self.hospitals.cluster.wait_level()
+        await device.page.reload()
+        await self.unlock(device)
+
+    async def hand_over(self, desk: Visitor, task: str, device: Visitor) -> None:
+        """Carry out a task that gives the device a wallet, for the patient whom the desk shows."""
+        await show_code(desk, task)
+        await device.page.goto(await link_of(desk))
+        await confirm(desk, await number_on(device))
+        await self.protect(device)
+
+
+def button(who: Visitor, name: str) -> Locator:
+    return who.page.get_by_role("button", name=name, exact=True)
+
+
+async def find(desk: Visitor, number: str, born: str = BORN) -> None:
+    await desk.page.get_by_label("Record number").fill(number)
+    await desk.page.get_by_label("Date of birth").fill(born)
+    await button(desk, "Find").click()
+
+
+async def show_code(desk: Visitor, task: str) -> None:
+    await button(desk, task).click()
+    await desk.page.get_by_label("I have checked the patient's photo ID").check()
+    await button(desk, "Show the code").click()
+
+
+async def link_of(host: Visitor) -> str:
+    await host.page.get_by_role("img", name="Code to scan").wait_for()
+    return await host.page.locator("cs-pairing-host textarea").input_value()
+
+
+async def number_on(device: Visitor) -> str:
+    return await device.page.locator(".spoken-number").inner_text()
+
+
+async def confirm(host: Visitor, number: str) -> None:
+    await host.page.get_by_label("6-digit number").fill(number)
+    await button(host, "Confirm the number").click()
+
+
+async def saved_file(desk: Visitor, label: str) -> Any:
+    async with desk.page.expect_download() as saving:
+        await button(desk, label).click()
+    return await (await saving.value).path()

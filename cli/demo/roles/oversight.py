@@ -1,0 +1,96 @@
+"""The demo's operator and auditor, with an open proposal, a flagged read and an emergency to review."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from consilium.appkit.demo_actors import acting_as
+from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent, emergency
+from consilium.client.operations.network import credentials, governance
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.people import identity
+
+HOUR_MS: Final = 60 * 60 * 1_000
+ALLOWANCE_BYTES: Final = 2 * 1024**3
+
+ROLES: Final = (
+    DemoRole(
+        name="operator",
+        title={"en": "Network operator", "de": "Netzbetrieb"},
+        description={
+            "en": "Vote on a proposal, explore the ledger, and watch the validators.",
+            "de": "Stimmen Sie über einen Antrag ab, durchsuchen Sie das Register und beobachten Sie die Validatoren.",
+        },
+        person="Wei Tanaka",
+        site=DemoSite.HOSPITAL,
+        page="votes",
+        staff_roles=("console.operator", "console.reviewer"),
+    ),
+    DemoRole(
+        name="auditor",
+        title={"en": "Auditor", "de": "Revision"},
+        description={
+            "en": "Follow up a flagged read, review an emergency, and export the evidence.",
+            "de": "Klären Sie einen auffälligen Zugriff, prüfen Sie einen Notfall und exportieren Sie Nachweise.",
+        },
+        person="Leila Farouk",
+        site=DemoSite.HOSPITAL,
+        page="flags",
+        staff_roles=("audit.auditor",),
+    ),
+)
+
+
+async def seed(demo: DemoNetwork) -> None:
+    """Create the proposal, the read and the emergency."""
+    await asyncio.gather(_propose(demo), _read_without_relationship(demo), _declare_emergency(demo))
+
+
+async def _propose(demo: DemoNetwork) -> None:
+    """Leave a proposal one vote short, so that the visitor's vote decides it."""
+    university = demo.session(DemoSite.UNIVERSITY)
+    proposal, _ = await governance.propose_allowance(university, university.identity, ALLOWANCE_BYTES)
+    await governance.vote(demo.session(DemoSite.PHARMACY), proposal)
+
+
+async def _read_without_relationship(demo: DemoNetwork) -> None:
+    patient, doctor = demo.patients[-1], demo.staff("doctor").session
+    until_ms = await doctor.tip_ms() + HOUR_MS
+    await consent.grant(patient.session, doctor.identity, ["TREAT"], not_after_ms=until_ms)
+    await _request_chart(doctor, patient, "TREAT")
+
+
+async def _declare_emergency(demo: DemoNetwork) -> None:
+    university, issuer = demo.session(DemoSite.UNIVERSITY), demo.session(DemoSite.INSURER)
+    until_ms, patient = await university.tip_ms() + HOUR_MS, demo.patients[-2]
+
+    async def licensed(wallet: Wallet) -> bytes:
+        await records.enrol(university, identity.PRACTITIONER, wallet)
+        await issuer.identity_of(
+            wallet.identity
+        )  # This read waits until the issuer's node has the enrolment.
+        return (await credentials.issue(issuer, wallet.identity, "licence", until_ms, holder=wallet))[0]
+
+    first, second = (Wallet.create(name, identity.PRACTITIONER) for name in ("first", "second"))
+    licence, second_licence = await asyncio.gather(licensed(first), licensed(second))
+    clinician = acting_as(university, first)
+    await emergency.declare(
+        clinician,
+        patient.account,
+        "danger-to-life",
+        licence,
+        until_ms,
+        second=second,
+        second_credential=second_licence,
+    )
+    await _request_chart(clinician, patient, "ETREAT")
+
+
+async def _request_chart(reader: Session, patient: DemoPatient, purpose: str) -> None:
+    general, _, _ = await records.general_compartment(reader, patient.account)
+    await access.fetch(reader, await access.request(reader, purpose, compartments=[general]))

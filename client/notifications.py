@@ -1,0 +1,77 @@
+"""Tell a patient by Web Push or email that the portal has news. Notifications never say what the news is."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import Final
+
+import structlog
+
+from consilium.client import patient_requests
+from consilium.client.custody import institutions
+from consilium.client.rpc.patient_requests import (
+    CONFIGURE_NOTIFICATIONS,
+    NOTIFY,
+    Accepted,
+    NotificationChange,
+    NotificationSettings,
+)
+from consilium.client.session import Session
+from consilium.contracts.people import identity, representation, vital_status
+from consilium.ledger.errors import Refused
+
+NOTIFY_TIMEOUT_S: Final = 5.0
+
+_log = structlog.get_logger("consilium.notifications")
+
+
+async def notify(session: Session, patient: bytes, *, representatives: bool = True) -> bool:
+    """Announce news that is not on the ledger, such as a message.
+
+    Args:
+        session: An institution's session.
+        patient: The person to notify.
+        representatives: Whether to notify the patient's current guardians and delegates too.
+
+    Returns:
+        False if a node did not accept the call in time. The result does not say whether anybody has subscribed.
+    """
+    try:
+        async with asyncio.timeout(NOTIFY_TIMEOUT_S):
+            account = await session.state(representation.ACCOUNTS, patient) if representatives else None
+            others = [] if account is None else account.representatives
+            status = await session.state(vital_status.STATUSES, patient) if others else None
+            if status is not None and status.is_in_effect(session.clock_ms):
+                others = []
+            people = [patient, *(one.identity for one in others if session.clock_ms < one.not_after)]
+            return all(await asyncio.gather(*(_notify(session, one) for one in people)))
+    except (Refused, TimeoutError) as error:
+        _log.warning("notifications.not_queued", code=getattr(error, "code", "rpc.timeout"))
+        return False
+
+
+async def _notify(session: Session, person: bytes) -> bool:
+    try:
+        nodes = await institutions.discover(session.rpc)
+        home = await _home_of(session, person, nodes)
+        await patient_requests.send(session, home, NOTIFY, person, b"", Accepted, nodes[home])
+    except Refused as refusal:
+        _log.warning("notifications.not_queued", code=refusal.code)
+        return False
+    return True
+
+
+async def configure(session: Session, change: NotificationChange) -> NotificationSettings:
+    """Show or change the notification settings of the session's patient. Raises Refused `notifications.*`."""
+    nodes = await institutions.discover(session.rpc)
+    home = await _home_of(session, session.identity, nodes)
+    return await patient_requests.send(
+        session, home, CONFIGURE_NOTIFICATIONS, session.identity, change, NotificationSettings, nodes[home]
+    )
+
+
+async def _home_of(session: Session, person: bytes, members: Collection[bytes]) -> bytes:
+    """Return the institution that notifies a person: the one that enrolled them, or else the first member."""
+    known = await session.state(identity.IDENTITIES, person)
+    return known.sponsor if known and known.sponsor and known.sponsor in members else min(members)

@@ -1,0 +1,45 @@
+"""Sign a request about a patient, and send it to an institution's node (`client.rpc.patient_requests`)."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+import msgspec
+
+from consilium.client.custody import institutions
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.patient_requests import request_digest
+from consilium.client.session import Session
+from consilium.ledger.errors import Refused
+
+_T = TypeVar("_T")
+
+
+async def send(
+    session: Session,
+    institution: bytes,
+    method: str,
+    patient: bytes,
+    body: bytes | msgspec.Struct,
+    kind: type[_T],
+    node: RpcClient | None = None,
+) -> _T:
+    """Send a request through `node`, or else through the session's node, and return its result.
+
+    Raises:
+        Refused: `institutions.unreached`, `rpc.*`, and the method's own errors.
+    """
+    node = node or (await institutions.discover(session.rpc)).get(institution)
+    if node is None:
+        raise Refused("institutions.unreached", institution.hex())
+    raw = body if isinstance(body, bytes) else msgspec.json.encode(body)
+    signing, asked_ms = session.wallet.signing, session.clock_ms
+    signature = signing.sign(request_digest(session.chain_id, institution, method, patient, raw, asked_ms))
+    params = {
+        "patient": patient.hex(),
+        "body": raw,
+        "key": signing.public.hex(),
+        "asked_ms": asked_ms,
+        "signature": signature.hex(),
+    }
+    return await node.ask(method, params, kind)

@@ -1,0 +1,46 @@
+"""What a recovery contract needs to know about a patient's compartments, and the one change that it may make."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consilium.contracts.records import records
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import StateReader
+
+
+def compartments_of(state: StateReader, patient: bytes) -> list[bytes]:
+    """Return the ids of a patient's compartments, in ascending order."""
+    opened = records.PATIENTS.get(state, patient)
+    return [] if opened is None else opened.compartments
+
+
+def custody_of(state: StateReader, patient: bytes) -> tuple[list[bytes], int]:
+    """Return the custodians of a patient's current epochs, and the highest threshold among those epochs."""
+    custodians: dict[bytes, None] = {}
+    threshold = 0
+    for compartment in compartments_of(state, patient):
+        known = records.COMPARTMENTS.get(state, compartment)
+        if known is None:
+            continue
+        epoch = records.EPOCHS.get(state, compartment, records.epoch_bytes(known.epoch))
+        if epoch is not None:
+            custodians.update(dict.fromkeys(epoch.custodians))
+            threshold = max(threshold, epoch.threshold)
+    return list(custodians), threshold
+
+
+def replace_class_commitments(commitments: Sequence[bytes], context: OperationContext) -> None:
+    """Replace the category commitments of the sender's compartments, which are in the order of their ids.
+
+    Raises Refused `takeover.classes_incomplete`.
+    """
+    compartments = compartments_of(context.state, context.sender)
+    if not 0 < len(commitments) == len({*commitments}) == len(compartments):
+        raise Refused(
+            "takeover.classes_incomplete",
+            f"expected a distinct commitment for each of the {len(compartments)} compartments",
+        )
+    for compartment, commitment in zip(compartments, commitments, strict=True):
+        records.hide_class(compartment, commitment, context)

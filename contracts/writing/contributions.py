@@ -1,0 +1,70 @@
+"""Patient-supplied records, from protocol version 6: a patient or a representative adds a record to the chart.
+
+The ledger stores the patient as the record's author, whoever sent the operation. No other operation can do that,
+because `records.anchor` needs an institution's role. Readers therefore derive the mark from the ledger alone.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.contracts.kernel import weights
+from consilium.contracts.kernel.operation import Contract, OperationSpec
+from consilium.contracts.people import representation
+from consilium.contracts.records import records, tombstones
+from consilium.contracts.writing import writing
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OperationContext
+from consilium.ledger.weight import Weight
+
+CAPACITIES: Final = (representation.PATIENT, representation.GUARDIAN, representation.DELEGATE)
+"""The capacities in which a sender may add a patient-supplied record."""
+
+
+class Contribute(records.AnchorRecord, frozen=True):
+    """`contributions.add`: the patient, a guardian or a delegate anchors a patient-supplied record. The fields are
+    those of `records.anchor`. The record's author is always the patient.
+    """
+
+
+def is_patient_supplied(written: writing.Written | None) -> bool:
+    """Return whether `contributions.add` wrote a bundle. An institution's basis `patient` always names an order."""
+    return written is not None and written.reason == "patient" and written.ground is None
+
+
+def _contribute(body: Contribute, context: OperationContext) -> None:
+    state, sender = context.state, context.sender
+    known = records.COMPARTMENTS.get(state, body.compartment)
+    if known is None:
+        raise Refused("records.unknown_compartment", body.compartment.hex())
+    patient = known.patient
+    representation.require_patient(state, patient)
+    if representation.speaks_as(context, patient) not in CAPACITIES:
+        raise Refused("records.cannot_contribute", patient.hex())
+    if body.epoch != known.epoch:
+        raise Refused("records.epoch_ended", f"the current epoch is {known.epoch}, not {body.epoch}")
+    is_erased = tombstones.patient_erased(state, patient) or tombstones.epoch_erased(
+        state, body.compartment, body.epoch
+    )
+    # Readers take the author from an event's second subject.
+    subjects = [patient, patient]
+    single_bundle = codec.encode(records.Bundle(patient, 1, 1, b""))
+    if records.anchor(
+        body, records.Destination(patient, patient, is_erased, subjects, single_bundle), context
+    ):
+        context.charge(weights.REASON)
+        representative = None if sender == patient else sender
+        written = writing.Written("patient", None, representative, context.time_ms)
+        writing.WRITTEN.put(state, written, patient, body.bundle)
+        writing.RECORDED.emit(
+            context, subjects, writing.Recorded(body.bundle, "patient", None, representative)
+        )
+
+
+CONTRACT: Final = Contract(
+    name="contributions",
+    operations=(
+        OperationSpec("contributions.add", Contribute, _contribute, weight=Weight(fixed=100, each=1)),
+    ),
+)

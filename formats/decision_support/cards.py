@@ -1,0 +1,139 @@
+"""A card: one alert with its source records and its rule, as CDS Hooks JSON or as plain text.
+
+Source: HL7 CDS Hooks 2.0, "Card Attributes".
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Any, Final, Literal, NamedTuple
+
+from consilium.formats import dates
+from consilium.formats.fhir.values import Resource
+
+Indicator = Literal["critical", "warning", "info"]
+Kind = Literal["allergy", "duplicate", "interaction", "gene", "overdue", "not-checked", "no-alerts"]
+
+INDICATORS: Final[tuple[Indicator, ...]] = ("critical", "warning", "info")
+SUMMARY_CHARS_MAX: Final = 139
+NAME_CHARS_MAX: Final = 120
+EXTENSION: Final = "consilium.card"
+TOPICS: Final = "urn:consilium:cds:topic"
+_MARKDOWN: Final = re.compile(r"[\\`*_\[\]<>&#|~!]|(?<=:)/|(?<=www)\.|^[-+=]")
+"""The characters that could turn a record's text into markup or a link."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ChartRecord:
+    """A current resource that the reader may see.
+
+    Attributes:
+        institution: The name of its author.
+        record: Its ledger id, in hexadecimal.
+        is_confirmed: False if the patient supplied it, or if its author had no known basis for writing.
+        notice: A legal notice that must accompany anything derived from it.
+    """
+
+    resource: Resource
+    institution: str = ""
+    record: str = ""
+    recorded_ms: int = 0
+    is_confirmed: bool = True
+    notice: str = ""
+
+    @property
+    def reference(self) -> str:
+        """The resource's type and id."""
+        return f"{self.resource.get('resourceType')}/{self.resource.get('id') or self.record}"
+
+    @property
+    def day(self) -> str:
+        """The day on which it was recorded, or an empty string."""
+        return dates.day_of(self.recorded_ms).isoformat() if self.recorded_ms else ""
+
+    def __str__(self) -> str:
+        author = f" by {self.institution}" if self.institution else ""
+        recorded = f", recorded{author}{self.day and f' on {self.day}'}" if author or self.day else ""
+        return f"{self.reference}{recorded}{'' if self.is_confirmed else ', unconfirmed'}"
+
+
+class Rule(NamedTuple):
+    """A built-in rule or a table, with the SHA-256 digest of its file, and the table's row."""
+
+    name: str
+    digest: str = ""
+    row: str = ""
+
+    @property
+    def id(self) -> str:
+        """The name and the row."""
+        return f"{self.name}, row {self.row}" if self.row else self.name
+
+    def __str__(self) -> str:
+        return f"{self.id} (version {self.digest[:12]})" if self.digest else self.id
+
+
+@dataclass(frozen=True, slots=True)
+class Card:
+    """An alert. `order` refers to the draft order that it concerns, and `limits` says what was not checked."""
+
+    kind: Kind
+    indicator: Indicator
+    summary: str
+    paragraphs: tuple[str, ...]
+    rule: Rule
+    records: tuple[ChartRecord, ...] = ()
+    order: str = ""
+    limits: tuple[str, ...] = ()
+
+    def text(self) -> str:
+        """Return the card as lines of plain text."""
+        return "\n  ".join((f"{self.indicator.upper()}: {one_line(self.summary)}", *self._lines()))
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the card in the form of CDS Hooks. Its extension has the same content without Markdown."""
+        records = [
+            {
+                "reference": one.reference,
+                "record": one.record,
+                "institution": one.institution,
+                "recorded": one.day,
+                "confirmed": one.is_confirmed,
+            }
+            for one in self.records
+        ]
+        plain = {
+            "kind": self.kind,
+            "order": self.order,
+            "paragraphs": [*map(one_line, self.paragraphs), *self._notices()],
+            "records": [_without_empty(one) for one in records],
+            "rule": _without_empty(self.rule._asdict()),
+            "limits": list(map(one_line, self.limits)),
+        }
+        return {
+            "summary": one_line(self.summary, SUMMARY_CHARS_MAX),
+            "indicator": self.indicator,
+            "detail": "\n\n".join(_MARKDOWN.sub(r"\\\g<0>", line) for line in self._lines()),
+            "source": {"label": f"Consilium: {self.rule}", "topic": {"system": TOPICS, "code": self.kind}},
+            "extension": {EXTENSION: _without_empty(plain)},
+        }
+
+    def _notices(self) -> list[str]:
+        return list(dict.fromkeys(one.notice for one in self.records if one.notice))
+
+    def _lines(self) -> list[str]:
+        sources = [f"Source: {one}." for one in self.records]
+        lines = (*self.paragraphs, *sources, *self._notices(), f"Rule: {self.rule}.", *self.limits)
+        return list(map(one_line, lines))
+
+
+def one_line(text: str, chars_max: int = 0) -> str:
+    """Return text without line breaks and control characters, shortened to `chars_max` if that is given."""
+    line = " ".join("".join(char if char.isprintable() else " " for char in text).split())
+    return f"{line[: chars_max - 1]}…" if 0 < chars_max < len(line) else line
+
+
+def _without_empty(members: dict[str, Any]) -> dict[str, Any]:
+    """CDS Hooks forbids empty strings and arrays."""
+    return {name: value for name, value in members.items() if value not in ("", [])}

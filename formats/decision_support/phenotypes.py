@@ -1,0 +1,150 @@
+"""Read pharmacogenomic phenotypes from Observations.
+
+Source: HL7 Genomics Reporting 1.1 to 3.0 (therapeutic implication), and LOINC's codes for single genes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from typing import Any, Final, NamedTuple
+
+from consilium.formats.decision_support.cards import ChartRecord
+from consilium.formats.fhir import values
+from consilium.formats.fhir.values import Resource
+from consilium.formats.terminology import Concept, Truth
+from consilium.formats.terminology.statuses import occurred
+
+_GENE_STUDIED: Final = "48018-6"
+_GENOTYPE: Final = "84413-4"
+_CONCLUSION: Final = "conclusion-string"
+_IMPLICATIONS: Final = frozenset(
+    {
+        *("therapeutic-implication", "predicted-therapeutic-implication", "effect-transporter-function"),
+        *("53040-2", "51961-1"),
+    }
+)
+_GENES: Final = {
+    code: gene
+    for gene, codes in {
+        "CYP2C19": ("79714-2", "HGNC:2621"),
+        "CYP2C9": ("79716-7", "HGNC:2623"),
+        "CYP2D6": ("79715-9", "HGNC:2625"),
+        "CYP3A5": ("79717-5", "HGNC:2638"),
+        "DPYD": ("79719-1", "HGNC:3012"),
+        "NUDT15": ("HGNC:23063",),
+        "SLCO1B1": ("79722-5", "HGNC:10959"),
+        "TPMT": ("79713-4", "HGNC:12014"),
+    }.items()
+    for code in codes
+}
+_ANSWERS: Final = {
+    "LA10315-2": "ultrarapid metabolizer",
+    "LA25390-8": "rapid metabolizer",
+    "LA25391-6": "normal metabolizer",
+    "LA10316-0": "normal metabolizer",
+    "LA10317-8": "intermediate metabolizer",
+    "LA9657-3": "poor metabolizer",
+    "LA25392-4": "increased function",
+    "LA25393-2": "normal function",
+    "LA25395-7": "decreased function",
+    "LA25394-0": "poor function",
+}
+_LEVEL: Final = r"(?:(?:likely|possible) )?(?:ultrarapid|rapid|normal|intermediate|poor|increased|decreased)"
+_PHENOTYPE: Final = re.compile(rf"\b({_LEVEL}(?:(?: or | to |/|, ){_LEVEL})*) (metabolizer|function)")
+_DOUBT: Final = re.compile(r"\b(?:uncertain|inconclusive|ambiguous|not|no(?! function))\b|\?")
+_SYMBOL: Final = re.compile(r"\bHLA-[A-Z0-9]+|\b[A-Z][A-Z0-9]{2,}")
+
+
+class GeneResult(NamedTuple):
+    """One Observation about a gene.
+
+    Attributes:
+        phenotypes: The phenotypes that it allows, as `normalised` spells them. It is empty if it names none.
+        is_certain: Whether it is confirmed and states exactly one phenotype.
+        is_genotype: Whether it is meant to state alleles only.
+    """
+
+    record: ChartRecord
+    genes: frozenset[str]
+    phenotypes: frozenset[str]
+    is_certain: bool
+    is_genotype: bool
+    conclusion: str
+
+
+def normalised(phenotype: str) -> str:
+    """Return one spelling of a phenotype. CPIC has replaced `extensive` with `normal`."""
+    text = " ".join(phenotype.casefold().split()).replace("metaboliser", "metabolizer")
+    return re.sub(r"ultra[- ]rapid", "ultrarapid", text).replace("extensive", "normal")
+
+
+def read_result(record: ChartRecord, resolve: Callable[[Any], Resource | None]) -> GeneResult | None:
+    """Return the result in an Observation, or None if it names no gene or is not a fact about the patient."""
+    observation = record.resource
+    if "valueQuantity" in observation:  # An enzyme's measured activity is not a phenotype.
+        return None
+    sources = filter(None, map(resolve, values.parts(observation.get("derivedFrom"))))
+    genes = _genes(observation) or {gene for one in sources for gene in _genes(one)}
+    if not genes or (certainty := occurred(observation)) is Truth.NO:
+        return None
+    components = values.parts(observation.get("component"))
+    stated = [_value(one) for one in (observation, *components) if one is observation or _is_implication(one)]
+    texts = [normalised(name) for one in stated for name in one.names]
+    phenotypes = set(_named(texts)) or {
+        _ANSWERS[code.code] for one in stated for code in one.codes if code.code in _ANSWERS
+    }
+    # A panel's `Likely Poor Metabolizer` may come with LOINC's code and display for a poor metabolizer.
+    phenotypes -= {one.partition(" ")[2] for one in phenotypes if one.startswith(("likely ", "possible "))}
+    is_genotype = not phenotypes and _GENOTYPE in _codes(observation)
+    if not phenotypes and not is_genotype and texts and not _DOUBT.search(texts[0]):
+        phenotypes = {
+            texts[0]
+        }  # A table may list other results, such as `Indeterminate` or `*57:01 positive`.
+    is_certain = len(phenotypes) == len(genes) == 1 and not any(map(_DOUBT.search, texts))
+    notes = [values.text(one.get("valueString")) for one in components if _CONCLUSION in _codes(one)]
+    notes += [values.text(one.get("text")) for one in values.parts(observation.get("note"))]
+    return GeneResult(
+        record,
+        frozenset(genes),
+        frozenset(phenotypes or _named(map(normalised, notes))),
+        is_certain and certainty is Truth.YES and record.is_confirmed,
+        is_genotype,
+        " ".join(notes),
+    )
+
+
+def _named(texts: Iterable[str]) -> Iterable[str]:
+    """Yield the phenotypes in texts, also both of `intermediate or poor metabolizer`."""
+    for text in texts:
+        for levels, noun in _PHENOTYPE.findall(text):
+            yield from (f"{level} {noun}" for level in re.findall(_LEVEL, levels))
+
+
+def _genes(observation: Resource) -> set[str]:
+    """Return the genes that an Observation is about. Outside the gene component, any word in capitals may be one."""
+    studied = [
+        _value(one) for one in values.parts(observation.get("component")) if _GENE_STUDIED in _codes(one)
+    ]
+    if studied:
+        codes = [code.code.upper() for one in studied for code in one.codes]
+        named = {_GENES[code] for code in codes if code in _GENES}
+        texts = [name.upper() for one in studied for name in one.names[:1]] or codes
+        return named or {found[0] for text in texts if (found := _SYMBOL.search(text))}
+    if coded := {_GENES[code] for code in _codes(observation) if code in _GENES}:
+        return coded
+    names = (*Concept.of(observation.get("code")).names, *_value(observation).names)
+    symbols = {symbol for name in names for symbol in _SYMBOL.findall(name)}
+    return symbols.intersection(_GENES.values()) or symbols
+
+
+def _is_implication(component: Resource) -> bool:
+    return any(code in _IMPLICATIONS or code in _GENES for code in _codes(component))
+
+
+def _codes(element: Resource) -> set[str]:
+    return values.code(element.get("code"))
+
+
+def _value(element: Resource) -> Concept:
+    return Concept.of(element.get("valueCodeableConcept"), {"text": element.get("valueString")})

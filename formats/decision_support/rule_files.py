@@ -1,0 +1,166 @@
+"""Read the CSV tables of decision support: interactions, drug-gene recommendations, and a schedule.
+
+The header decides the kind. A file is read whole or refused.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from consilium.formats import csv_reader, strict
+from consilium.formats.decision_support.cards import INDICATORS
+from consilium.formats.terminology.table_files import BAD_TABLE, NAME_CHARS_MAX, ROWS_MAX
+from consilium.formats.terminology.tables import RuleTable
+
+INTERACTIONS: Final = "interaction table"
+DRUG_GENES: Final = "drug-gene table"
+SCHEDULE: Final = "schedule"
+SEXES: Final = {"": "", "any": "", "all": "", "f": "female", "female": "female", "m": "male", "male": "male"}
+
+_DURATION: Final = re.compile(r"([0-9]{1,3}) *(y|years?|m|months?|w|weeks?|d|days?)?", re.IGNORECASE)
+_YEARS_MAX: Final = 150
+
+Row = Mapping[str, str]
+
+
+class Duration(NamedTuple):
+    """An age or an interval."""
+
+    months: int = 0
+    days: int = 0
+
+
+def duration(text: str) -> Duration | None:
+    """Parse `50`, `50y`, `18 months`, `6w` or `28d`. Return None for an empty cell. Raises ValueError."""
+    if not text:
+        return None
+    if (found := _DURATION.fullmatch(text)) is None:
+        raise ValueError(f"{text[:40]!r} is not a duration such as 50y, 18m, 6w or 28d")
+    count, unit = int(found[1]), (found[2] or "y")[0].lower()
+    if unit == "y" and count > _YEARS_MAX:
+        raise ValueError(f"{text!r} is more than {_YEARS_MAX} years")
+    return Duration(count * {"y": 12, "m": 1}.get(unit, 0), count * {"w": 7, "d": 1}.get(unit, 0))
+
+
+def terms(cell: str) -> list[str]:
+    """Split a cell into its codes and names."""
+    return [one for one in map(str.strip, cell.split(";")) if one]
+
+
+def _check_interaction(row: Row) -> None:
+    _require(row, "first", "second", "severity", "sentence")
+
+
+def _check_drug_gene(row: Row) -> None:
+    _require(row, "drug", "gene1")
+    if row["phenotype2"] and not row["gene2"]:
+        raise ValueError("phenotype2 needs gene2")
+    if row["indicator"] and row["indicator"].casefold() not in INDICATORS:
+        raise ValueError(f"indicator must be one of {', '.join(INDICATORS)}")
+
+
+def _check_schedule(row: Row) -> None:
+    _require(row, "name", "codes", "from_age")
+    first, last, every = (duration(row[name]) for name in ("from_age", "to_age", "every"))
+    if first and last and first.months * 31 + first.days > last.months * 31 + last.days:
+        raise ValueError("from_age is greater than to_age")
+    if every == Duration():
+        raise ValueError("every must be more than 0, or empty for something that is done once")
+    if row["sex"].casefold() not in SEXES:
+        raise ValueError("sex must be female, male or empty")
+    if not re.fullmatch("([1-9][0-9]?)?", row["doses"]):
+        raise ValueError("doses must be a number from 1 to 99")
+
+
+def _require(row: Row, *columns: str) -> None:
+    if missing := [name for name in columns if not terms(row[name])]:
+        raise ValueError(f"{missing[0]} is empty")
+
+
+class _Layout(NamedTuple):
+    """A kind of table. Two of its `required` columns identify it."""
+
+    required: tuple[str, ...]
+    optional: tuple[str, ...]
+    check: Callable[[Row], None]
+
+
+_LAYOUTS: Final = {
+    INTERACTIONS: _Layout(("first", "second", "severity", "sentence"), (), _check_interaction),
+    DRUG_GENES: _Layout(
+        ("drug", "gene1", "phenotype1", "recommendation"),
+        ("gene2", "phenotype2", "indicator"),
+        _check_drug_gene,
+    ),
+    SCHEDULE: _Layout(
+        ("name", "codes", "from_age"),
+        ("to_age", "every", "doses", "sex", "only_if", "unless"),
+        _check_schedule,
+    ),
+}
+_HEADERS: Final = ("first", "gene1", "from_age")
+
+
+def read_rules(raw: bytes, file: str, name: str = "") -> RuleTable | None:
+    """Return the rules in a file, or None if it is another kind of file. Raises Refused `terminology.bad_table`."""
+    kind = _kind_of(raw)
+    if kind is None:
+        return None
+    name = name or file.rpartition(".")[0] or file
+    try:
+        if len(name) > NAME_CHARS_MAX or not name.isprintable():
+            raise ValueError(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
+        table = csv_reader.read_table(raw, _HEADERS, allow_short_rows=kind == SCHEDULE, rows_max=ROWS_MAX)
+        rows = _rows(table, _LAYOUTS[kind])
+        if kind == DRUG_GENES:
+            _require_consistent(rows)
+    except ValueError as error:
+        raise BAD_TABLE(f"{file}: {error}") from None
+    return RuleTable(name, kind, hashlib.sha256(raw).hexdigest(), tuple(rows))
+
+
+def _kind_of(raw: bytes) -> str | None:
+    try:
+        names = csv_reader.read_sheet(raw, _HEADERS, rows_max=ROWS_MAX).rows[0][1]
+    except ValueError:  # The reader of value sets reports what is wrong with the file.
+        return None
+    header = csv_reader.Table(names, [])
+    for kind, layout in _LAYOUTS.items():
+        if sum(header.column(name) is not None for name in layout.required) > 1:
+            return kind
+    return None
+
+
+def _rows(table: csv_reader.Table, layout: _Layout) -> list[dict[str, str]]:
+    """Return the checked rows. Each has the cell `row`, which is its line if the file has no such column."""
+    columns = {name: table.column(name) for name in ("row", *layout.required, *layout.optional)}
+    if missing := [name for name in layout.required if columns[name] is None]:
+        raise ValueError(f"it has no column `{missing[0]}`")
+    if not table.rows:
+        raise ValueError("it has no rows")
+    for at, name in enumerate(table.names):
+        if at not in columns.values():
+            strict.skipped(f"column {name}")
+    rows = []
+    for line, cells in table.rows:
+        row = {name: "" if at is None else cells[at] for name, at in columns.items()}
+        try:
+            layout.check(row)
+        except ValueError as error:
+            raise ValueError(f"line {line}: {error}") from None
+        rows.append(row | {"row": row["row"] or str(line)})
+    return rows
+
+
+def _require_consistent(rows: list[dict[str, str]]) -> None:
+    seen: dict[object, Row] = {}
+    for row in rows:
+        pairs = frozenset((row[f"gene{n}"].casefold(), row[f"phenotype{n}"].casefold()) for n in (1, 2))
+        first = seen.setdefault((row["drug"].casefold(), pairs), row)
+        if first["recommendation"] != row["recommendation"]:
+            raise ValueError(
+                f"row {row['row']} contradicts row {first['row']}, which has the same phenotypes"
+            )

@@ -1,0 +1,121 @@
+"""An institution's decision support tables, indexed so that a check does not scan their rows."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from consilium.formats.decision_support import rule_files
+from consilium.formats.decision_support.cards import Rule
+from consilium.formats.decision_support.substances import Identified, phrases, vocabulary, words
+from consilium.formats.terminology import CVX, Code, Concept, Tables, Truth
+from consilium.formats.terminology.tables import RuleTable
+from consilium.formats.terminology.term_syntax import value_set_name
+
+_CACHED_CONCEPTS: Final = 20_000
+_BARE_CODE: Final = re.compile(r"(?!.*[A-Za-z]{4})[A-Za-z]?[0-9][0-9A-Za-z.-]*\*?|[A-Z]\*")
+_CODE_CHARS_MAX: Final = 64
+
+
+class RuleRow(NamedTuple):
+    """A row of a table, with the rule that a card names."""
+
+    rule: Rule
+    cells: dict[str, str]
+
+
+class _CodeKey(NamedTuple):
+    """A code or a prefix of codes. An empty system matches every system."""
+
+    system: str
+    text: str
+    is_prefix: bool
+
+
+class TermIndex:
+    """Finds the rows in which a column matches a concept.
+
+    A term is `SYSTEM|CODE`, a code of any system, either with `*` for a prefix, a name, or `valueset:NAME`.
+    """
+
+    def __init__(self, rows: Sequence[RuleRow], column: str, tables: Tables) -> None:
+        self._rows: dict[object, set[int]] = {}
+        by_term: dict[str, set[int]] = {}
+        for number, row in enumerate(rows):
+            for term in rule_files.terms(row.cells[column]):
+                by_term.setdefault(term, set()).add(number)
+        named = {name: numbers for term, numbers in by_term.items() if (name := value_set_name(term))}
+        self.missing_value_sets = {name for name in named if tables.value_set(name) is None}
+        self._value_sets = [(one, found) for name, found in named.items() if (one := tables.value_set(name))]
+        for term, numbers in by_term.items():
+            for key in () if value_set_name(term) else _keys_of_term(term):
+                self._rows.setdefault(key, set()).update(numbers)
+        self.systems = {key.system for key in self._rows if isinstance(key, _CodeKey)}
+        """The code systems that the column uses."""
+
+    def rows_of(self, concept: Concept, entries: Iterable[object] = ()) -> set[int]:
+        """Return the numbers of the rows that match a concept, or one of its substances and classes."""
+        found = [self._rows.get(key, ()) for key in (*_keys_of_concept(concept), *entries)]
+        found += [rows for one, rows in self._value_sets if one.contains(concept.codes) is Truth.YES]
+        return set().union(*found)
+
+    def rows_of_drug(self, drug: Identified) -> set[int]:
+        """Return the numbers of the rows that match a medication."""
+        return self.rows_of(drug.concept, (*drug.substances, *drug.classes))
+
+
+class Rules:
+    """The rules in an institution's tables. `Rules()` has only the built-in ones. Building the indexes blocks."""
+
+    def __init__(self, tables: Tables | None = None) -> None:
+        self.tables = tables = tables or Tables()
+        self.built_in_digest = vocabulary().digest
+        self.interactions = self._rows(rule_files.INTERACTIONS)
+        self.drug_genes = self._rows(rule_files.DRUG_GENES)
+        self.schedule = self._rows(rule_files.SCHEDULE)
+        self.first, self.second = (TermIndex(self.interactions, name, tables) for name in ("first", "second"))
+        self.drugs = TermIndex(self.drug_genes, "drug", tables)
+        self.done, self.only_if, self.unless = (
+            TermIndex(self.schedule, name, tables) for name in ("codes", "only_if", "unless")
+        )
+
+    def built_in(self, name: str) -> Rule:
+        """Return a rule that depends on the built-in list of substances."""
+        return Rule(name, self.built_in_digest)
+
+    def _rows(self, kind: str) -> list[RuleRow]:
+        return [
+            RuleRow(Rule(table.name, table.digest, cells["row"]), cells)
+            for table in self.tables.tables
+            if isinstance(table, RuleTable) and table.kind == kind
+            for cells in table.rows
+        ]
+
+
+def _keys_of_term(term: str) -> Iterable[object]:
+    if "|" in term or _BARE_CODE.fullmatch(term):
+        code = Code.parse(term.removesuffix("*"))
+        return [_CodeKey(one.system, _plain(one), term.endswith("*")) for one in code.forms()]
+    # A brand of several substances matches by its name only, and not through each of them.
+    entries = vocabulary().entries.get(words(term), set())
+    return [words(term), *(entries if len(entries) == 1 else ())]
+
+
+@lru_cache(_CACHED_CONCEPTS)
+def _keys_of_concept(concept: Concept) -> frozenset[object]:
+    keys: set[object] = {phrase for name in concept.names for phrase in phrases(words(name))}
+    keys.update(map(words, concept.names))
+    for code in (one for one in concept.codes if len(one.code) <= _CODE_CHARS_MAX):
+        text = _plain(code)
+        for system in (code.system, ""):
+            keys.update(_CodeKey(system, text[:end], True) for end in range(len(text) + 1))
+        for one in code.lineage():
+            keys.update((_CodeKey(one.system, _plain(one), False), _CodeKey("", _plain(one), False)))
+    return frozenset(keys)
+
+
+def _plain(code: Code) -> str:
+    text = code.code.casefold().replace(".", "")
+    return text.lstrip("0") if code.system == CVX else text  # Spreadsheets drop the zero of `03`.

@@ -1,0 +1,210 @@
+"""Identify the substances and drug classes in a medication or an allergen, from its codes and its names.
+
+`substances.json` lists common substances. An institution's drug table adds the ingredients and ATC codes of its
+products. Whatever neither of them explains is marked as unidentified, so that a comparison with it is unknown.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from functools import cache, lru_cache
+from importlib import resources
+from typing import Final
+
+import msgspec
+
+from consilium.formats.decision_support.cards import NAME_CHARS_MAX, one_line
+from consilium.formats.terminology import ATC, Code, Concept, Fact
+from consilium.formats.text_search import folded
+
+PHRASE_WORDS_MAX: Final = 5
+TEXT_CHARS_MAX: Final = 1_000
+"""Only the beginning of a longer name is read, and the name counts as unidentified."""
+_CACHED_NAMES: Final = 20_000
+_WORD_CHARS_MIN: Final = 3
+_ATC_SUBSTANCE_CHARS: Final = 7
+_WORD: Final = re.compile(r"[^\W\d_]+")
+_PART_SEPARATOR: Final = re.compile(r"[/+&;,]|\b(?:and|with|plus|und|mit)\b", re.IGNORECASE)
+_SPELLING: Final = str.maketrans("yzk", "icc")
+
+
+class DrugClass(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A group of substances.
+
+    Attributes:
+        stem: Matches the members' names, as `words` spells them.
+        codes: The codes that stand for the class, or for an allergy to it.
+        shares_allergy: Whether an allergy to one member applies to the others.
+        is_duplicate: Whether two members are duplicate therapy.
+        cross_reacts: The classes to which a patient with this allergy may also react.
+    """
+
+    name: str
+    atc: tuple[str, ...]
+    stem: str = ""
+    names: tuple[str, ...] = ()
+    codes: tuple[str, ...] = ()
+    shares_allergy: bool = False
+    is_duplicate: bool = False
+    cross_reacts: tuple[str, ...] = ()
+
+
+class Substance(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An active ingredient. It has the `codes`, and the concepts in `also_in` contain it. `genes` affect its use."""
+
+    name: str
+    codes: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
+    genes: tuple[str, ...] = ()
+    also_in: tuple[str, ...] = ()
+
+
+class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    classes: tuple[DrugClass, ...]
+    substances: tuple[Substance, ...]
+    filler_words: tuple[str, ...]
+    other_allergens: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Identified:
+    """What is known about a medication or an allergen.
+
+    Attributes:
+        concept: Its own codes and names, with the codes of its substances.
+        classes: The classes of its substances, and `named_classes`.
+        named_classes: The classes that it names as a whole, as in "allergy to beta-lactams".
+        unknown_names: The first word of each part of its name that has no known substance.
+        is_complete: Whether all its substances are known.
+    """
+
+    name: str
+    concept: Concept
+    substances: frozenset[Substance]
+    classes: frozenset[DrugClass]
+    named_classes: frozenset[DrugClass]
+    unknown_names: frozenset[str]
+    is_complete: bool
+
+
+class Vocabulary:
+    """The built-in substances and classes, indexed by code and by name."""
+
+    def __init__(self, raw: bytes) -> None:
+        file = msgspec.json.decode(raw, type=_File)
+        self.digest = hashlib.sha256(raw).hexdigest()
+        self.classes = file.classes
+        self.filler = frozenset(words(" ".join(file.filler_words)))
+        self.other_allergens = frozenset(words(" ".join(file.other_allergens)))
+        self.entries: dict[Code | tuple[str, ...], set[Substance | DrugClass]] = {}
+        known: list[Substance | DrugClass] = [*file.substances, *file.classes]
+        for one in known:
+            if isinstance(one, Substance):
+                codes = [*map(Code.parse, (*one.codes, *one.also_in))]
+            else:
+                groups = [Code(ATC, group) for group in one.atc if one.shares_allergy]
+                codes = [*map(Code.parse, one.codes), *groups]
+            for key in (*codes, *map(words, (one.name, *one.names))):
+                self.entries.setdefault(key, set()).add(one)
+
+    def classes_of_word(self, word: str) -> set[DrugClass]:
+        """Return the classes whose members' names have this form."""
+        return {one for one in self.classes if one.stem and re.fullmatch(one.stem, word)}
+
+
+@cache
+def vocabulary() -> Vocabulary:
+    """Return the built-in vocabulary. The first call reads a file."""
+    return Vocabulary(resources.files(__package__).joinpath("substances.json").read_bytes())
+
+
+def words(text: str) -> tuple[str, ...]:
+    """Return a text's words in a spelling that is the same for `Penicillins`, `Penizillin` and `penicilina`."""
+    plain = folded(text[:TEXT_CHARS_MAX]).replace("ph", "f").replace("th", "t").translate(_SPELLING)
+    return tuple(
+        re.sub(r"(?<=...)[aeo]?s?$", "", re.sub(r"(?<=..)(.)\1", r"\1", word))
+        for word in _WORD.findall(plain)
+    )
+
+
+def name_parts(name: str) -> list[str]:
+    """Split a name where it may list several substances. German joins `allergie` to a substance's name."""
+    return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", name[:TEXT_CHARS_MAX]))
+
+
+def phrases(spelled: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+    """Yield each short run of consecutive words."""
+    for size in range(1, PHRASE_WORDS_MAX + 1):
+        for start in range(len(spelled) - size + 1):
+            yield spelled[start : start + size]
+
+
+def display(concept: Concept, default: str) -> str:
+    """Return a concept's first name, or else its first code."""
+    return one_line(next(iter((*concept.names, *map(str, concept.codes))), default), NAME_CHARS_MAX)
+
+
+@lru_cache(_CACHED_NAMES)
+def identify(fact: Fact) -> Identified:
+    """Identify a medication or an allergen."""
+    known, concept = vocabulary(), fact.concept
+    found = {one for code in concept.codes for one in known.entries.get(code, ())}
+    is_complete, unknown = bool(found), set[str]()
+    atc = [code.code for code in concept.codes if code.system == ATC]
+    has_atc = any(len(code) == _ATC_SUBSTANCE_CHARS for code in atc)
+    for name in concept.names:
+        parts = [_read_part(part) for part in name_parts(name)]
+        named = {one for entries, _ in parts for one in entries}
+        missing = {word for entries, word in parts if word and not entries}
+        found, unknown = found | named, unknown | missing
+        is_single = has_atc and len(missing) == 1 and not named
+        is_complete |= len(name) <= TEXT_CHARS_MAX and (is_single or (bool(named) and not missing))
+    if fact.ingredients:
+        is_complete = has_atc or all(identify(Fact(one)).is_complete for one in fact.ingredients)
+    substances = frozenset(one for one in found if isinstance(one, Substance))
+    named_classes = frozenset(one for one in found if isinstance(one, DrugClass))
+    added = [Code.parse(code) for one in sorted(substances, key=lambda one: one.name) for code in one.codes]
+    atc += [code.code for code in added if code.system == ATC]
+    classes = {one for one in known.classes if any(code.startswith(one.atc) for code in atc)}
+    classes.update(*(known.classes_of_word(word) for one in substances for word in words(one.name)))
+    return Identified(
+        name=display(concept, "an unnamed substance"),
+        concept=Concept(tuple(dict.fromkeys((*concept.codes, *added))), concept.names),
+        substances=substances,
+        classes=named_classes.union(classes, _wider(named_classes)),
+        named_classes=named_classes,
+        unknown_names=frozenset(unknown),
+        is_complete=is_complete and fact.is_complete,
+    )
+
+
+def identify_medication(fact: Fact) -> Identified:
+    """Identify a medication. A broad class, as in `antibiotic ointment`, does not say what it contains."""
+    found = identify(fact)
+    classes = () if found.substances else found.named_classes
+    is_vague = bool(classes) and not any(one.shares_allergy for one in classes)
+    return replace(found, is_complete=False) if is_vague else found
+
+
+def _wider(classes: Iterable[DrugClass]) -> set[DrugClass]:
+    """Return the classes that contain one of these."""
+    return {
+        wide
+        for one in classes
+        for wide in vocabulary().classes
+        if all(code.startswith(wide.atc) for code in one.atc)
+    }
+
+
+def _read_part(text: str) -> tuple[set[Substance | DrugClass], str]:
+    """Return what a part of a name mentions, and its first word that could be the name of a substance."""
+    known, spelled = vocabulary(), words(text)
+    found = {one for phrase in phrases(spelled) for one in known.entries.get(phrase, ())}
+    for word, written in zip(spelled, _WORD.findall(folded(text)), strict=False):
+        if (word,) not in known.entries and known.classes_of_word(word):
+            found.add(Substance(written))
+    candidates = (word for word in spelled if len(word) >= _WORD_CHARS_MIN and word not in known.filler)
+    return found, next(candidates, "")

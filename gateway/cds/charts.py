@@ -1,0 +1,167 @@
+"""Open a chart for the rules, with only the records that the gate releases to the requester."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from consilium.client.operations.charts.scope import scope_of
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.database import terminology
+from consilium.formats import dates
+from consilium.formats.decision_support import RESOURCE_TYPES, Card, Chart, ChartRecord, Rules, checks
+from consilium.formats.fhir import values
+from consilium.gateway.applications.context import Services
+from consilium.gateway.charts.assembly import ORIGIN
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure, declare
+from consilium.gateway.gate.token_limits import covers_patient, may_read_all
+from consilium.ledger.errors import Refused
+
+OPEN_TIMEOUT_S: Final = 15.0
+"""After this time a card says that the chart was not checked. The chart keeps opening for the next call."""
+IDENTIFIERS_MAX: Final = 16
+_CACHE_KEY: Final = "decision support"
+
+
+@dataclass(frozen=True, slots=True)
+class ReadableChart:
+    """A chart for the rules. `gaps` say which parts are missing, and `general` has the records known not to be
+    sensitive.
+    """
+
+    chart: Chart
+    gaps: Sequence[str]
+    entries: Mapping[ChartRecord, Entry]
+    general: frozenset[bytes]
+
+    def declare(self, cards: Sequence[Card]) -> None:
+        """Tell the gate and the audit log from which records the cards derive."""
+        sources = [self.entries[record] for card in cards for record in card.records]
+        for one in sources:
+            declare(one.type, one.patient, one.record, one)
+        request_facts.report(records=[one.record for one in sources if one.record])
+
+    def is_sensitive(self, card: Card) -> bool:
+        """Return whether a card may derive from a sensitive record."""
+        return card.kind == "gene" or any(
+            self.entries[one].record not in self.general for one in card.records
+        )
+
+
+class ChartSource:
+    """Finds patients, and opens their charts with the institution's current rules. The constructor blocks."""
+
+    def __init__(self, services: Services, cache: OpenCharts) -> None:
+        services.database.prepare(terminology.SCHEMA)
+        self._services = services
+        self._cache = cache
+        self._rules: tuple[tuple[int, ...], Rules] | None = None
+        self._loading = asyncio.Lock()
+
+    async def find(
+        self, requester: FhirRequester, name: str, prefetched: Sequence[Mapping[str, Any]]
+    ) -> bytes | None:
+        """Return the one account that a Patient's id, `system|value` or prefetched identifiers name, or None.
+
+        A bare id is never taken for a record number, which could belong to another patient.
+        """
+        identifier = name.removeprefix("Patient/")
+        if "|" not in name:
+            name = f"Patient/{await self._services.senders.chart_id(requester, 'Patient', identifier)}"
+        people = [one for one in prefetched if one.get("id", identifier) == identifier]
+        numbers = [number for one in people for number in values.parts(one.get("identifier"))][
+            :IDENTIFIERS_MAX
+        ]
+        names = [
+            name,
+            *(f"{values.text(one.get('system'))}|{values.text(one.get('value'))}" for one in numbers),
+        ]
+        find = self._services.patients.find
+        accounts = {
+            await find(one.removeprefix(f"{IDENTITY_SYSTEM}|")) for one in names if one.isprintable()
+        } - {None}
+        account = accounts.pop() if len(accounts) == 1 else None
+        return account if covers_patient(requester, account) else None
+
+    async def open(self, requester: FhirRequester, patient: bytes) -> ReadableChart | list[Card]:
+        """Return a patient's chart, or the card that says why it cannot be checked."""
+        try:
+            async with asyncio.timeout(OPEN_TIMEOUT_S):
+                return await self._open(replace(requester, automated=True), patient)
+        except TimeoutError:
+            return checks.not_checked("The chart is still being opened. Try again in a moment.")
+        except Refused as refusal:
+            if refusal.code == "gateway.denied":
+                return checks.not_checked(checks.NO_ACCESS)
+            return checks.unreadable(refusal.code)
+
+    async def _open(self, requester: FhirRequester, patient: bytes) -> ReadableChart:
+        gate = self._services.gate
+        if await gate.hidden_patients(requester, [patient]):
+            raise Refused("gateway.denied")
+        opened = await self._services.senders.writes.open(requester, patient)
+        details = self._cache.details(requester, patient)
+        scope = (
+            details.scope
+            if details
+            else await scope_of(requester.session, requester.purpose, patient, wait=False)
+        )
+        relevant = opened.of_types(RESOURCE_TYPES)
+        withheld = await gate.withheld(
+            requester, [Disclosure(one.type, patient, one.record, one) for one in relevant]
+        )
+        excluded = {one.entry for one in withheld}
+        gaps = [] if scope.has_all_general else [checks.OWN_RECORDS_ONLY]
+        if opened.is_incomplete or not self._cache.is_told:
+            gaps.append(checks.MISSING_RECORDS)
+        if unreadable := [kind for kind in RESOURCE_TYPES if not may_read_all(requester, kind)]:
+            gaps.append(
+                f"The application's scopes exclude some or all of these records: {', '.join(unreadable)}."
+            )
+        rules, today = await self.rules(), dates.day_of(requester.session.clock_ms)
+        key = (rules, today, excluded)
+        known = opened.index.get(_CACHE_KEY)
+        if known is None or known[0] != key:
+            entries = await asyncio.to_thread(
+                lambda: {self._record(one): one for one in relevant if one not in excluded}
+            )
+            known = opened.index[_CACHE_KEY] = (key, Chart(entries, rules, today), entries)
+        general = {one.record for one, _ in details.read} - details.sensitive if details else ()
+        return ReadableChart(known[1], gaps, known[2], frozenset(general))
+
+    async def rules(self) -> Rules:
+        """Return the rules, and build them again if the operator has changed a table."""
+        async with self._loading:
+            self._rules = await self._services.database.query(self._current_rules)
+            return self._rules[1]
+
+    def _current_rules(self) -> tuple[tuple[int, ...], Rules]:
+        with self._services.database.read() as transaction:
+            version = terminology.version(transaction)
+            if self._rules is not None and self._rules[0] == version:
+                return self._rules
+            tables = terminology.load(transaction)
+        self._rules = (version, Rules(tables))  # It is kept even if the request has timed out meanwhile.
+        return self._rules
+
+    def _record(self, entry: Entry) -> ChartRecord:
+        is_patients = entry.author == entry.patient
+        author = "the patient" if is_patients else self._services.names.get(entry.author, entry.author.hex())
+        origin = [one for one in entry.resource.get("meta", {}).get("extension", ()) if _has_url(one, ORIGIN)]
+        notices = [
+            part["valueString"] for one in origin for part in one["extension"] if _has_url(part, "notice")
+        ]
+        is_confirmed = entry.confirmed and not is_patients
+        return ChartRecord(
+            entry.resource, author, entry.record.hex(), entry.recorded_ms, is_confirmed, "".join(notices)
+        )
+
+
+def _has_url(extension: object, url: str) -> bool:
+    return isinstance(extension, dict) and extension.get("url") == url

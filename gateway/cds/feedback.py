@@ -1,0 +1,196 @@
+"""Remember the cards that were shown, and record a clinician's override in the chart as a DetectedIssue.
+
+Source: HL7 CDS Hooks 2.0, "Feedback"; FHIR R4 detectedissue.html.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, Final
+from uuid import UUID, uuid5
+
+import msgspec
+import structlog
+from prometheus_client import CollectorRegistry, Counter
+
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.formats import dates
+from consilium.formats.decision_support import Card
+from consilium.formats.decision_support.cards import SUMMARY_CHARS_MAX, one_line
+from consilium.gateway.applications.context import Services
+from consilium.gateway.cds.charts import ReadableChart
+from consilium.gateway.cds.messages import Outcome, OverrideReason
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.rest.responses import encode
+from consilium.gateway.shared.expiring_map import ExpiringMap
+from consilium.gateway.writes.requests import WriteRequest
+from consilium.ledger.errors import Refused
+
+FEEDBACK_WINDOW_MS: Final = 24 * 3_600_000
+RESPONSES_MAX: Final = 200_000
+REASON_SYSTEM: Final = "urn:consilium:cds:override-reason"
+OVERRIDE_REASONS: Final = [
+    {"system": REASON_SYSTEM, "code": code, "display": display}
+    for code, display in {
+        "benefit-outweighs-risk": "The benefit outweighs the risk",
+        "tolerated": "The patient has tolerated this before",
+        "will-monitor": "I will monitor the patient or adjust the dose",
+        "record-incorrect": "The record is incorrect or out of date",
+        "patient-declined": "The patient has declined",
+    }.items()
+]
+_ACT_CODES: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
+_ISSUE_CODES: Final = {"allergy": "ALGY", "duplicate": "DUPTHPY", "interaction": "DRG"}
+_SEVERITIES: Final = {"critical": "high", "warning": "moderate", "info": "low"}
+_ALL_SENSITIVITIES: Final = ("ADOL", "ETH", "GDIS", "HIV", "PRS", "PSY", "SDV", "SEX")
+"""A reader does not know a record's category, so an override that derives from a sensitive record gets all of them."""
+_SENDER: Final = "decision support"
+"""The owner of the overrides' ids. The space keeps it apart from the id of any SMART client."""
+
+_log = structlog.get_logger("gateway")
+
+
+class ShownCard(msgspec.Struct, frozen=True, array_like=True):
+    """What an override must say about a card."""
+
+    kind: str
+    indicator: str
+    summary: str
+    rule: str
+    digest: str
+    sources: list[str]
+    is_sensitive: bool
+
+
+class ShownResponse(msgspec.Struct, frozen=True, array_like=True):
+    """The cards of one response. `caller` is the sender who may give feedback, and `user` the hook's `userId`."""
+
+    caller: bytes
+    user: str
+    practitioner: bytes
+    patient: bytes
+    cards: list[ShownCard]
+
+
+class Overrides:
+    """Gives cards their ids, and handles the feedback on them. The constructor blocks."""
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._shown = ExpiringMap(
+            services.database, "cards", ShownResponse, RESPONSES_MAX, lambda: services.session.clock_ms
+        )
+        self.metrics = CollectorRegistry()
+        self._overrides = Counter(
+            "consilium_cds_overrides",
+            "Overridden decision support cards, by rule.",
+            ["rule"],
+            registry=self.metrics,
+        )
+
+    async def remember(
+        self, requester: FhirRequester, user: str, patient: bytes, chart: ReadableChart, cards: Sequence[Card]
+    ) -> list[dict[str, Any]]:
+        """Return the cards as JSON with their ids. If they cannot be stored, they are returned without ids."""
+        response = UUID(bytes=secrets.token_bytes(15) + b"\0", version=4)
+        shown = [_shown(one, chart.is_sensitive(one)) for one in cards]
+        value = ShownResponse(requester.sender, user, requester.session.identity, patient, shown)
+        until_ms = self._services.session.clock_ms + FEEDBACK_WINDOW_MS
+        try:
+            await self._services.database.run(self._shown.add, response.hex, value, until_ms, patient)
+        except Refused as refusal:
+            _log.error("gateway.cards_not_stored", code=refusal.code)
+            return [one.to_json() for one in cards]
+        # The last byte of a card's id is its position, so that a response needs only one row.
+        return [_with_id(one, UUID(int=response.int + position)) for position, one in enumerate(cards)]
+
+    async def find(self, requester: FhirRequester, outcome: Outcome) -> tuple[ShownResponse, ShownCard]:
+        """Return a card that this caller has received. Raises Refused `gateway.not_found`."""
+        with contextlib.suppress(ValueError):
+            response, position = divmod(UUID(outcome.card).int, 256)
+            found = await self._services.database.query(self._shown.find, UUID(int=response * 256).hex)
+            if found is not None and found.caller == requester.sender and position < len(found.cards):
+                return found, found.cards[position]
+        raise unknown_card(outcome)
+
+    async def record(
+        self, requester: FhirRequester, base: str, card: ShownCard, issue: dict[str, Any]
+    ) -> None:
+        """Queue an override for the chart. Recording it again changes nothing."""
+        writer = replace(requester, scopes=UnrestrictedScopes(), client=_SENDER)
+        request = WriteRequest("PUT", issue["resourceType"], issue["id"], raw=encode(issue), value=issue)
+        (result,) = await self._services.writer.write(writer, [request], base)
+        if result.status == 201:
+            # The metrics need no token, and the row of a sensitive card could reveal a phenotype.
+            self._overrides.labels("sensitive" if card.is_sensitive else card.rule).inc()
+
+
+def unknown_card(outcome: Outcome) -> Refused:
+    """Return the error for a card that does not exist, has expired, or was shown to someone else."""
+    return Refused(
+        "gateway.not_found", f"you have not received the card {outcome.card[:40]!r} in the last 24 hours"
+    )
+
+
+def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -> dict[str, Any]:
+    """Return the record of an override. Raises Refused `gateway.bad_request`."""
+    try:
+        time = dates.format_instant(dates.to_ms(dates.parse_datetime(outcome.outcome_timestamp)))
+    except (ValueError, OverflowError):
+        raise Refused("gateway.bad_request", "outcomeTimestamp: expected a date and a time") from None
+    given = outcome.override_reason or OverrideReason()
+    reason = [given.reason.display or given.reason.code] if given.reason else []
+    text = one_line(". ".join(filter(None, (*reason, given.user_comment.strip())))) or "No reason was given"
+    action: dict[str, Any] = {"text": f"Overridden: {text}"}
+    if given.reason is not None:
+        action["coding"] = [msgspec.to_builtins(given.reason)]
+    code: dict[str, Any] = {"text": f"Decision support alert ({card.kind})"}
+    if card.kind in _ISSUE_CODES:
+        code["coding"] = [{"system": _ACT_CODES, "code": _ISSUE_CODES[card.kind]}]
+    clinician = {"identifier": {"system": IDENTITY_SYSTEM, "value": response.practitioner.hex()}}
+    issue = {
+        "resourceType": "DetectedIssue",
+        "id": str(UUID(outcome.card)),
+        "identifier": [{"system": "urn:ietf:rfc:3986", "value": UUID(outcome.card).urn}],
+        "status": "final",
+        "code": code,
+        "severity": _SEVERITIES[card.indicator],
+        "patient": {"reference": f"Patient/{response.patient.hex()}"},
+        "identifiedDateTime": time,
+        "detail": f"{card.summary}. Rule: {card.rule}.",
+        "mitigation": [{"action": action, "date": time, "author": clinician}],
+    }
+    if card.digest:
+        issue["reference"] = f"urn:sha256:{card.digest}"
+    if card.sources:
+        records = [{"identifier": {"system": "urn:consilium:record", "value": one}} for one in card.sources]
+        issue["evidence"] = [{"detail": records}]
+    if card.is_sensitive:
+        issue["meta"] = {"security": [{"system": _ACT_CODES, "code": one} for one in _ALL_SENSITIVITIES]}
+    return issue
+
+
+def _shown(card: Card, is_sensitive: bool) -> ShownCard:
+    sources = [one.record for one in card.records if one.record]
+    summary = one_line(card.summary, SUMMARY_CHARS_MAX)
+    return ShownCard(
+        card.kind, card.indicator, summary, card.rule.id, card.rule.digest, sources, is_sensitive
+    )
+
+
+def _with_id(card: Card, identifier: UUID) -> dict[str, Any]:
+    found = {"uuid": str(identifier), **card.to_json()}
+    if card.kind not in ("no-alerts", "not-checked"):
+        found["overrideReasons"] = OVERRIDE_REASONS
+    if card.order and card.indicator == "critical":
+        action = {"type": "delete", "description": "Remove this draft order.", "resourceId": card.order}
+        suggestion = {
+            "label": "Remove the order",
+            "uuid": str(uuid5(identifier, "remove")),
+            "actions": [action],
+        }
+        found |= {"suggestions": [suggestion], "selectionBehavior": "at-most-one"}
+    return found

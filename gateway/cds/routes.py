@@ -1,0 +1,258 @@
+"""The routes of decision support.
+
+GET  /cds-services                        discovery
+POST /cds-services/HOOK                   the cards for patient-view, order-select or order-sign
+POST /cds-services/HOOK/feedback          what the clinician did with the cards
+GET  /cds-services/overdue/Group/ID       overdue screening and vaccinations on a patient list, also for a List
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import structlog
+from aiohttp import web
+
+from consilium.formats.decision_support import Card, Chart, checks
+from consilium.formats.fhir import values
+from consilium.gateway.applications.context import Services
+from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.bulk.wards.members import named_members
+from consilium.gateway.bulk.wiring import Hospital
+from consilium.gateway.cds import feedback
+from consilium.gateway.cds.charts import ChartSource, ReadableChart
+from consilium.gateway.cds.messages import (
+    DISCOVERY,
+    ORDER_SELECT,
+    ORDER_SIGN,
+    PATIENT_VIEW,
+    ROOT,
+    Feedback,
+    HookRequest,
+)
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import declare
+from consilium.gateway.gate.token_limits import require_all_patients, require_any_read_scope, require_scope
+from consilium.gateway.rest import addresses
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.enforcement import ADMITTED
+from consilium.gateway.rest.values import private_json_response, read_value
+from consilium.gateway.smart.cds_clients import CdsClients
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
+
+PAGE_PATIENTS: Final = 24
+"""Three batches of charts fit into the request's timeout, even if each takes as long as it may."""
+_HOOK: Final = f"{ROOT}/{{hook:{PATIENT_VIEW}|{ORDER_SELECT}|{ORDER_SIGN}}}"
+_UNKNOWN_USER: Final = "The user in context.userId is not a staff member of this institution."
+
+_log = structlog.get_logger("gateway")
+
+
+@dataclass(frozen=True, slots=True)
+class _Tokens:
+    """Resolves a signed CDS Hooks token for one URL, or else one of the gateway's access tokens."""
+
+    access_tokens: TokenResolver
+    clients: CdsClients | None
+    url: str
+
+    async def asker(self, token: str) -> FhirRequester:
+        if self.clients is not None and token.count(".") == 2:
+            return await self.clients.requester(token, self.url)
+        return await self.access_tokens.asker(token)
+
+
+class DecisionSupport:
+    """The CDS Hooks services. The constructor blocks, and raises Refused `database.*`."""
+
+    def __init__(
+        self,
+        services: Services,
+        cache: OpenCharts,
+        lists: PatientListStore,
+        hospital: Hospital,
+        tokens: TokenResolver,
+        clients: CdsClients | None,
+    ) -> None:
+        self._services = services
+        self._lists = lists
+        self._hospital = hospital
+        self._tokens = tokens
+        self._clients = clients
+        self._charts = ChartSource(services, cache)
+        self._overrides = feedback.Overrides(services)
+        self.metrics = self._overrides.metrics
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes."""
+        return [
+            web.get(ROOT, self._discovery),
+            web.post(_HOOK, self._hook),
+            web.post(f"{_HOOK}/feedback", self._feedback),
+            web.get(f"{ROOT}/overdue/{{kind:Group|List}}/{addresses.ID}", self._overdue),
+        ]
+
+    async def _discovery(self, request: web.Request) -> web.Response:
+        return private_json_response(DISCOVERY)
+
+    async def _hook(self, request: web.Request) -> web.Response:
+        caller = await self._authenticate(request)
+        call = await read_value(request, HookRequest)
+        drafts, selected = call.drafts(request.match_info["hook"]), call.selected()
+        try:
+            return await self._answer(request, caller, call, drafts, selected)
+        except Refused as refusal:
+            if not is_transient_error(refusal):
+                raise
+            return _respond(checks.unreadable(refusal.code))
+
+    async def _answer(
+        self,
+        request: web.Request,
+        caller: FhirRequester,
+        call: HookRequest,
+        drafts: Sequence[dict[str, Any]],
+        selected: set[str] | None,
+    ) -> web.Response:
+        if (requester := await self._as_user(request, caller, call.context.user_id)) is None:
+            return _respond(checks.not_checked(_UNKNOWN_USER))
+        patient = await self._charts.find(requester, call.context.patient_id, call.prefetched("Patient"))
+        if patient is None:
+            return _respond(checks.not_checked(checks.NO_ACCESS))
+        await self._require_subject(requester, patient, drafts)
+        opened = await self._charts.open(requester, patient)
+        if not isinstance(opened, ReadableChart):
+            return _respond(opened)
+        if call.hook == PATIENT_VIEW:
+            cards = await _run(opened, checks.check_patient)
+        else:
+            orders = [await self._with_chart_ids(requester, one) for one in drafts]
+            context = [call.context.draft_orders or {}, *call.prefetched("Medication")]
+            cards = await _run(
+                opened, lambda chart, gaps: checks.check_orders(chart, orders, gaps, selected, context)
+            )
+        shown = await self._overrides.remember(requester, call.context.user_id, patient, opened, cards)
+        return private_json_response({"cards": shown})
+
+    async def _feedback(self, request: web.Request) -> web.Response:
+        """Check all outcomes before the first is recorded."""
+        caller = await self._authenticate(request)
+        overrides = []
+        for outcome in (await read_value(request, Feedback)).feedback:
+            response, card = await self._overrides.find(caller, outcome)
+            requester = await self._as_user(request, caller, response.user)
+            is_own = requester is not None and requester.session.identity == response.practitioner
+            if requester is None or not is_own or requester.patient not in (None, response.patient):
+                raise feedback.unknown_card(outcome)
+            issue = feedback.detected_issue(response, card, outcome)
+            request_facts.report(patients=[response.patient])
+            if outcome.outcome == "overridden" and card.kind != "no-alerts":
+                overrides.append((requester, card, issue))
+        for requester, card, issue in overrides:
+            await self._overrides.record(requester, addresses.base_of(request), card, issue)
+        return private_json_response({"recorded": len(overrides)})
+
+    async def _overdue(self, request: web.Request) -> web.Response:
+        requester, kind = await self._authenticate(request), request.match_info["kind"]
+        require_scope(requester, "r", kind)
+        require_all_patients(requester, kind)
+        offset = request.query.get("offset", "0")
+        if not (offset.isascii() and offset.isdecimal() and len(offset) < 10) or set(request.query) - {
+            "offset"
+        }:
+            raise Refused("gateway.bad_request", "the only parameter is `offset`, which is a whole number")
+        query, hospital, now_ms = self._services.database.query, self._hospital, requester.session.clock_ms
+        listed = await query(self._lists.read, kind, request.match_info["id"])
+        if not (await self._charts.rules()).schedule:
+            raise Refused("gateway.bad_request", "no schedule is loaded: see `consilium terminology load`")
+        members = await query(named_members, listed, hospital.known, hospital.systems, now_ms)
+        hidden = await self._services.gate.hidden_patients(requester, members)
+        patients = [one for one in members if one not in hidden]
+        declare(kind)
+        end, rows = int(offset) + PAGE_PATIENTS, []
+        page = patients[int(offset) : end]
+        for start in range(0, len(page), OPENED_AT_ONCE):
+            batch = page[start : start + OPENED_AT_ONCE]
+            rows += await asyncio.gather(*(self._overdue_row(requester, one, members[one]) for one in batch))
+        following = {"next": f"{_url(request)}?offset={end}"} if end < len(patients) else {}
+        notice = (
+            "Members who are not known here, or who deny you access by name, are neither listed nor checked."
+        )
+        return private_json_response(
+            {"total": len(patients), "notice": notice, "patients": rows, **following}
+        )
+
+    async def _overdue_row(self, requester: FhirRequester, patient: bytes, label: str) -> dict[str, Any]:
+        opened = await self._charts.open(requester, patient)
+        cards = await _run(opened, checks.check_schedule) if isinstance(opened, ReadableChart) else opened
+        return {
+            "patient": f"Patient/{patient.hex()}",
+            "display": label,
+            "cards": [one.to_json() for one in cards],
+        }
+
+    async def _authenticate(self, request: web.Request) -> FhirRequester:
+        requester = await authenticate_request(request, _Tokens(self._tokens, self._clients, _url(request)))
+        require_any_read_scope(requester)
+        return requester
+
+    async def _as_user(self, request: web.Request, caller: FhirRequester, user: str) -> FhirRequester | None:
+        """Return the requester whose permissions apply, and whom the access log names."""
+        requester = await self._clients.for_user(caller, user) if self._clients else caller
+        if requester is not None and requester is not caller:
+            await self._services.gate.admit(requester, is_read=False)
+            request_facts.report(requester=requester)
+            request[ADMITTED] = requester
+        return requester
+
+    async def _require_subject(
+        self, requester: FhirRequester, patient: bytes, drafts: Sequence[Mapping[str, Any]]
+    ) -> None:
+        subjects = {
+            values.text(subject.get("reference"))
+            for one in drafts
+            for subject in values.parts(one.get("subject"))
+        }
+        for reference in subjects:
+            if reference.startswith("Patient/") and await self._charts.find(requester, reference, ()) not in (
+                None,
+                patient,
+            ):
+                raise Refused(
+                    "gateway.bad_request", "a draft order is for another patient than context.patientId"
+                )
+
+    async def _with_chart_ids(self, requester: FhirRequester, order: dict[str, Any]) -> dict[str, Any]:
+        """Translate the sender's id of the prescription that an order replaces, so that it is not a duplicate."""
+        prior = next(iter(values.parts(order.get("priorPrescription"))), {})
+        kind, _, identifier = values.text(prior.get("reference")).partition("/")
+        if kind != "MedicationRequest" or not identifier.isascii():
+            return order
+        found = await self._services.senders.chart_id(requester, kind, identifier)
+        return {**order, "priorPrescription": {**prior, "reference": f"{kind}/{found}"}}
+
+
+async def _run(opened: ReadableChart, check: Callable[[Chart, Sequence[str]], list[Card]]) -> list[Card]:
+    try:
+        cards = await asyncio.to_thread(check, opened.chart, opened.gaps)
+    except Exception as error:  # noqa: BLE001 - Many clients show nothing for an error, which would look like no alert.
+        _log.error("gateway.decision_support_failed", error=type(error).__name__)
+        return checks.not_checked("The rules failed on this chart or order. Tell the gateway's operator.")
+    opened.declare(cards)
+    return cards
+
+
+def _respond(cards: Sequence[Card]) -> web.Response:
+    return private_json_response({"cards": [one.to_json() for one in cards]})
+
+
+def _url(request: web.Request) -> str:
+    """Return the request's public URL, without its query."""
+    return addresses.base_of(request).removesuffix(addresses.ROOT) + request.path.rstrip("/")

@@ -1,0 +1,202 @@
+"""An auditor's export: a ZIP archive with a table of accesses, and a proof for each row.
+
+    manifest.json           the format, the period, the number of rows, and what the workspace had not loaded
+    accesses.csv            one row for each access
+    receipts/KEY.receipt    a state receipt for each decision, emergency and reader's key
+    reads/ENTRY.json        the log entries of a local access, each with the reader's signature
+
+The proofs are receipts for state, which outlasts the pruning of blocks. They do not show that no access is missing.
+"""
+
+from __future__ import annotations
+
+import zipfile
+from codecs import BOM_UTF8
+from collections.abc import Mapping, Sequence
+from io import BytesIO
+from typing import Final
+
+import msgspec
+
+from consilium.client.documents.package_files import PackageFiles
+from consilium.client.format_version import refuse_newer
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.client.rpc.local_access_log import LINE_BYTES_MAX, OwnReading
+from consilium.contracts.access.access import DECISIONS, operation_bytes
+from consilium.contracts.access.emergency import GLASSES
+from consilium.contracts.people.identity import KEYS
+from consilium.formats import csv_reader, csv_writer
+from consilium.gateway.oversight import accesses
+from consilium.gateway.oversight.accesses import Access
+from consilium.ledger import codec, crypto
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import Genesis
+from consilium.ledger.receipt import verify_receipt
+from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
+
+FORMAT: Final = "consilium-audit"
+VERSION: Final = 1
+MANIFEST: Final = "manifest.json"
+TABLE: Final = "accesses.csv"
+FILE_BYTES_MAX: Final = 16 * 1024 * 1024
+PROVED_COLUMNS: Final = (
+    *("entry", "source", "time", "reader", "institution", "patient"),
+    *("purpose", "verdict", "basis", "records", "emergency"),
+)
+UNPROVED_COLUMNS: Final = ("released", "reader_name", "institution_name", "flags")
+
+
+class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+    """The exporter's description of an export. It is not proved."""
+
+    format: str = FORMAT
+    version: int = VERSION
+    first_day: str
+    last_day: str
+    entries: int
+    gaps: list[str]
+
+
+def state_keys(access: Access, reads: Mapping[str, Sequence[OwnReading]]) -> list[bytes]:
+    """Return the state keys whose receipts prove an access."""
+    if access.source == "local":
+        return [KEYS.key(one.reader_key) for one in reads[access.id]]
+    _, first, *others = access.id.split("-")
+    if access.source == "summary":
+        return [GLASSES.key(bytes.fromhex(first))]
+    return [DECISIONS.key(bytes.fromhex(first), operation_bytes(int(others[0])))]
+
+
+def write(
+    manifest: Manifest,
+    rows: Sequence[Access],
+    reads: Mapping[str, Sequence[OwnReading]],
+    receipts: Mapping[bytes, bytes],
+    names: Mapping[str, str],
+) -> bytes:
+    """Return the archive. `receipts` has one for each of the rows' `state_keys`."""
+    table = [
+        (
+            *_proved_cells(one),
+            one.released,
+            names.get(one.reader),
+            names.get(one.institution),
+            " ".join(one.flags),
+        )
+        for one in rows
+    ]
+    content = BytesIO()
+    with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr(MANIFEST, msgspec.json.format(msgspec.json.encode(manifest)))
+        archive.writestr(TABLE, BOM_UTF8 + csv_writer.write([(*PROVED_COLUMNS, *UNPROVED_COLUMNS), *table]))
+        for key, receipt in receipts.items():
+            archive.writestr(_receipt_file(key), receipt)
+        for one in rows:
+            if one.source == "local":
+                entries = [codec.encode(entry) for entry in reads[one.id]]
+                archive.writestr(f"reads/{one.id}.json", msgspec.json.encode(entries))
+    return content.getvalue()
+
+
+def verify(files: PackageFiles, genesis: Genesis) -> Manifest:
+    """Check every row against its proof.
+
+    Raises Refused `accounting.broken`, `export.invalid`, `receipt.*`, `codec.*`.
+    """
+    proofs = _Proofs(files, genesis)
+    raw = proofs.read(MANIFEST, FILE_BYTES_MAX)
+    refuse_newer(raw, "the export", FORMAT, VERSION)
+    try:
+        manifest = msgspec.json.decode(raw, type=Manifest)
+        header, *rows = csv_reader.read_exact(proofs.read(TABLE, FILE_BYTES_MAX).removeprefix(BOM_UTF8))
+    except (msgspec.DecodeError, ValueError) as error:
+        raise Refused("export.invalid", f"{MANIFEST} or {TABLE} is malformed: {error}") from None
+    if manifest.format != FORMAT or list(header) != [*PROVED_COLUMNS, *UNPROVED_COLUMNS]:
+        raise Refused("export.invalid", "it is not an export of the audit workspace")
+    if any(len(row) != len(header) for row in rows):
+        raise Refused("export.invalid", f"a row of {TABLE} does not have {len(header)} columns")
+    if not len(rows) == len({row[0] for row in rows}) == manifest.entries:
+        raise Refused("accounting.broken", f"{TABLE} does not have {manifest.entries} different entries")
+    for number, row in enumerate(rows, 1):
+        proved = proofs.access(row[0])
+        if proved is None:
+            raise Refused("accounting.broken", f"row {number} has no valid proof")
+        for column, expected, found in zip(PROVED_COLUMNS, _proved_cells(proved), row, strict=False):
+            if expected != found:
+                raise Refused("accounting.broken", f"row {number}: {column} differs from the proof")
+    return manifest
+
+
+def _proved_cells(one: Access) -> tuple[str, ...]:
+    return (
+        *(one.id, one.source, instant(one.time_ms), one.reader, one.institution, one.patient, one.purpose),
+        "allow" if one.allowed else "deny",
+        " ".join(one.bases),
+        "all" if one.records is None else str(one.records),
+        one.emergency,
+    )
+
+
+def _receipt_file(key: bytes) -> str:
+    return f"receipts/{key.hex()}.receipt"
+
+
+class _Proofs:
+    """The proofs in an export. It is a `StateReader` for the entries that the receipts prove."""
+
+    def __init__(self, files: PackageFiles, genesis: Genesis) -> None:
+        self._files, self._names, self._genesis = files, frozenset(files.names()), genesis
+        self._state: dict[bytes, bytes | None] = {}
+        self._signatures: set[bytes] = set()
+
+    def read(self, name: str, bytes_max: int) -> bytes:
+        if name not in self._names:
+            raise Refused("export.invalid", f"{name!r} is missing")
+        return self._files.read(name, bytes_max)
+
+    def get(self, key: bytes) -> bytes | None:
+        if key not in self._state:
+            proved = verify_receipt(self.read(_receipt_file(key), RECEIPT_BYTES_MAX), self._genesis)
+            if proved.key != key:
+                raise Refused("accounting.broken", f"{_receipt_file(key)} proves something else")
+            self._state[key] = proved.value
+        return self._state[key]
+
+    def access(self, identifier: str) -> Access | None:
+        """Return the access that the proofs show for an id, or None."""
+        try:
+            match identifier.split("-"):
+                case ["ledger", transaction, operation, patient]:
+                    return self._decision(bytes.fromhex(transaction), int(operation), bytes.fromhex(patient))
+                case ["summary", glass]:
+                    return self._summary(bytes.fromhex(glass))
+                case ["local", _]:
+                    return self._visit(identifier)
+        except (ValueError, OverflowError, msgspec.DecodeError):
+            pass
+        return None
+
+    def _decision(self, transaction: bytes, operation: int, patient: bytes) -> Access | None:
+        decision = DECISIONS.get(self, transaction, operation_bytes(operation))
+        return None if decision is None else accesses.from_decision(transaction, operation, patient, decision)
+
+    def _summary(self, identifier: bytes) -> Access | None:
+        one = GLASSES.get(self, identifier)
+        if one is None or one.not_after != one.declared_ms:  # A summary's emergency ends as it begins.
+            return None
+        return accesses.from_summary(identifier, one.declared_ms, one.clinician, one.institution, one.patient)
+
+    def _visit(self, identifier: str) -> Access | None:
+        entries = msgspec.json.decode(self.read(f"reads/{identifier}.json", FILE_BYTES_MAX), type=list[bytes])
+        reads = [codec.decode(one, OwnReading, LINE_BYTES_MAX) for one in entries]
+        for one in reads:
+            key = KEYS.get(self, one.reader_key)
+            digest = one.request.digest(self._genesis.chain_id, one.institution)
+            is_signed = (
+                key and key.identity == one.reader and crypto.verify(one.reader_key, digest, one.signature)
+            )
+            if not is_signed or one.signature in self._signatures:
+                return None
+        # A retry repeats a signature within an access, but one request must not prove two accesses.
+        self._signatures.update(one.signature for one in reads)
+        return accesses.from_visit(reads) if len(accesses.visits(reads)) == 1 else None

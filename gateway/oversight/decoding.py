@@ -1,0 +1,107 @@
+"""Decode operations, results and events into named fields, with the types of every installed contract version."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cache
+from typing import Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from consilium.appkit import plugins
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.registry import SHARED
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+
+HEX_BYTES_MAX: Final = 64
+"""Longer byte strings are ciphertext or content, and only their size is shown."""
+TIMES_MS: Final = range(946_684_800_000, 4_102_444_800_000)
+"""The years 2000 to 2100. A field is a time if its name says so and its value is in this range."""
+_TIME_NAMES: Final = ("_ms", "not_before", "not_after", "_until")
+
+
+class Field(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A decoded field. A `group` has `fields`, and its type's name as `value`. The value of `bytes` is their number."""
+
+    name: str
+    type: Literal["group", "id", "hex", "bytes", "time", "number", "boolean", "text", "none", "empty"]
+    value: str = ""
+    fields: list[Field] = []
+
+
+class _Types(NamedTuple):
+    """The candidate types by operation or event name, newest first."""
+
+    bodies: Mapping[str, Sequence[type[codec.Wire]]]
+    results: Mapping[str, Sequence[type[codec.Wire]]]
+    events: Mapping[str, Sequence[type[codec.Wire]]]
+
+
+@cache
+def _types() -> _Types:
+    bodies: dict[str, list[type[codec.Wire]]] = {}
+    results: dict[str, list[type[codec.Wire]]] = {}
+    events: dict[str, list[type[codec.Wire]]] = {}
+    shared = [one for version in sorted(SHARED, reverse=True) for one in SHARED[version]]
+    for contract in (*shared, *plugins.in_every_version()):
+        for spec in contract.operations:
+            bodies.setdefault(spec.name, []).append(spec.body)
+            if spec.result is not None:
+                results.setdefault(spec.name, []).append(spec.result)
+        for event in contract.events:
+            events.setdefault(event.name, []).append(event.data)
+    return _Types(bodies, results, events)
+
+
+def decode_body(operation: str, raw: bytes) -> list[Field] | None:
+    """Return the fields of an operation's body, or None if no installed contract can read it."""
+    return _decode(_types().bodies.get(operation, ()), raw)
+
+
+def decode_result(operation: str, raw: bytes) -> list[Field] | None:
+    """Return the fields of an operation's result, or None if no installed contract can read it."""
+    return _decode(_types().results.get(operation, ()), raw) if raw else []
+
+
+def decode_event(kind: str, raw: bytes) -> list[Field] | None:
+    """Return the fields of an event's data, or None if no installed contract can read it."""
+    return _decode(_types().events.get(kind, ()), raw)
+
+
+def _decode(candidates: Sequence[type[codec.Wire]], raw: bytes) -> list[Field] | None:
+    for kind in dict.fromkeys(candidates):
+        try:
+            return fields_of(codec.decode(raw, kind, len(raw)))
+        except Refused:
+            continue
+    return None
+
+
+def fields_of(value: msgspec.Struct) -> list[Field]:
+    """Return the fields of a wire value."""
+    return [_field(name, getattr(value, name)) for name in value.__struct_fields__]
+
+
+def _field(name: str, value: Any) -> Field:
+    match value:
+        case msgspec.Struct():
+            return Field(name, "group", type(value).__name__, fields_of(value))
+        case None:
+            return Field(name, "none")
+        case []:
+            return Field(name, "empty")
+        case list() | tuple():
+            return Field(name, "group", "", [_field(str(number), one) for number, one in enumerate(value, 1)])
+        case bytes() if len(value) > HEX_BYTES_MAX:
+            return Field(name, "bytes", str(len(value)))
+        case bytes():
+            return Field(name, "id" if len(value) == ID_BYTES else "hex", value.hex())
+        case bool():
+            return Field(name, "boolean", "true" if value else "false")
+        case int():
+            # The value is text, because a browser's numbers cannot hold 64 bits.
+            return Field(
+                name, "time" if name.endswith(_TIME_NAMES) and value in TIMES_MS else "number", str(value)
+            )
+    return Field(name, "text", str(value))

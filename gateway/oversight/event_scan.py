@@ -1,0 +1,71 @@
+"""Read the events of a period within limits of count and time. Nodes keep the events of pruned blocks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from consilium.client.rpc import Cursor, RpcClient
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import Event
+
+DAY_MS: Final = 24 * 60 * 60 * 1_000
+PAGE_EVENTS: Final = 1_000
+EVENTS_MAX: Final = 50_000
+SCAN_TIMEOUT_S: Final = 20.0
+
+
+class Scan(NamedTuple):
+    """A period's events, oldest first. `is_complete` is False if a limit ended the scan or the node lacks the start."""
+
+    events: list[Event]
+    is_complete: bool
+
+
+def first_height(status: Mapping[str, Any]) -> int:
+    """Return the lowest height whose events the node has. It is above 0 if the node started from a snapshot."""
+    base = int((status.get("sync") or {}).get("base_height", 0))
+    return base + 1 if base else 0
+
+
+async def height_at(rpc: RpcClient, status: Mapping[str, Any], time_ms: int) -> int:
+    """Return the lowest height from which the node has no event before a time."""
+    low, high = first_height(status), int(status["height"]) + 1
+    while low < high:
+        middle = (low + high) // 2
+        found = await rpc.events(Cursor(middle, -1), 1)
+        if found and found[0].event.time_ms < time_ms:
+            low = found[0].cursor.height + 1
+        else:
+            high = middle
+    return low
+
+
+async def scan(
+    rpc: RpcClient,
+    status: Mapping[str, Any],
+    kinds: Sequence[str],
+    period: range,
+    *,
+    subject: bytes | None = None,
+    timeout_s: float = SCAN_TIMEOUT_S,
+) -> Scan:
+    """Return at most EVENTS_MAX events of these kinds whose block times are in `period`."""
+    start = await height_at(rpc, status, period.start)
+    has_start = start == 0 or start > first_height(status)
+    after, events = Cursor(start, -1), list[Event]()
+    try:
+        async with asyncio.timeout(timeout_s):
+            while len(events) < EVENTS_MAX:
+                page = await rpc.events(after, PAGE_EVENTS, kinds, subject)
+                events += [one.event for one in page if one.event.time_ms in period]
+                if len(page) < PAGE_EVENTS or page[-1].event.time_ms >= period.stop:
+                    return Scan(events, has_start)
+                after = page[-1].cursor
+    except TimeoutError:
+        pass
+    except Refused as refusal:
+        if refusal.code != "rpc.timeout":
+            raise
+    return Scan(events, False)

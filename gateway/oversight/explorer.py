@@ -1,0 +1,271 @@
+"""The explorer's routes: blocks, transactions, identities and receipts.
+
+They call only RPC methods that need no token, so they reveal nothing that the node's RPC port does not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.appkit.route_context import Context
+from consilium.appkit.routes import Request, Response
+from consilium.client.operations.network.history import in_parts
+from consilium.client.rpc import Committed, Cursor, EventAt, RpcClient, StoredBlock
+from consilium.contracts.people.identity import IDENTITIES
+from consilium.gateway.oversight.decoding import decode_body, decode_event, decode_result, fields_of
+from consilium.gateway.oversight.event_scan import first_height
+from consilium.gateway.oversight.names import known_names
+from consilium.ledger import codec
+from consilium.ledger.catalogue import CATALOGUE
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OK
+from consilium.ledger.receipt_format import TransactionStatement, decode_receipt
+from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, Operation, Transaction
+
+PAGE_ROWS: Final = 25
+EVENTS_MAX: Final = 100
+"""The most events on one page."""
+HEIGHT_MAX: Final = 10**15 - 1
+
+_NOT_KEPT: Final = {"chain.height_pruned": "pruned", "chain.before_snapshot": "snapshot"}
+_HEIGHT: Final = re.compile(r"#?([0-9]{1,15}|[0-9]{1,3}(?:[,.][0-9]{3}){1,4})")
+_ID: Final = re.compile(r"(?:did:consilium:[0-9a-f]+:|0x)?([0-9a-f]{32}|[0-9a-f]{64})")
+
+Number = Annotated[int, msgspec.Meta(ge=0, le=HEIGHT_MAX)]
+
+
+class BlockList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The query of the list of blocks. `top` is the highest height to list."""
+
+    top: Number = HEIGHT_MAX
+
+
+class BlockPage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The query of a block. `start` is the index of the first transaction to list."""
+
+    start: Number = 0
+
+
+class EventPage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The query of an identity. `after` is the cursor of the last event that was listed."""
+
+    after: Annotated[str, msgspec.Meta(max_length=32)] = ""
+
+
+class Search(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A height, an id, a DID, or the name of an institution or a staff member."""
+
+    q: Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
+
+
+async def search(context: Context, request: Request) -> dict[str, Any]:
+    """Return the `kind` and `id` of what a text names. The kind is `ambiguous` or `none` without a single match."""
+    rpc, text = context.session.rpc, request.parameters.q.strip().casefold()
+    status, compact = await rpc.status(), "".join(text.split())
+    if found := _ID.fullmatch(compact):
+        return await _find_id(context, bytes.fromhex(found[1]), first_height(status))
+    if found := _HEIGHT.fullmatch(compact):
+        height = int(re.sub("[,.]", "", found[1]))
+        return {"kind": "block" if height <= status["height"] else "none", "id": str(height)}
+    names = {one: name.casefold() for one, name in (await known_names(context, status)).items()}
+    matches = [one for one, name in names.items() if name == text]
+    matches = matches or [one for one, name in names.items() if text and text in name]
+    if len(matches) == 1:
+        return {"kind": "identity", "id": matches[0]}
+    return {"kind": "ambiguous" if matches else "none", "id": ""}
+
+
+async def _find_id(context: Context, identifier: bytes, lowest: int) -> dict[str, Any]:
+    rpc = context.session.rpc
+    if len(identifier) == 16:
+        is_known = await context.session.state(IDENTITIES, identifier) or await rpc.events(
+            Cursor(lowest, -1), 1, None, identifier
+        )
+        return {"kind": "identity" if is_known else "none", "id": identifier.hex()}
+    height = (await rpc.call("block.find", hash=identifier.hex()))["height"]
+    if height is not None:
+        return {"kind": "block", "id": str(height)}
+    # The transaction's page explains why the node may not have it.
+    is_unknown = await _committed(rpc, identifier) == "unknown"
+    return {"kind": "none" if is_unknown else "transaction", "id": identifier.hex()}
+
+
+async def list_blocks(context: Context, request: Request) -> dict[str, Any]:
+    """Return a page of blocks, newest first."""
+    rpc = context.session.rpc
+    status = await rpc.status()
+    top = min(request.parameters.top, status["height"])
+    heights = range(top, max(-1, top - PAGE_ROWS), -1)
+    found = await in_parts(heights, lambda height: _stored(rpc, height))
+    return {
+        "height": status["height"],
+        "blocks": [_summary(height, one, status) for height, one in zip(heights, found, strict=True)],
+        "names": await known_names(context, status),
+    }
+
+
+async def read_block(context: Context, request: Request) -> dict[str, Any]:
+    """Return a block with a page of its transactions. A pruned block has its events instead."""
+    rpc, text = context.session.rpc, request.path["height"]
+    status = await rpc.status()
+    if not re.fullmatch("[0-9]{1,15}", text) or int(text) > status["height"]:
+        raise Refused("gateway.not_found", f"the newest block is {status['height']}")
+    height, start = int(text), request.parameters.start
+    stored = await _stored(rpc, height)
+    answer = _summary(height, stored, status) | {"names": await known_names(context, status), "rows": []}
+    if isinstance(stored, str):
+        events = await rpc.events(Cursor(height, start - 1), EVENTS_MAX + 1) if stored == "pruned" else []
+        events = [one for one in events if one.cursor.height == height]
+        following = start + EVENTS_MAX if len(events) > EVENTS_MAX else None
+        return answer | {"events": await _events(events[:EVENTS_MAX]), "next": following}
+    answer["header"] = fields_of(stored.block.header)
+    if height == 0:
+        return answer | {"operations": await _operations(context.session.genesis.operations, ())}
+
+    async def row(identifier: bytes) -> dict[str, Any]:
+        committed, signed = await asyncio.gather(rpc.transaction(identifier), _signed(rpc, identifier))
+        return {
+            "id": identifier.hex(),
+            "sender": signed.sender.hex(),
+            "operations": list(dict.fromkeys(one.name for one in signed.operations)),
+            "code": committed.leaf.code,
+        }
+
+    end = start + PAGE_ROWS
+    rows = await in_parts(stored.transactions[start:end], row)
+    return answer | {"rows": rows, "next": end if end < len(stored.transactions) else None}
+
+
+async def read_transaction(context: Context, request: Request) -> dict[str, Any]:
+    """Return a transaction with its decoded operations and results, or `missing` with the reason."""
+    rpc, identifier = context.session.rpc, path_id(request, 32)
+    committed = await _committed(rpc, identifier)
+    if isinstance(committed, str):
+        return {"id": identifier.hex(), "missing": committed}
+    signed, leaf = await _signed(rpc, identifier), committed.leaf
+    return {
+        "id": identifier.hex(),
+        "height": committed.height,
+        "time_ms": committed.time_ms,
+        "sender": signed.sender.hex(),
+        "code": leaf.code,
+        "cause": CATALOGUE[leaf.code].cause if leaf.code != OK and leaf.code in CATALOGUE else "",
+        "failed": leaf.failed,
+        "operations": await _operations(signed.operations, leaf.results),
+        "names": await known_names(context, await rpc.status()),
+    }
+
+
+async def read_receipt(context: Context, request: Request) -> Response:
+    """Return the receipt of a transaction's outcome. If necessary, wait until it is certified."""
+    rpc, identifier = context.session.rpc, path_id(request, 32)
+    if isinstance(await _committed(rpc, identifier), str):
+        raise Refused("gateway.not_found", "this node has no such transaction")
+    await rpc.wait(identifier, certified=True)
+    return Response(await rpc.verdict_receipt(identifier))
+
+
+async def read_identity(context: Context, request: Request) -> dict[str, Any]:
+    """Return an identity's state entry, if the id is that of an identity, and a page of the events about the id."""
+    rpc, identifier = context.session.rpc, path_id(request, 16)
+    status = await rpc.status()
+    try:
+        after = max(Cursor.parse(request.parameters.after or "0.-1"), Cursor(first_height(status), -1))
+    except ValueError:
+        raise Refused("gateway.bad_request", "after: expected a cursor such as 12.0") from None
+    known = await context.session.state(IDENTITIES, identifier)
+    events = await rpc.events(after, EVENTS_MAX + 1, None, identifier)
+    return {
+        "id": identifier.hex(),
+        "kind": known.kind if known else "",
+        "fields": fields_of(known) if known else [],
+        "events": await _events(events[:EVENTS_MAX]),
+        "next": str(events[EVENTS_MAX - 1].cursor) if len(events) > EVENTS_MAX else None,
+        "first_height": first_height(status),
+        "names": await known_names(context, status),
+    }
+
+
+def path_id(request: Request, size: int) -> bytes:
+    """Return the path parameter `id`, which has `size` bytes. Raises Refused `gateway.bad_request`."""
+    if not re.fullmatch(f"[0-9a-fA-F]{{{2 * size}}}", request.path["id"]):
+        raise Refused("gateway.bad_request", f"expected an id of {2 * size} hexadecimal digits")
+    return bytes.fromhex(request.path["id"])
+
+
+async def _stored(rpc: RpcClient, height: int) -> StoredBlock | str:
+    """Return a block of the chain, or the reason why the node does not keep it."""
+    try:
+        return await rpc.block(height)
+    except Refused as refusal:
+        if refusal.code not in _NOT_KEPT:
+            raise
+        status = await rpc.status()
+        return "snapshot" if height < first_height(status) else _NOT_KEPT[refusal.code]
+
+
+async def _committed(rpc: RpcClient, identifier: bytes) -> Committed | str:
+    """Return a transaction's outcome, or the reason why the node does not have the transaction."""
+    try:
+        found = await rpc.transaction(identifier)
+    except Refused as refusal:
+        if refusal.code not in (*_NOT_KEPT, "transaction.unknown"):
+            raise
+        return _NOT_KEPT.get(refusal.code, "unknown")
+    return found if found.height else "genesis"
+
+
+async def _signed(rpc: RpcClient, identifier: bytes) -> Transaction:
+    """Return a committed transaction. The RPC serves its bytes only within a receipt."""
+    statement = decode_receipt(await rpc.transaction_receipt(identifier)).statement
+    if not isinstance(statement, TransactionStatement):
+        raise Refused("receipt.invalid", "the node returned another kind of receipt")
+    return codec.decode(statement.transaction, Transaction, TRANSACTION_BYTES_MAX)
+
+
+def _summary(height: int, stored: StoredBlock | str, status: dict[str, Any]) -> dict[str, Any]:
+    if not isinstance(stored, StoredBlock):
+        return {"height": height, "missing": stored}
+    header = stored.block.header
+    runners = {one["key"]: one["institution"] for one in status["validators"]}
+    return {
+        "height": height,
+        "id": header.hash.hex(),
+        "time_ms": header.time_ms,
+        "proposer": runners.get(header.primary.hex(), "") if height else "",
+        "transactions": len(stored.transactions) if height else 0,
+    }
+
+
+async def _operations(operations: Sequence[Operation], results: Sequence[bytes]) -> list[dict[str, Any]]:
+    return await asyncio.to_thread(
+        lambda: [
+            {
+                "name": one.name,
+                "fields": decode_body(one.name, one.body),
+                "result": decode_result(one.name, results[index] if results else b""),
+            }
+            for index, one in enumerate(operations)
+        ]
+    )
+
+
+async def _events(found: Sequence[EventAt]) -> list[dict[str, Any]]:
+    return await asyncio.to_thread(
+        lambda: [
+            {
+                "cursor": str(one.cursor),
+                "height": one.cursor.height,
+                "kind": one.event.kind,
+                "time_ms": one.event.time_ms,
+                "transaction": one.event.transaction.hex(),
+                "fields": decode_event(one.event.kind, one.event.data),
+            }
+            for one in found
+        ]
+    )

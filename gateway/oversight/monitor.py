@@ -1,0 +1,29 @@
+"""The route for the validators' present state and the node's history."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import msgspec
+
+from consilium.appkit.route_context import Context
+from consilium.appkit.routes import Request
+from consilium.gateway.oversight.names import known_names
+
+
+class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The length of the history."""
+
+    hours: Annotated[int, msgspec.Meta(ge=1, le=24)] = 1
+
+
+async def read_monitor(context: Context, request: Request) -> dict[str, Any]:
+    """Return the parts of `node.status` that the page shows, and the points of `node.history`."""
+    rpc = context.session.rpc
+    status = await rpc.status()
+    since_ms = status["clock"]["time_ms"] - request.parameters.hours * 60 * 60 * 1_000
+    return {
+        **{name: status[name] for name in ("healthy", "reason", "height", "validators", "replication")},
+        "points": (await rpc.call("node.history", since_ms=since_ms))["points"],
+        "names": await known_names(context, status),
+    }

@@ -1,0 +1,129 @@
+"""Authenticate a CDS Hooks client by the single-use JWT that it signs for each request.
+
+Source: HL7 CDS Hooks 2.0, "Trusting CDS Clients".
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, Final
+
+import msgspec
+from joserfc import jws, jwt
+from joserfc.errors import JoseError
+from joserfc.jwk import KeySet
+
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.assertions import ASSERTION_S_MAX, JTI_CHARS_MAX, LEEWAY_S
+from consilium.gateway.smart.client_registry import Clients
+from consilium.gateway.smart.clients import AuthlibClient, Client
+from consilium.gateway.smart.keysets import Fetcher, key_set
+from consilium.gateway.smart.session_keys import SessionKeyManager
+from consilium.gateway.smart.store import Person, Store
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
+
+ALGORITHMS: Final = ("ES384", "RS384", "ES256", "RS256")
+
+
+class _Claims(msgspec.Struct, frozen=True):
+    iss: str
+    aud: str | list[str]
+    exp: float
+    iat: float
+    jti: str
+    nbf: float = 0.0
+
+
+class CdsClients:
+    """Resolves the tokens and the users of the backend services that are registered with a CDS Hooks issuer."""
+
+    def __init__(self, clients: Clients, store: Store, shifts: SessionKeyManager, fetcher: Fetcher) -> None:
+        self._clients = clients
+        self._store = store
+        self._shifts = shifts
+        self._fetcher = fetcher
+
+    async def requester(self, token: str, audience: str) -> FhirRequester:
+        """Return the service that signed a token for the URL `audience`. Raises Refused `gateway.unauthorised`."""
+        try:
+            unverified = jws.extract_compact(token.encode())
+            claims = msgspec.json.decode(unverified.payload, type=_Claims)
+            client = await self._store.database.query(self._with_issuer, claims.iss)
+            jwt.decode(token, await self._keys(client, unverified.headers()), algorithms=ALGORITHMS)
+        except msgspec.ValidationError as error:
+            raise _unauthorised(f"the token's claims are invalid: {error}") from None
+        except (JoseError, msgspec.DecodeError, ValueError, TypeError, RecursionError):
+            raise _unauthorised(
+                f"a registered key must sign the token with {', '.join(ALGORITHMS)}"
+            ) from None
+        _check(claims, audience)
+        until_ms = int((claims.exp + LEEWAY_S + 1) * 1_000)
+        if not await self._store.database.run(self._store.see, client.id, claims.jti, until_ms):
+            raise _unauthorised("the token has been used before: sign a new one for each request")
+        granted = scopes.read(AuthlibClient(client).get_allowed_scope(None))
+        return FhirRequester(
+            session=await self._shifts.session(bytes.fromhex(client.answers)),
+            purpose=granted.purpose or client.purposes[0],
+            scopes=granted,
+            application=bytes.fromhex(client.application) if client.application else None,
+            automated=True,
+            purposes=client.purposes,
+            client=client.id,
+        )
+
+    async def for_user(self, requester: FhirRequester, user: str) -> FhirRequester | None:
+        """Return the requester as the staff member `user`, or None if that is nobody here.
+
+        If the requester is not trusted to name a user, it is returned unchanged.
+        """
+        query = self._store.database.query
+        client = await query(self._clients.find, requester.client) if requester.automated else None
+        if client is None or not client.cds_issuer:
+            return requester
+        if (person := await query(self._person, user)) is None:
+            return None
+        return replace(requester, session=await self._shifts.session(person.practitioner), name=person.name)
+
+    def _person(self, user: str) -> Person | None:
+        """Find a staff member whose subject is the reference or its id, or whose ledger id it names."""
+        kind, _, identifier = user.rpartition("/")
+        if (found := self._store.person(user)) is not None or kind.rpartition("/")[2] != "Practitioner":
+            return found
+        if (found := self._store.person(identifier)) is not None:
+            return found
+        return next((one for one in self._store.people() if one.practitioner.hex() == identifier), None)
+
+    def _with_issuer(self, issuer: str) -> Client:
+        registered = (one for one in self._clients.all().values() if issuer and one.cds_issuer == issuer)
+        found = next(registered, None)
+        # Only `find` refuses a client after a restore has suspended all access.
+        if found is None or (client := self._clients.find(found.id)) is None:
+            raise _unauthorised("no application is registered with this token's issuer (`--cds-issuer`)")
+        return client
+
+    async def _keys(self, client: Client, header: dict[str, Any]) -> KeySet:
+        """Return the registered keys. The token's own `jku` is never fetched."""
+        if client.jwks is not None:
+            return key_set(client.jwks, client.id)
+        kid = header.get("kid")
+        return await self._fetcher.keys(client.jwks_url, kid if isinstance(kid, str) else None)
+
+
+def _check(claims: _Claims, audience: str) -> None:
+    now_s = wall_s()
+    if audience not in (
+        one.rstrip("/") for one in ([claims.aud] if isinstance(claims.aud, str) else claims.aud)
+    ):
+        raise _unauthorised(f"the token's audience must be {audience}")
+    if claims.exp < now_s - LEEWAY_S or max(claims.iat, claims.nbf) > now_s + LEEWAY_S:
+        raise _unauthorised("the token has expired or is not valid yet")
+    if claims.exp > now_s + ASSERTION_S_MAX + LEEWAY_S:
+        raise _unauthorised(f"the token must expire within {ASSERTION_S_MAX} seconds")
+    if not 0 < len(claims.jti) <= JTI_CHARS_MAX:
+        raise _unauthorised(f"the token's jti must have 1 to {JTI_CHARS_MAX} characters")
+
+
+def _unauthorised(reason: str) -> Refused:
+    return Refused("gateway.unauthorised", reason)

@@ -1,0 +1,65 @@
+"""The complete wording of notifications. No text names a person, an institution or the kind of news."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Message(NamedTuple):
+    """The title and the text of a notification."""
+
+    title: str
+    body: str
+    is_urgent: bool = False
+
+
+_NEWS: Final = {
+    "en": Message("News in your patient portal", "Log in to see what is new."),
+    "de": Message("Neues in Ihrem Patientenportal", "Melden Sie sich an, um zu sehen, was es Neues gibt."),
+}
+_URGENT: Final = {
+    "en": Message(
+        "Please check your patient portal today",
+        "Something needs your attention. Log in as soon as you can.",
+        is_urgent=True,
+    ),
+    "de": Message(
+        "Bitte schauen Sie heute in Ihr Patientenportal",
+        "Etwas erfordert Ihre Aufmerksamkeit. Melden Sie sich so bald wie möglich an.",
+        is_urgent=True,
+    ),
+}
+_HOW_TO_STOP: Final = {
+    "en": "To stop these emails, log in and go to Settings, then Notifications.",
+    "de": "Sie können diese E-Mails im Portal unter Einstellungen, Benachrichtigungen abbestellen.",
+}
+_CONFIRMATION: Final = {
+    "en": Message(
+        "Confirm your email address",
+        "Your code is {code}. Enter it in the patient portal within one hour.\n\n"
+        "If you did not ask for this code, you can ignore this email.",
+    ),
+    "de": Message(
+        "Bestätigen Sie Ihre E-Mail-Adresse",
+        "Ihr Code lautet {code}. Geben Sie ihn innerhalb einer Stunde im Patientenportal ein.\n\n"
+        "Wenn Sie keinen Code angefordert haben, können Sie diese E-Mail ignorieren.",
+    ),
+}
+
+
+def news(language: str, *, is_urgent: bool) -> Message:
+    """Return the notification for any news."""
+    return (_URGENT if is_urgent else _NEWS)[language]
+
+
+def as_email(message: Message, language: str, portal_url: str) -> Message:
+    """Add the portal's address, and how to unsubscribe."""
+    return message._replace(
+        body="\n\n".join(filter(None, (message.body, portal_url, _HOW_TO_STOP[language])))
+    )
+
+
+def confirmation(language: str, code: str) -> Message:
+    """Return the email that asks a person to confirm their address."""
+    message = _CONFIRMATION[language]
+    return message._replace(body=message.body.format(code=code))

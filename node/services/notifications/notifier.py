@@ -1,0 +1,139 @@
+"""Turn ledger events into queued notifications, and send the queue. Delivery is at least once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import aiohttp
+import structlog
+
+from consilium.client.rpc import patient_requests as calls
+from consilium.config.sections import NotificationsSection
+from consilium.contracts.records.tombstones import patient_erased
+from consilium.database import Database
+from consilium.ledger.errors import Refused
+from consilium.node.services.notifications import events, mail, messages, push, store
+from consilium.node.services.notifications.outcomes import Outcome
+from consilium.node.services.notifications.settings import Settings, is_code_valid
+from consilium.node.services.notifications.store import KEYS, POSITION, Pending
+from consilium.runtime.retry import Retry
+from consilium.runtime.threads import Bulkhead
+from consilium.storage.chain import ChainStore
+from consilium.storage.events import EVENT_INDEX_LAST, EVENTS_READ_MAX, Place
+
+SENDS_AT_ONCE: Final = 8
+BACKOFF: Final = Retry(first_s=5.0, max_s=3_600.0)
+ATTEMPTS_MAX: Final = 60
+"""With BACKOFF, the attempts span about two days."""
+
+_log = structlog.get_logger("consilium.notifications")
+
+
+class Notifier:
+    """An institution's notifications. The constructor and the synchronous methods block."""
+
+    def __init__(
+        self,
+        section: NotificationsSection,
+        folder: Path,
+        database: Database,
+        chain: ChainStore,
+        clock_ms: Callable[[], int],
+    ) -> None:
+        database.prepare(store.SCHEMA)
+        self._section, self._folder, self._database = section, folder, database
+        self._chain, self._clock_ms = chain, clock_ms
+        self._settings = Settings(section)
+        self._mail_calls = Bulkhead("email", "rpc.busy")
+        self._push = push.PushSender(section, self._vapid_key()) if section.push_hosts else None
+        with database.read() as transaction:
+            row = transaction.execute(POSITION.select()).first()
+        self._position = (
+            Place(chain.tip.height, EVENT_INDEX_LAST) if row is None else Place(row.height, row.event)
+        )
+
+    def _vapid_key(self) -> bytes:
+        with self._database.write() as transaction:
+            transaction.insert_new(
+                KEYS, {"name": "vapid", "value": transaction.encrypt(None, push.new_key())}
+            )
+            return transaction.decrypt(
+                transaction.execute(KEYS.select().where(KEYS.c.name == "vapid")).one().value
+            )
+
+    def configure(self, person: bytes, change: calls.NotificationChange) -> calls.NotificationSettings:
+        """Apply a person's change, and return their settings. Raises Refused `notifications.*`, `erasure.erased`."""
+        with self._database.write() as transaction:
+            # This check holds the write lock, so that no address can follow the deletion of the patient's rows.
+            if patient_erased(self._chain.state, person):
+                raise Refused("erasure.erased", person.hex())
+            error = self._settings.apply(transaction, person, change, self._clock_ms())
+            found = self._settings.describe(transaction, person, self._push.public_key if self._push else "")
+        if error is not None:
+            raise error
+        return found
+
+    def notify(self, person: bytes) -> None:
+        """Queue ordinary news for one person."""
+        with self._database.write() as transaction:
+            store.enqueue(transaction, {person: False}, self._clock_ms())
+
+    def follow(self) -> bool:
+        """Queue the news in one page of events together with the new position. Return whether more may follow."""
+        chain, now_ms = self._chain, self._clock_ms()
+        # A snapshot skips blocks, and a recovery from a lost quorum discards some.
+        oldest, newest = Place(chain.base, EVENT_INDEX_LAST), Place(chain.tip.height, EVENT_INDEX_LAST)
+        after = min(max(self._position, oldest), newest)
+        page, upto = chain.events_of_kinds(after, EVENTS_READ_MAX, tuple(events.urgency_by_kind()))
+        if upto == self._position:
+            return False
+        recipients = events.recipients(page, chain.state, now_ms)
+        with self._database.write() as transaction:
+            store.enqueue(transaction, recipients, now_ms)
+            transaction.upsert(POSITION, {"id": 1, "height": upto.height, "event": upto.index})
+        self._position = upto
+        return upto.height < chain.tip.height
+
+    async def send_due(self, http: aiohttp.ClientSession) -> bool:
+        """Attempt some of the notifications that are due, and return whether there were any."""
+        batch = await self._database.query(self._due)
+        results = await asyncio.gather(*(self._send(http, one) for one in batch))
+        for pending, (outcome, reason) in zip(batch, results, strict=True):
+            await self._database.run(self._record, pending, outcome, reason)
+        return bool(batch)
+
+    def _due(self) -> list[Pending]:
+        with self._database.read() as transaction:
+            return store.due(transaction, self._clock_ms(), SENDS_AT_ONCE)
+
+    async def _send(self, http: aiohttp.ClientSession, pending: Pending) -> tuple[Outcome, str]:
+        channel, section = pending.channel, self._section
+        message = messages.news(channel.language, is_urgent=pending.is_urgent)
+        if channel.kind == "push" and self._push is not None:
+            return await self._push.send(http, channel, message)
+        if channel.kind == "push" or not section.smtp_host:
+            return Outcome.REJECTED, "the operator has turned this channel off"
+        if not channel.code:
+            message = messages.as_email(message, channel.language, section.portal_url)
+        elif is_code_valid(channel, self._clock_ms()):
+            message = messages.confirmation(channel.language, channel.code)
+        else:
+            return Outcome.REJECTED, "the confirmation code has expired"
+        return await self._mail_calls.run(mail.send, section, self._folder, channel.address, message)
+
+    def _record(self, pending: Pending, outcome: Outcome, reason: str) -> None:
+        now_ms, attempts = self._clock_ms(), pending.failures + 1
+        will_retry = outcome is Outcome.RETRY and attempts < ATTEMPTS_MAX
+        with self._database.write() as transaction:
+            if outcome is Outcome.GONE:
+                store.remove(transaction, pending.key)
+            elif will_retry:
+                store.postpone(transaction, pending, now_ms + int(BACKOFF.delay_s(attempts) * 1000))
+            else:
+                store.finish(transaction, pending, now_ms)
+        if outcome in (Outcome.RETRY, Outcome.REJECTED):
+            event = "notifications.postponed" if will_retry else "notifications.dropped"
+            _log.warning(event, channel=pending.channel.kind, reason=reason, attempts=attempts)

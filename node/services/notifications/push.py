@@ -1,0 +1,110 @@
+"""Send Web Push messages (RFC 8030). The `webpush` library encrypts (RFC 8291) and signs (RFC 8292) them."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import re
+from collections.abc import Sequence
+from typing import Final
+
+import aiohttp
+import msgspec
+import webpush
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from yarl import URL
+
+from consilium.config.sections import NotificationsSection
+from consilium.ledger.errors import Refused
+from consilium.node.services.notifications.messages import Message
+from consilium.node.services.notifications.outcomes import Outcome
+from consilium.node.services.notifications.store import Channel
+
+TIMEOUT_S: Final = 15.0
+KEPT_S: Final = 7 * 24 * 60 * 60
+"""How long a push service keeps a message for a device that is offline."""
+PAYLOAD_BYTES: Final = 256
+"""Every payload is padded to this length, so that its size does not reveal its language."""
+LOOPBACK_HOSTS: Final = ("127.0.0.1", "localhost")
+
+_ENDPOINT: Final = re.compile(r"(https?)://([a-z0-9-]+(?:\.[a-z0-9-]+)*)(:[0-9]{1,5})?/[!-~]*")
+
+
+def is_allowed(endpoint: str, hosts: Sequence[str]) -> bool:
+    """Return whether the operator allows an endpoint's host and port. Only a loopback host may use plain HTTP."""
+    if (match := _ENDPOINT.fullmatch(endpoint)) is None:
+        return False
+    scheme, host, port = match.groups("")
+    if scheme == "http" and host not in LOOPBACK_HOSTS:
+        return False
+    authority = host if (scheme, port) == ("https", ":443") else host + port
+    return any(authority.endswith(one[1:]) if one.startswith("*.") else authority == one for one in hosts)
+
+
+def require_usable(channel: Channel, hosts: Sequence[str]) -> None:
+    """Validate a new subscription. Raises Refused `notifications.bad_subscription`."""
+    if not is_allowed(channel.address, hosts):
+        raise Refused("notifications.bad_subscription", "the operator does not allow this push service")
+    try:
+        point = base64.urlsafe_b64decode(channel.p256dh + "==")
+        ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point)
+        _subscription(channel)
+    except ValueError:
+        raise Refused("notifications.bad_subscription", "its address or its key is invalid") from None
+
+
+def _subscription(channel: Channel) -> webpush.WebPushSubscription:
+    keys = {"auth": channel.auth, "p256dh": channel.p256dh}
+    return webpush.WebPushSubscription.model_validate({"endpoint": channel.address, "keys": keys})
+
+
+def new_key() -> bytes:
+    """Generate a VAPID private key as PEM."""
+    return bytes(webpush.VAPID.generate_keys()[0])
+
+
+class PushSender:
+    """Sends messages in the name of one VAPID key."""
+
+    def __init__(self, section: NotificationsSection, private_pem: bytes) -> None:
+        public = serialization.load_pem_private_key(private_pem, None).public_key()
+        public_pem = public.public_bytes(
+            serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
+        )
+        self.public_key: str = webpush.VAPID.get_application_server_key(public)
+        self._hosts = section.push_hosts
+        self._encoder = webpush.WebPush(private_pem, public_pem, section.sender, KEPT_S)
+
+    async def send(
+        self, http: aiohttp.ClientSession, channel: Channel, message: Message
+    ) -> tuple[Outcome, str]:
+        """Send a message, and return the outcome with a reason that contains no personal data."""
+        if not is_allowed(channel.address, self._hosts):
+            return Outcome.REJECTED, "the push service is no longer allowed"
+        payload = {"title": message.title, "body": message.body, "urgent": message.is_urgent}
+        padded = msgspec.json.encode(payload).ljust(PAYLOAD_BYTES)
+        encoded = await asyncio.to_thread(self._encoder.get, padded, _subscription(channel))
+        headers = {name: str(value) for name, value in encoded.headers.items()} | {
+            "Content-Type": "application/octet-stream",
+            "Urgency": "high" if message.is_urgent else "normal",
+        }
+        try:
+            async with http.post(
+                URL(channel.address, encoded=True),
+                data=encoded.encrypted,
+                headers=headers,
+                allow_redirects=False,
+                timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
+            ) as response:
+                return _outcome_of(response.status), f"HTTP {response.status}"
+        except (aiohttp.ClientError, TimeoutError) as error:
+            return Outcome.RETRY, type(error).__name__
+
+
+def _outcome_of(status: int) -> Outcome:
+    if 200 <= status < 300:
+        return Outcome.SENT
+    if status in (404, 410):
+        return Outcome.GONE
+    return Outcome.RETRY if status in (408, 429) or status >= 500 else Outcome.REJECTED

@@ -1,0 +1,169 @@
+"""The push subscriptions, email addresses and pending notifications. A patient's erasure deletes their rows.
+
+The queue has at most one row for each channel, so news that arrives while a notification waits merges into it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+
+Kind = Literal["push", "email"]
+
+PAUSE_MS: Final[Mapping[Kind, int]] = {"push": 60_000, "email": 15 * 60_000}
+"""The shortest time between two notifications on one channel, unless the second is urgent."""
+PEOPLE_PER_STATEMENT: Final = 500
+
+SCHEMA: Final = StoreSchema("notifications")
+CHANNELS: Final = SCHEMA.table(
+    "channels",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the person and the endpoint
+    patient_column(),
+    sa.Column("channel", sa.LargeBinary, nullable=False),
+    journaled=True,
+    retainable=False,
+)
+QUEUE: Final = SCHEMA.table(
+    "queue",
+    sa.Column("key", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("due_ms", sa.BigInteger, index=True),  # NULL if nothing is waiting
+    sa.Column("is_urgent", sa.Boolean, nullable=False),
+    sa.Column("revision", sa.BigInteger, nullable=False),
+    sa.Column("failures", sa.Integer, nullable=False),
+    sa.Column("sent_ms", sa.BigInteger, nullable=False),
+    backed_up=False,
+    retainable=False,
+)
+POSITION: Final = SCHEMA.table(
+    "position",
+    sa.Column("id", sa.Integer, primary_key=True),
+    sa.Column("height", sa.BigInteger, nullable=False),
+    sa.Column("event", sa.BigInteger, nullable=False),
+    backed_up=False,
+)
+"""The last event that the notifier has handled."""
+KEYS: Final = SCHEMA.table(
+    "keys",
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+"""The VAPID key under the institution's key. Every push subscription is bound to it."""
+
+
+class Channel(msgspec.Struct, frozen=True):
+    """A push subscription or an email address. An address is unconfirmed while it has a `code`."""
+
+    kind: Kind
+    address: str
+    language: str
+    p256dh: str = ""
+    auth: str = ""
+    code: str = ""
+    code_until_ms: int = 0
+    wrong_codes: int = 0
+
+
+class Pending(NamedTuple):
+    """A notification that is due. `revision` changes if more news arrives while it is being sent."""
+
+    key: bytes
+    channel: Channel
+    is_urgent: bool
+    revision: int
+    failures: int
+
+
+def channels_of(transaction: DatabaseTransaction, person: bytes) -> dict[bytes, Channel]:
+    """Return a person's channels by key."""
+    return {
+        row.key: transaction.unpack(row.channel, Channel) for row in transaction.rows_of(CHANNELS, person)
+    }
+
+
+def key_of(transaction: DatabaseTransaction, person: bytes, endpoint: str = "") -> bytes:
+    """Return the key of a person's push subscription, or of their email address if `endpoint` is empty."""
+    return transaction.database.lookup("notifications.channel", person, endpoint)
+
+
+def put(transaction: DatabaseTransaction, person: bytes, key: bytes, channel: Channel) -> None:
+    """Store or replace a channel."""
+    patient = transaction.database.patient_ref(person)
+    transaction.upsert(
+        CHANNELS, {"key": key, "patient": patient, "channel": transaction.pack(patient, channel)}
+    )
+
+
+def remove(transaction: DatabaseTransaction, key: bytes) -> None:
+    """Delete a channel and what is waiting for it."""
+    for table in (CHANNELS, QUEUE):
+        transaction.execute(table.delete().where(table.c.key == key))
+
+
+def enqueue(transaction: DatabaseTransaction, urgency: Mapping[bytes, bool], now_ms: int) -> None:
+    """Queue a notification on each confirmed channel of these people. `urgency` says for whom it is urgent."""
+    by_ref: dict[bytes, bool] = {
+        transaction.database.patient_ref(one): value for one, value in urgency.items()
+    }
+    refs = list(by_ref)
+    for start in range(0, len(refs), PEOPLE_PER_STATEMENT):
+        query = CHANNELS.select().where(CHANNELS.c.patient.in_(refs[start : start + PEOPLE_PER_STATEMENT]))
+        for row in transaction.execute(query).all():
+            channel = transaction.unpack(row.channel, Channel)
+            if not channel.code:
+                schedule(
+                    transaction, row.key, row.patient, channel.kind, now_ms, is_urgent=by_ref[row.patient]
+                )
+
+
+def schedule(
+    transaction: DatabaseTransaction, key: bytes, patient: bytes, kind: Kind, now_ms: int, *, is_urgent: bool
+) -> None:
+    """Queue a notification on one channel, or merge it into the one that is waiting. `patient` is a `PatientRef`."""
+    known = transaction.execute(QUEUE.select().where(QUEUE.c.key == key)).first()
+    sent_ms = 0 if known is None else known.sent_ms
+    due_ms = now_ms if is_urgent else max(now_ms, sent_ms + PAUSE_MS[kind])
+    if known is not None and known.due_ms is not None and not is_urgent:
+        due_ms, is_urgent = known.due_ms, known.is_urgent
+    row = {"key": key, "patient": patient, "due_ms": due_ms, "is_urgent": is_urgent, "sent_ms": sent_ms}
+    transaction.upsert(QUEUE, row | {"revision": 1 if known is None else known.revision + 1, "failures": 0})
+
+
+def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Pending]:
+    """Return the notifications that are due, urgent ones first."""
+    query = (
+        sa.select(QUEUE, CHANNELS.c.channel)
+        .join(CHANNELS, CHANNELS.c.key == QUEUE.c.key)
+        .where(QUEUE.c.due_ms <= now_ms)
+        .order_by(QUEUE.c.is_urgent.desc(), QUEUE.c.due_ms)
+        .limit(limit)
+    )
+    return [
+        Pending(row.key, transaction.unpack(row.channel, Channel), row.is_urgent, row.revision, row.failures)
+        for row in transaction.execute(query).all()
+    ]
+
+
+def finish(transaction: DatabaseTransaction, pending: Pending, now_ms: int) -> None:
+    """Take a notification off the queue. News that has arrived meanwhile stays queued."""
+    row = QUEUE.update().where(QUEUE.c.key == pending.key)
+    sent_ms = 0 if pending.channel.code else now_ms  # A confirmation code does not delay the first news.
+    transaction.execute(row.where(QUEUE.c.revision == pending.revision).values(due_ms=None, sent_ms=sent_ms))
+
+
+def postpone(transaction: DatabaseTransaction, pending: Pending, until_ms: int) -> None:
+    """Schedule a retry."""
+    changes = {"due_ms": until_ms, "failures": pending.failures + 1}
+    transaction.execute(QUEUE.update().where(QUEUE.c.key == pending.key).values(changes))
+
+
+def export(transaction: DatabaseTransaction, person: bytes) -> Iterator[tuple[str, object]]:
+    """Yield a person's channels for their export, without the keys and codes."""
+    for one in channels_of(transaction, person).values():
+        yield one.kind, {"address": one.address, "language": one.language, "confirmed": not one.code}

@@ -1,0 +1,151 @@
+"""Authenticate and answer the signed requests of `client.rpc.patient_requests`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from threading import Lock
+from typing import Any, Final
+
+import msgspec
+
+from consilium.client.crypto import envelope
+from consilium.client.rpc import patient_requests as calls
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.people import identity, representation
+from consilium.contracts.records import records
+from consilium.contracts.records.tombstones import patient_erased
+from consilium.contracts.writing import contributions
+from consilium.database.lazy import LazyDatabase
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.node.custody.local_reads.service import LocalReadService
+from consilium.node.services.notifications.service import NotificationService
+from consilium.runtime.clock import NodeClock
+from consilium.runtime.rate_limit import RateLimiter
+from consilium.storage.vault.port import EnvelopeStore
+
+UPLOAD_BYTES_PER_DAY_MAX: Final = 200_000_000
+"""The limit for one sender at one node."""
+UPLOAD_COST_BYTES_MIN: Final = 100_000
+"""A smaller envelope counts as this much, which limits the number of uploads too."""
+
+
+class PatientRequests:
+    """The service behind uploads, correction requests and notification settings. Call `answer` in a thread."""
+
+    def __init__(
+        self,
+        *,
+        reads: LocalReadService,
+        database: LazyDatabase,
+        vault: EnvelopeStore | None,
+        notifications: NotificationService,
+        chain_id: bytes,
+        state: Callable[[], StateReader],
+        clock: NodeClock,
+    ) -> None:
+        """`vault` is None on an observer, from which custodians do not fetch envelopes."""
+        self._reads = reads
+        self._database = database
+        self._vault = vault
+        self._notifications = notifications
+        self._chain_id = chain_id
+        self._state = state
+        self._clock = clock
+        self._uploaded = RateLimiter(UPLOAD_BYTES_PER_DAY_MAX, DAY_MS)
+        self._uploaded_lock = Lock()
+
+    def answer(self, method: str, request: calls.SignedRequest) -> msgspec.Struct:
+        """Verify a request, and carry it out. Raises Refused `readings.*`, `identity.*`, or the method's errors."""
+        patient, key = bytes(request.patient), bytes(request.key)
+        entry = identity.KEYS.get(self._state(), key)
+        sender = patient if entry is None else entry.identity
+        digest = calls.request_digest(
+            self._chain_id, self._reads.institution, method, patient, request.body, request.asked_ms
+        )
+        self._reads.require_signed(sender, key, request.asked_ms, digest, bytes(request.signature))
+        representation.require_patient(self._state(), patient)
+        if method == calls.NOTIFY:
+            return self._notify(patient, sender)
+        capacity = representation.capacity_of(self._state(), sender, patient, self._clock())
+        if sender != patient and key not in identity.require(self._state(), sender).keys:
+            capacity = None  # As on the ledger, a session key cannot act for somebody else.
+        if method == calls.UPLOAD:
+            return self._upload(patient, sender, capacity, request.body)
+        if method == calls.CONFIGURE_NOTIFICATIONS:
+            if sender != patient:
+                raise Refused("notifications.not_allowed", "people manage only their own notifications")
+            return self._notifications.configure(patient, _decode(request.body, calls.NotificationChange))
+        if capacity not in (representation.PATIENT, representation.GUARDIAN):
+            raise Refused("corrections.cannot_request", "only the patient or a guardian may ask")
+        is_new = method == calls.REQUEST_CORRECTION
+        asked = _decode(request.body, calls.NewCorrectionRequest) if is_new else None
+        return self._corrections(patient, sender, asked)
+
+    def _notify(self, patient: bytes, sender: bytes) -> calls.Accepted:
+        if identity.require(self._state(), sender).kind != identity.INSTITUTION:
+            raise Refused("notifications.not_allowed", "only an institution can notify a patient")
+        self._notifications.notify(patient)
+        return calls.Accepted()
+
+    def _upload(self, patient: bytes, sender: bytes, capacity: str | None, raw: bytes) -> calls.Accepted:
+        if self._vault is None:
+            raise Refused("uploads.unavailable")
+        if capacity not in contributions.CAPACITIES:
+            raise Refused("records.cannot_contribute", patient.hex())
+        self._require_not_erased(patient)
+        envelope.parse(raw)  # The vault collects only unanchored data that has the form of a record.
+        with self._uploaded_lock:
+            wait_s = self._uploaded.take(sender, max(len(raw), UPLOAD_COST_BYTES_MIN))
+        if wait_s:
+            raise Refused("uploads.too_much", f"try again in {math.ceil(wait_s / 60)} minutes")
+        self._vault.put_many([(envelope.envelope_digest(raw), raw)])
+        return calls.Accepted()
+
+    def _corrections(
+        self, patient: bytes, sender: bytes, asked: calls.NewCorrectionRequest | None
+    ) -> calls.CorrectionRequests:
+        """Store a new request, if there is one. Return all requests, of which a guardian sees only their own."""
+        # A node starts without the database's libraries.
+        from consilium.ingest.review import correction_requests
+        from consilium.ingest.review.store import ReviewQueue
+
+        if asked is None and not self._database.was_created:
+            return calls.CorrectionRequests([])
+        queue = ReviewQueue(self._database())
+        if asked is not None:
+            with queue.database.write():
+                # This check holds the write lock, so that no request can follow the deletion of the patient's rows.
+                self._require_not_erased(patient)
+                self._require_correctable(bytes.fromhex(asked.record), patient, sender)
+                correction_requests.hold(queue, patient, sender, asked)
+        with queue.database.read() as transaction:
+            found = correction_requests.requests_of(transaction, patient)
+        return calls.CorrectionRequests(
+            [one for one in found if sender == patient or one.requester == sender.hex()]
+        )
+
+    def _require_correctable(self, record: bytes, patient: bytes, sender: bytes) -> None:
+        state = self._state()
+        known = records.visible_record(state, record)
+        place = None if known is None else records.COMPARTMENTS.get(state, known.compartment)
+        if known is None or place is None or place.patient != patient:
+            raise Refused("corrections.unknown_record", record.hex())
+        if known.author != self._reads.institution:
+            raise Refused("corrections.cannot_request", "another author wrote this record")
+        if sender != patient and not place.general:
+            raise Refused("corrections.cannot_request", "a guardian cannot read sensitive records")
+
+    def _require_not_erased(self, patient: bytes) -> None:
+        if patient_erased(self._state(), patient):
+            raise Refused("erasure.erased", patient.hex())
+
+
+def _decode(body: bytes, kind: Any) -> Any:
+    if len(body) > calls.JSON_BYTES_MAX:
+        raise Refused("codec.oversized", f"the request's body exceeds {calls.JSON_BYTES_MAX} bytes")
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Refused("codec.malformed", f"the request's body: {error}") from None

@@ -1,0 +1,71 @@
+"""Pairing channels: short-lived signaling channels between a user's browser and a device that has scanned its code.
+
+No state object names them. The host, who must have an identity, opens one by sending the first message. The channel's
+name contains the other participant's key, whose secret is in the code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, Generic, TypeVar
+
+from consilium.contracts.people import identity
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+PREFIX: Final = b"pairing/"
+LIFETIME_MS: Final = 10 * 60 * 1000
+PAIRINGS_MAX: Final = 256
+PAIRINGS_PER_HOST_MAX: Final = 4
+"""If a host opens more channels, its oldest one closes."""
+
+_C = TypeVar("_C")
+
+
+@dataclass(frozen=True, slots=True)
+class _Pairing(Generic[_C]):
+    host: bytes
+    host_key: bytes
+    until_ms: int
+    channel: _C
+
+
+def host_of(state: StateReader, key: bytes, time_ms: int) -> bytes | None:
+    """Return the identity for which a key may open a channel. Guests may not, because anyone can create many."""
+    entry = identity.KEYS.get(state, key)
+    if entry is None or identity.key_standing(state, entry.identity, key, time_ms) is not None:
+        return None
+    return None if identity.require(state, entry.identity).kind == identity.GUEST else entry.identity
+
+
+class Pairings(Generic[_C]):
+    """The open pairing channels. They have their own limit, so that they cannot displace video visits."""
+
+    def __init__(self, new_channel: Callable[[], _C]) -> None:
+        self._new_channel = new_channel
+        self._open: dict[bytes, _Pairing[_C]] = {}
+
+    def enter(self, name: bytes, key: bytes, opener: bytes | None, now_ms: int) -> tuple[_C, int]:
+        """Return a channel and the key's participant index. `opener` is the identity that may create the channel.
+
+        Raises Refused `rooms.unknown`, `rooms.not_yours` or `rooms.full`.
+        """
+        self._open = {known: one for known, one in self._open.items() if now_ms < one.until_ms}
+        if name not in self._open:
+            if opener is None:
+                raise Refused("rooms.unknown", "the pairing code has expired or was never valid")
+            self._make_room(opener)
+            self._open[name] = _Pairing(opener, key, now_ms + LIFETIME_MS, self._new_channel())
+        pairing = self._open[name]
+        keys = (pairing.host_key, name.removeprefix(PREFIX))
+        if key not in keys:
+            raise Refused("rooms.not_yours", key.hex())
+        return pairing.channel, keys.index(key)
+
+    def _make_room(self, host: bytes) -> None:
+        own = [name for name, one in self._open.items() if one.host == host]
+        if len(own) >= PAIRINGS_PER_HOST_MAX:
+            del self._open[own[0]]
+        if len(self._open) >= PAIRINGS_MAX:
+            raise Refused("rooms.full", f"{PAIRINGS_MAX} pairings are in progress")

@@ -1,0 +1,330 @@
+"""An operator votes and explores, an auditor follows a flag, and no other role can do either."""
+
+from __future__ import annotations
+
+import asyncio
+import csv
+import io
+import json
+import zipfile
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+import pytest_asyncio
+from playwright.async_api import Page, expect
+from typer.testing import CliRunner
+
+from consilium.appkit import DemoSite
+from consilium.cli.main import app
+from consilium.client.operations.consent import emergency, treatment
+from consilium.client.operations.network import documents, governance, rules
+from consilium.gateway.oversight.routes import BUILT_IN
+from consilium.ledger.errors import Refused
+from tests.portal.demo import Demo, demo_of
+from tests.portal.visitor import LAPTOP, PHONE, Visitor
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(300),
+    pytest.mark.xdist_group("console"),
+    pytest.mark.asyncio(loop_scope="session"),
+]
+
+DAY_MS = 24 * 60 * 60 * 1_000
+FORMULA = '=HYPERLINK("x") <b>Eve</b>'
+ANY_ORIGIN = {"Access-Control-Allow-Origin": "*"}
+WIDTHS = pytest.mark.parametrize("width", [PHONE, LAPTOP])
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def demo(portal_is_built: None, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Demo]:
+    async with demo_of(tmp_path_factory.mktemp("console"), "audit") as running:
+        yield running
+
+
+async def verified(demo: Demo, *words: object) -> Any:
+    """Run a command that verifies a file offline."""
+    arguments = [*map(str, words), "--genesis", str(demo.folder / "genesis.json"), "--json"]
+    return await asyncio.to_thread(CliRunner().invoke, app, arguments)
+
+
+async def downloaded(page: Page, button: str, path: Path) -> Path:
+    async with page.expect_download() as saving:
+        await page.get_by_role("button", name=button).click()
+    await (await saving.value).save_as(path)
+    return path
+
+
+async def look(visitor: Visitor, name: str, width: int) -> None:
+    """`look` covers both widths, so one walk of a story is enough for it."""
+    if width == LAPTOP:
+        await visitor.look(name)
+
+
+@WIDTHS
+async def test_an_operator_votes(demo: Demo, visitor: Visitor, width: int) -> None:
+    page, university = visitor.page, demo.network.session(DemoSite.UNIVERSITY)
+    title, choice, outcome = "an allowance for an initial load", "Approve", "accepted"
+    if width == PHONE:
+        proposal, _ = await governance.propose_replication(university, 4)
+        await governance.vote(demo.network.session(DemoSite.PHARMACY), proposal, approve=False)
+        title, choice, outcome = "Set the replication factor to 4", "Reject", "rejected"
+    await page.set_viewport_size({"width": width, "height": 900})
+    await demo.log_in(visitor, "operator")
+    await look(visitor, "console-votes", width)
+    await page.get_by_role("link", name=title).click()
+    await page.get_by_role("button", name="Cast the vote").click()
+    await page.get_by_role("heading", name="There is a problem").wait_for()
+    await page.get_by_label(choice, exact=True).check()
+    await look(visitor, "console-vote", width)
+    await page.get_by_role("button", name="Cast the vote").click()
+    await page.get_by_text(f"the network has {outcome} the change").wait_for()
+    await demo.wait_level()
+    own = demo.network.session(DemoSite.HOSPITAL).identity
+    (decided,) = [
+        one.value for one in await governance.proposals(university.rpc) if one.value.outcome == outcome
+    ]
+    assert own in (decided.approvals if choice == "Approve" else decided.rejections)
+
+
+async def test_an_operator_approves_an_upgrade_and_a_document(demo: Demo, visitor: Visitor) -> None:
+    page, network = visitor.page, demo.network
+    university, pharmacy = network.session(DemoSite.UNIVERSITY), network.session(DemoSite.PHARMACY)
+    digest, _ = await documents.publish(university, b"a,b\n", "formulary", 2, "text/csv")
+    await rules.switch(university, "supply", 0, await university.tip_ms() + 30 * DAY_MS)
+    await demo.wait_level()
+    await asyncio.gather(*(documents.adopt(one, "formulary.de", digest) for one in (university, pharmacy)))
+    await demo.log_in(visitor, "operator")
+    for title, notice in (
+        ("Turn off the application “supply”", "is recorded."),
+        ("Adopt “formulary”", "has accepted"),
+    ):
+        await page.get_by_role("link", name=title).click()
+        await page.get_by_role("checkbox").check()
+        await page.get_by_role("button", name="Cast the vote").click()
+        await expect(page.locator(".success-banner")).to_contain_text(notice)
+        await page.get_by_role("link", name="All votes").click()
+    hospital = network.session(DemoSite.HOSPITAL)
+    assert [one.document for one in await documents.adopted(hospital.rpc)] == [digest]
+    (upgrade,) = (await rules.overview(hospital.rpc)).waiting
+    assert upgrade.approvals == [university.identity, hospital.identity]
+    for ballot, status in (
+        (f"upgrade:supply:0:{upgrade.from_ms}", 422),
+        (f"upgrade:supply:0:{upgrade.from_ms + 1}", 409),
+    ):
+        with pytest.raises(Refused, match=f": {status} "):
+            await network.request(
+                "operator", "POST", "/apps/console/votes", {"ballot": ballot, "approve": False}
+            )
+
+
+async def test_an_operator_explores_and_monitors(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
+    page, hospital, patient = visitor.page, demo.network.session(DemoSite.HOSPITAL), demo.network.patients[1]
+    _, done = await treatment.attest(
+        hospital, patient.account, await hospital.tip_ms() + DAY_MS, witness=patient.wallet
+    )
+    block = (await hospital.rpc.block(done.height)).block.header.hash.hex()
+    await demo.log_in(visitor, "operator", "explorer")
+    await visitor.look("console-explorer")
+
+    async def search(text: str) -> None:
+        await visitor.turn_to("explorer")
+        await page.get_by_label("Search the ledger").fill(text)
+        await page.get_by_role("button", name="Search").click()
+
+    await search("0" * 64)
+    await page.get_by_role("link", name="Nothing on the ledger matches").wait_for()
+    for text in (str(done.height), f" 0x{block.upper()}"):
+        await search(text)
+        await page.get_by_role("cell", name="treatment.attest").wait_for()
+    await visitor.look("console-block")
+    await search(done.id.hex())
+    await page.get_by_role("heading", name="treatment.attest").wait_for()
+    await visitor.look("console-transaction")
+    receipt = await downloaded(page, "Download the receipt", tmp_path / "one.receipt")
+    result = await verified(demo, "receipt", "verify", receipt)
+    assert (result.exit_code, done.id.hex() in result.stdout) == (0, True), result.output
+    await search(patient.account.hex())
+    await page.get_by_text("treatment.attested").click()
+    assert patient.family not in await page.locator("main").inner_text()
+    await visitor.look("console-identity")
+    await search("wei tanaka")
+    await page.get_by_role("heading", name="Wei Tanaka").wait_for()
+    await search("0")
+    await page.get_by_role("heading", name="rules.found").wait_for()
+
+    pruned = {"height": 1, "missing": "pruned", "names": {}, "rows": [], "events": []}
+    await visitor.intercept(
+        "**/apps/console/blocks/1", lambda route: route.fulfill(json=pruned, headers=ANY_ORIGIN)
+    )
+    await search("1")
+    await page.get_by_text("This node has pruned its older blocks").wait_for()
+    assert await page.get_by_role("alert").count() == 0
+
+    await page.get_by_role("link", name="Validators").click()
+    await expect(page.locator("cs-history-plot canvas")).to_have_count(5)
+    await expect(page.get_by_role("cell", name="Connected")).to_have_count(4)
+    await visitor.look("console-monitor")
+    await page.get_by_role("link", name="Review queue").click()
+    await page.get_by_role("link", name="Open (0)").wait_for()
+
+
+@WIDTHS
+async def test_an_auditor_follows_a_flag(demo: Demo, visitor: Visitor, tmp_path: Path, width: int) -> None:
+    page, patient = visitor.page, demo.network.patients[-1]
+    await page.set_viewport_size({"width": width, "height": 900})
+    await demo.log_in(visitor, "auditor")
+    await look(visitor, "audit-flags", width)
+    await page.get_by_role("link", name=demo.network.staff("doctor").name).click()
+    await page.get_by_role("heading", name="No treatment relationship").wait_for()
+    await page.get_by_text("Charts opened without a relationship: 1 of 1.").wait_for()
+    await page.get_by_text("A consent does not replace a relationship.").wait_for()
+    if width == LAPTOP:
+        await page.get_by_role("button", name="Show patients' names").click()
+        await page.get_by_role("cell", name=patient.name).wait_for()
+    await look(visitor, "audit-flag", width)
+    export = await downloaded(page, "Export 1 entry with its proof", tmp_path / "audit.zip")
+    result = await verified(demo, "access", "verify-export", export)
+    assert (result.exit_code, json.loads(result.stdout)["entries"]) == (0, 1), result.output
+
+    await page.get_by_role("link", name="Disclosures").click()
+    await page.get_by_label("Patient (optional)").fill("no such number")
+    await page.get_by_role("button", name="Search").click()
+    await page.get_by_role("link", name="No single patient has this id").wait_for()
+    assert ["status of 422" in one for one in visitor.complaints] == [True]
+    visitor.complaints.clear()
+    await page.get_by_label("Patient (optional)").fill(
+        "{system}|{value}".format(**demo.network.patients[-2].identifier)
+    )
+    await page.get_by_role("button", name="Search").click()
+    await expect(page.get_by_role("cell", name=demo.network.staff("doctor").name)).to_have_count(0)
+    await page.get_by_role("combobox", name="Basis").select_option("Emergency")
+    await expect(page.locator("tbody tr")).to_have_count(1)
+    await page.get_by_role("cell", name="in an emergency").wait_for()
+    await look(visitor, "audit-disclosures", width)
+    assert await page.get_by_text("This page has not loaded everything.").count() == 0
+
+
+async def test_an_auditor_reviews_an_emergency(demo: Demo, visitor: Visitor) -> None:
+    page, hospital = visitor.page, demo.network.session(DemoSite.HOSPITAL)
+    await demo.log_in(visitor, "auditor", "emergencies")
+    await visitor.look("audit-emergencies")
+    await visitor.turn_to("reviews")
+    await page.get_by_role("link", name="Review this emergency").click()
+    await page.get_by_role("cell", name="in an emergency").wait_for()
+    await page.get_by_label("Not justified").check()
+    await visitor.look("audit-emergency")
+    await page.get_by_role("button", name="Record the review").click()
+    await page.get_by_text("The review is recorded.").wait_for()
+    await demo.wait_level()
+    glass = await emergency.glass_of(hospital, bytes.fromhex(page.url.rpartition("/")[2]))
+    assert glass is not None
+    assert (glass.outcome, glass.reviewer) == ("unjustified", hospital.identity)
+
+
+async def test_the_workspace_says_what_it_has_not_loaded(demo: Demo, visitor: Visitor) -> None:
+    found = await demo.network.request("auditor", "GET", "/apps/audit/accesses")
+    await demo.log_in(visitor, "auditor")
+    partial = found | {"gaps": ["local"], "total": 5_000}
+    await visitor.intercept(
+        "**/apps/audit/accesses*", lambda route: route.fulfill(json=partial, headers=ANY_ORIGIN)
+    )
+    await visitor.turn_to("disclosures")
+    notice = visitor.page.get_by_role("status").filter(has_text="This page has not loaded everything.")
+    await expect(notice).to_contain_text("Some reads of your institution's own records are missing.")
+    await expect(notice).to_contain_text("of 5,000 entries")
+
+
+async def test_local_reads_are_flagged_and_an_altered_export_fails(demo: Demo, tmp_path: Path) -> None:
+    network, hospital = demo.network, demo.network.institutions[DemoSite.HOSPITAL]
+    eve, patients = await hospital.employ(FORMULA), network.patients[2:5]
+    until_ms = await hospital.session.tip_ms() + DAY_MS
+    await treatment.attest(hospital.session, patients[0].account, until_ms, witness=patients[0].wallet)
+    await demo.wait_level()
+    for one in patients:
+        await hospital.client(FORMULA).request("GET", f"/fhir/Condition?patient={one.account.hex()}")
+    found = await network.request(
+        "auditor", "GET", f"/apps/audit/accesses?person={eve.wallet.identity.hex()}"
+    )
+    local = [one for one in found["accesses"] if one["source"] == "local"]
+    untreated = {one["patient"] for one in local if "relationship" in one["flags"]}
+    assert (len(local), untreated) == (3, {one.account.hex() for one in patients[1:]})
+
+    await hospital.configure("audit", {"charts_min": 1})
+    found = await network.request("auditor", "GET", "/apps/audit/accesses?person=eve")
+    await hospital.configure("audit", {})
+    assert {one["rule"] for one in found["flags"]} == {"volume", "relationship"}
+
+    found = await network.request("auditor", "GET", "/apps/audit/accesses")
+    selection = {name: found[name] for name in ("first_day", "last_day")}
+    selection["entries"] = [one["id"] for one in found["accesses"]]
+    archive = zipfile.ZipFile(
+        io.BytesIO(await network.request("auditor", "POST", "/apps/audit/export", selection))
+    )
+    archive.extractall(tmp_path)
+    assert (await verified(demo, "access", "verify-export", tmp_path)).exit_code == 0
+    table = archive.read("accesses.csv").decode("utf-8-sig")
+    rows = list(csv.DictReader(io.StringIO(table)))
+    assert f"'{FORMULA}" in {row["reader_name"] for row in rows}
+    ledger = next(row for row in rows if row["source"] == "ledger")
+    lines = table.splitlines(keepends=True)
+    for altered in (
+        table.replace(patients[1].account.hex(), patients[0].account.hex()),
+        table.replace(ledger["time"], "2001-01-01T00:00:00.000Z"),
+        table.replace(ledger["entry"], ledger["entry"].replace("-0-", "-1-")),
+        "".join(lines[:-1]),
+        "".join([*lines[:-1], lines[1]]),
+    ):
+        (tmp_path / "accesses.csv").write_bytes(altered.encode())
+        assert (await verified(demo, "access", "verify-export", tmp_path)).exit_code == 1
+
+
+async def test_each_role_reaches_only_its_own_routes(demo: Demo) -> None:
+    hospital = demo.network.institutions[DemoSite.HOSPITAL]
+    allowed = {
+        "": set(),
+        "console.observer": {"console.read"},
+        "console.operator": {"console.read", "console.vote"},
+        "console.reviewer": {"console.review"},
+        "audit.auditor": {"audit.read", "audit.review"},
+    }
+    routes = [
+        (one.method, f"/apps/{name}/{one.path.format(id='0' * 32, height=1)}", f"{name}.{one.permission}")
+        for name, declared in BUILT_IN.items()
+        for one in declared.routes
+    ]
+    routes.append(("GET", "/staff/review", "console.review"))
+    await asyncio.gather(
+        *(hospital.employ(f"Role {role}".strip(), [role] if role else []) for role in allowed)
+    )
+    await demo.wait_level()
+
+    async def is_forbidden(role: str, method: str, path: str) -> bool:
+        try:
+            await hospital.client(f"Role {role}".strip()).request(
+                method, path, None if method == "GET" else {}
+            )
+        except Refused as refusal:
+            return ": 403 " in refusal.detail
+        return False
+
+    async with aiohttp.ClientSession() as anonymous:
+        for method, path, permission in routes:
+            async with anonymous.request(method, hospital.gateway_url + path) as response:
+                assert response.status == 401, path
+            for role, permissions in allowed.items():
+                assert await is_forbidden(role, method, path) == (permission not in permissions), (role, path)
+
+
+@pytest.mark.parametrize(
+    ("role", "entries"), [("operator", ["Console"]), ("auditor", ["Audit"]), ("doctor", []), ("patient", [])]
+)
+async def test_each_role_sees_only_its_own_pages(
+    demo: Demo, visitor: Visitor, role: str, entries: list[str]
+) -> None:
+    await demo.log_in(visitor, role)
+    menu = await visitor.page.locator("#navigation a").all_inner_texts()
+    assert [one for one in menu if one in ("Console", "Audit")] == entries

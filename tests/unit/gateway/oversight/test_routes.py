@@ -1,0 +1,156 @@
+"""The console and the audit workspace on a chain that is pruned, long, or uses applications."""
+
+import io
+import zipfile
+from datetime import date
+from functools import partial
+from types import SimpleNamespace
+from unittest import mock
+
+import msgspec
+import pytest
+
+from consilium.appkit import Request, Routes
+from consilium.applications.recovery.contract import ApproveRecovery
+from consilium.client.documents.package_files import Folder
+from consilium.client.operations.charts import access
+from consilium.client.operations.network import governance
+from consilium.client.operations.records import records
+from consilium.contracts.kernel import settings
+from consilium.contracts.network.ballot import ChangeSettings
+from consilium.gateway.oversight import audit, audit_export, decoding, event_scan, explorer, votes
+from consilium.gateway.oversight.flags import Thresholds
+from consilium.gateway.oversight.routes import with_built_in
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import VALIDITY_MAX_MS
+from consilium.testkit.memory.network import network, staff
+
+
+def context_of(care, database):
+    """Add to the in-memory client what these routes need beyond it."""
+    rpc, status = care.rpc, care.rpc.status
+
+    async def with_clock():
+        return await status() | {"clock": {"time_ms": care.node.clock.now_ms()}}
+
+    async def find_block(_, **params):
+        return {"height": await care.service.height_of(bytes.fromhex(params["hash"]))}
+
+    rpc.status, rpc.call, rpc.transaction_receipt = with_clock, find_block, care.service.transaction_receipt
+    return SimpleNamespace(
+        session=care.north, database=database, settings=Thresholds(), institution_name=lambda _: "North"
+    )
+
+
+async def denied_request(care):
+    reader = care.session(await staff(care.north, "lee"))
+    general, _, _ = await records.general_compartment(reader, care.petra.identity)
+    await access.request(reader, "TREAT", compartments=[general])
+
+
+async def prune(care):
+    await care.pass_time(VALIDITY_MAX_MS + 60_000)
+    assert care.node.executor.store.prune(2)
+
+
+async def test_pruned_blocks_are_explained(database):
+    async with network() as care:
+        context = context_of(care, database)
+        (event, *_) = await care.rpc.events(subject=care.petra.identity)
+        first, height = event.event.transaction.hex(), event.cursor.height
+        read = partial(explorer.read_transaction, context, Request("GET", {"id": first}))
+        assert (await read())["operations"][0]["fields"]
+        await prune(care)
+        assert (await read())["missing"] == "pruned"
+        found = await explorer.search(context, Request("GET", parameters=explorer.Search(first)))
+        assert found == {"kind": "transaction", "id": first}
+        block = await explorer.read_block(
+            context, Request("GET", {"height": str(height)}, parameters=explorer.BlockPage())
+        )
+        assert (block["missing"], {one["transaction"] for one in block["events"]}) == ("pruned", {first})
+        listed = await explorer.list_blocks(context, Request("GET", parameters=explorer.BlockList(height)))
+        assert [one.get("missing") for one in listed["blocks"]] == ["pruned"] * height + [None]
+        with pytest.raises(Refused, match=r"gateway\.not_found"):
+            await explorer.read_receipt(context, Request("GET", {"id": first}))
+
+
+@pytest.mark.parametrize("text", ["9" * 15, "9" * 40, "-1", "²", "f" * 32, "f" * 64, " ", "<script>"])
+async def test_a_search_for_nonsense_finds_nothing(database, text):
+    async with network() as care:
+        found = await explorer.search(
+            context_of(care, database), Request("GET", parameters=explorer.Search(text))
+        )
+        assert found["kind"] == "none"
+
+
+async def test_an_export_proves_a_denial_whose_block_was_pruned(database, tmp_path):
+    async with network() as care:
+        context = context_of(care, database)
+        await denied_request(care)
+        await prune(care)
+        found = await audit.search_accesses(context, Request("GET", parameters=audit.Filter()))
+        (row,) = found["accesses"]
+        assert (row.allowed, row.bases, found["gaps"]) == (False, ["no-basis"], ["local", "baseline"])
+        selection = audit.Selection(found["first_day"], found["last_day"], [row.id])
+        response = await audit.export_accesses(context, Request("POST", value=selection))
+        zipfile.ZipFile(io.BytesIO(response.body)).extractall(tmp_path)
+        assert audit_export.verify(Folder(tmp_path), care.harness.genesis).gaps == found["gaps"]
+        table = tmp_path / audit_export.TABLE
+        table.write_bytes(table.read_bytes().replace(b",deny,", b",allow,"))
+        with pytest.raises(Refused, match="row 1: verdict differs"):
+            audit_export.verify(Folder(tmp_path), care.harness.genesis)
+        unknown = msgspec.structs.replace(selection, entries=[row.id, "local-1"])
+        with pytest.raises(Refused, match="1 of the entries"):
+            await audit.export_accesses(context, Request("POST", value=unknown))
+
+
+async def test_a_search_reports_each_limit_that_it_reaches(database):
+    async with network() as care:
+        context, everything = context_of(care, database), Request("GET", parameters=audit.Filter())
+        await denied_request(care)
+        await access.request(
+            care.patient,
+            "PATRQT",
+            compartments=[(await records.general_compartment(care.patient, care.petra.identity))[0]],
+        )
+        with mock.patch.object(audit, "ROWS_MAX", 1):
+            found = await audit.search_accesses(context, everything)
+        assert (len(found["accesses"]), found["total"], "ledger" in found["gaps"]) == (1, 2, False)
+        with mock.patch.multiple(event_scan, EVENTS_MAX=1, PAGE_EVENTS=1):
+            found = await audit.search_accesses(context, everything)
+        assert (found["total"], "ledger" in found["gaps"]) == (1, True)
+        for first, last in ((date.min, date.max), (date.max, date.min)):
+            with pytest.raises(Refused, match="1 to 366 days"):
+                await audit.search_accesses(context, Request("GET", parameters=audit.Filter(first, last)))
+        for day in (date.min, date.max):
+            assert (await audit.search_accesses(context, Request("GET", parameters=audit.Filter(day, day))))[
+                "total"
+            ] == 0
+
+
+async def test_a_proposal_for_settings_shows_what_it_replaces():
+    async with network() as care:
+        change = ChangeSettings(
+            msgspec.structs.replace(settings.current(care.node.executor.store.state), review_ms=5)
+        )
+        before = votes._replaced(change, care.node.executor.store.state)
+        assert [one.name for one in before] == ["review_ms"]
+        proposal, _ = await governance.propose(care.north, change)
+        (found,) = await votes.ballots(care.north, await care.rpc.status(), [proposal])
+        assert (found.subject, found.outcome, found.replaced) == ("ChangeSettings", "accepted", [])
+
+
+def test_an_applications_operation_is_decoded():
+    raw = codec.encode(ApproveRecovery(bytes(16), b"\1" * 32))
+    assert decoding.decode_body("recovery.approve", raw) == [
+        decoding.Field("patient", "id", "00" * 16),
+        decoding.Field("key", "hex", "01" * 32),
+    ]
+    assert decoding.decode_body("recovery.approve", raw + b"\0") is None
+    assert decoding.decode_body("unknown.operation", raw) is None
+
+
+def test_an_application_cannot_take_a_built_in_name():
+    with pytest.raises(Refused, match=r"application\.broken"):
+        with_built_in({"audit": Routes(permissions={}, routes=())})

@@ -1,0 +1,277 @@
+"""The notifier on a real database, with a scripted chain and clock, and with local push and mail servers."""
+
+import asyncio
+import re
+import ssl
+from base64 import urlsafe_b64decode
+from types import SimpleNamespace
+
+import aiohttp
+import pytest
+from aiosmtpd.smtp import AuthResult
+from joserfc import jwt
+from joserfc.jwk import ECKey
+
+from consilium.client.rpc.patient_requests import (
+    AddPush,
+    ConfirmEmail,
+    RemoveEmail,
+    RemovePush,
+    SetEmail,
+    ShowSettings,
+)
+from consilium.config.sections import NotificationsSection
+from consilium.contracts.registry import default_registry
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import Event
+from consilium.node.services.notifications import events, mail, messages, notifier, push, settings, store
+from consilium.node.services.notifications.outcomes import Outcome
+from consilium.runtime.files import SECRET_MODE
+from consilium.storage.events import EVENT_INDEX_LAST, Place
+from consilium.testkit.contracts import NORTH, PAUL, PETRA
+from tests.certificates import self_signed
+from tests.databases import leaked
+from tests.notification_servers import PORTAL_URL, SENDER, Device, base64url, notification_servers
+from tests.unit.contracts import care
+from tests.unit.contracts.records.test_records import _SHARED
+
+pytestmark = pytest.mark.integration
+
+HOUR_MS = 3_600_000
+ADDRESS = "petra.canary@mail.example"
+
+
+class Institution:
+    """A notifier whose chain has one block for each event. Paul represents Petra."""
+
+    def __init__(self, database, servers, http):
+        world = _SHARED.copy()
+        world.ok(PETRA, care.appointing(PAUL))
+        self.database, self.servers, self.http = database, servers, http
+        self.state, self.now_ms, self.base, self.events = world.state, world.time_ms, 0, []
+        self.restart()
+
+    def restart(self):
+        section = NotificationsSection(**self.servers.settings)
+        self.notifier = notifier.Notifier(
+            section, self.database.folder, self.database, self, lambda: self.now_ms
+        )
+        self.configure = self.notifier.configure
+
+    @property
+    def tip(self):
+        return SimpleNamespace(height=len(self.events))
+
+    def events_of_kinds(self, after, limit, kinds):
+        found = [one for one in self.events[after.height :] if one.kind in kinds]
+        return found, Place(len(self.events), EVENT_INDEX_LAST)
+
+    def emit(self, kind, second=NORTH):
+        self.events.append(Event(kind, [PETRA.id, second.id], bytes(32), 0, self.now_ms, b""))
+
+    def subscribe(self, person=PETRA, name="phone"):
+        device = self.servers.device(name)
+        self.configure(person.id, AddPush(device.endpoint, device.p256dh, device.auth))
+        return device
+
+    async def run(self, later_ms=0):
+        """Let time pass, send what is due, and return the pushes and emails that arrived."""
+        self.now_ms += later_ms
+        self.notifier.follow()
+        while await self.notifier.send_due(self.http):
+            pass
+        return [
+            one.get_nowait() for one in (self.servers.pushes, self.servers.emails) for _ in range(one.qsize())
+        ]
+
+    async def ask_for_code(self, language="en"):
+        self.configure(PETRA.id, SetEmail(ADDRESS, language))
+        (email,) = await self.run()
+        return re.search(r"\d{6}", email.get_content())[0]
+
+
+@pytest.fixture
+async def institution(database):
+    async with notification_servers() as servers, aiohttp.ClientSession() as http:
+        yield Institution(database, servers, http)
+
+
+def code_of(call, *arguments):
+    with pytest.raises(Refused) as caught:
+        call(*arguments)
+    return caught.value.code
+
+
+async def test_a_push_is_encrypted_and_signed_and_names_nothing(institution):
+    device = institution.subscribe()
+    institution.emit("recovery.proposed")
+    ((request, body),) = await institution.run()
+    title, text = (
+        "Please check your patient portal today",
+        "Something needs your attention. Log in as soon as you can.",
+    )
+    shown = device.show(body)
+    assert shown["payload"] == {"title": title, "body": text, "urgent": True}
+    assert (shown["title"], shown["body"], shown["requireInteraction"]) == (title, text, True)
+    headers = [request.headers[name] for name in ("Content-Encoding", "TTL", "Urgency")]
+    assert headers == ["aes128gcm", "604800", "high"]
+    token, key = re.fullmatch(r"vapid t=(\S+), k=(\S+)", request.headers["Authorization"]).groups()
+    institution.restart()
+    assert key == institution.configure(PETRA.id, ShowSettings()).push_key
+    point = urlsafe_b64decode(key + "=")
+    public = ECKey.import_key(
+        {"kty": "EC", "crv": "P-256", "x": base64url(point[1:33]), "y": base64url(point[33:])}
+    )
+    assert jwt.decode(token, public, ["ES256"]).claims["sub"] == f"mailto:{SENDER}"
+
+
+async def test_news_merges_reaches_representatives_and_survives_a_restart(institution):
+    institution.subscribe(PETRA, "petra")
+    institution.subscribe(PAUL, "paul")
+    institution.emit("records.completed", PETRA)
+    institution.emit("consent.granted")
+    assert await institution.run() == []
+    for _ in range(3):
+        institution.emit("records.completed")
+    institution.restart()
+    assert sorted(request.path for request, _ in await institution.run()) == ["/push/paul", "/push/petra"]
+    institution.restart()
+    institution.notifier.notify(PETRA.id)
+    assert await institution.run() == []
+    assert [request.path for request, _ in await institution.run(60_000)] == ["/push/petra"]
+    institution.configure(PAUL.id, RemovePush())
+    institution.emit("emergency.declared")
+    assert [request.path for request, _ in await institution.run()] == ["/push/petra"]
+
+
+async def test_retries_are_durable_and_bounded_and_a_dead_subscription_is_removed(institution, monkeypatch):
+    monkeypatch.setattr(notifier, "ATTEMPTS_MAX", 3)
+    institution.subscribe()
+    for status, attempts in ((503, [1, 0, 1, 1, 0]), (307, [1, 0, 0, 0, 0]), (410, [1, 0, 0, 0, 0])):
+        assert institution.configure(PETRA.id, ShowSettings()).devices
+        institution.servers.push_status = status
+        institution.notifier.notify(PETRA.id)
+        made = []
+        for later_ms in (0, 1, HOUR_MS, HOUR_MS, HOUR_MS):
+            institution.restart()
+            made.append(len(await institution.run(later_ms)))
+        assert made == attempts
+    assert institution.configure(PETRA.id, ShowSettings()).devices == []
+
+
+async def test_an_address_gets_news_only_after_its_confirmation(institution):
+    code = await institution.ask_for_code("de")
+    institution.configure(PETRA.id, SetEmail(ADDRESS, "de"))
+    institution.emit("recovery.proposed")
+    assert await institution.run() == []
+    assert code_of(institution.configure, PETRA.id, ConfirmEmail("ü")) == "notifications.wrong_code"
+    assert institution.configure(PETRA.id, ConfirmEmail(f" {code[:3]} {code[3:]}")).is_email_confirmed
+    institution.servers.mail_reply = "451 Try again later"
+    institution.emit("records.completed")
+    assert await institution.run() == []
+    institution.servers.mail_reply = "250 OK"
+    (email,) = await institution.run(HOUR_MS)
+    assert (email["From"], email["To"], email["Subject"]) == (
+        SENDER,
+        ADDRESS,
+        "Neues in Ihrem Patientenportal",
+    )
+    assert email.get_content().splitlines()[:3] == [
+        "Melden Sie sich an, um zu sehen, was es Neues gibt.",
+        "",
+        PORTAL_URL,
+    ]
+    institution.notifier.notify(PETRA.id)
+    assert institution.configure(PETRA.id, RemoveEmail()).email == ""
+    assert await institution.run(HOUR_MS) == []
+
+
+async def test_codes_expire_and_cannot_be_guessed_or_used_to_flood_a_mailbox(institution):
+    configure, code = institution.configure, await institution.ask_for_code()
+    for _ in range(settings.WRONG_CODES_MAX):
+        assert code_of(configure, PETRA.id, ConfirmEmail("wrong")) == "notifications.wrong_code"
+    for _ in range(settings.CODES_PER_DAY_MAX - 1):
+        assert code_of(configure, PETRA.id, ConfirmEmail(code)) == "notifications.code_expired"
+        code = await institution.ask_for_code()
+        institution.now_ms += HOUR_MS
+    assert code_of(configure, PETRA.id, SetEmail("other@mail.example")) == "notifications.too_many_codes"
+    assert code_of(configure, PAUL.id, SetEmail(ADDRESS.upper())) == "notifications.too_many_codes"
+
+
+async def test_channels_are_validated_limited_encrypted_exported_and_erased(institution):
+    database, configure = institution.database, institution.configure
+    devices = [institution.subscribe(name=f"canary-{number}") for number in range(settings.DEVICES_MAX)]
+    institution.subscribe(name="canary-0")
+    assert code_of(institution.subscribe) == "notifications.too_many_devices"
+    stranger = Device("https://push.invalid/x")
+    for endpoint, key in ((stranger.endpoint, stranger.p256dh), (devices[0].endpoint, "B" * 87)):
+        assert (
+            code_of(configure, PAUL.id, AddPush(endpoint, key, stranger.auth))
+            == "notifications.bad_subscription"
+        )
+    await institution.ask_for_code()
+    institution.notifier.notify(PETRA.id)
+    assert leaked(database, store.SCHEMA, b"canary", devices[0].auth.encode(), PETRA.id) == []
+    with database.read() as transaction:
+        exported = repr(list(store.export(transaction, PETRA.id)))
+    assert [one in exported for one in (ADDRESS, devices[0].endpoint, devices[0].auth)] == [True, True, False]
+    database.erase(PETRA.id, [store.SCHEMA])
+    assert await institution.run() == []
+    with database.read() as transaction:
+        assert [transaction.execute(one.select()).all() for one in (store.CHANNELS, store.QUEUE)] == [[], []]
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "is_allowed"),
+    [
+        ("https://push.example/send/a:b?c=d", True),
+        ("https://push.example:443/a", True),
+        ("https://eu.web.example/a", True),
+        ("http://push.example/a", False),
+        ("https://push.example:8443/a", False),
+        ("https://push.example.other.example/a", False),
+        ("https://push.example@other.example/a", False),
+        ("https://other.example\\.web.example/a", False),
+        ("https://otherweb.example/a", False),
+        ("https://push.example/a\n", False),
+    ],
+)
+def test_only_the_operators_push_hosts_are_allowed(endpoint, is_allowed):
+    assert push.is_allowed(endpoint, ["push.example", "*.web.example"]) == is_allowed
+
+
+@pytest.mark.parametrize(
+    "address",
+    ["", "ada", "a@b.example\r\nBcc: c@d.example", "a@b.example, c@d.example", "=?utf-8?q?a?=@b.example"],
+)
+def test_a_bad_address_is_refused(address):
+    assert code_of(mail.normalised, address) == "notifications.bad_address"
+
+
+def test_the_listed_events_exist():
+    assert {*events.NEWS, *events.URGENT} <= default_registry().events.keys()
+
+
+@pytest.mark.filterwarnings("ignore:Session.login_data:DeprecationWarning")
+async def test_the_password_goes_only_to_a_verified_server(tmp_path):
+    certificate, key = self_signed(tmp_path)
+    tls, logins = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    tls.load_cert_chain(certificate, key)
+    (tmp_path / "smtp.secret").write_text("letmein")
+    (tmp_path / "smtp.secret").chmod(SECRET_MODE)
+
+    def authenticate(server, session, envelope, mechanism, given):
+        logins.append((given.login, given.password))
+        return AuthResult(success=True)
+
+    outcomes = []
+    for context, authority in ((None, certificate), (tls, ""), (tls, certificate)):
+        async with notification_servers(tls_context=context, authenticator=authenticate) as servers:
+            secure = {"smtp_security": "starttls", "smtp_user": "portal", "smtp_ca_file": authority}
+            section, message = (
+                NotificationsSection(**servers.settings | secure),
+                messages.news("en", is_urgent=False),
+            )
+            outcomes.append((await asyncio.to_thread(mail.send, section, tmp_path, ADDRESS, message))[0])
+    assert outcomes == [Outcome.RETRY, Outcome.RETRY, Outcome.SENT]
+    assert logins == [(b"portal", b"letmein")]

@@ -1,0 +1,74 @@
+// A patient's open recoveries, and the alert with which a device that still has the key can stop them.
+
+import { html, nothing, type TemplateResult } from "lit";
+import type { Session } from "../../client/session.js";
+import { moment } from "../parts/language.js";
+import "../parts/names.js";
+import { Part } from "../parts/part.js";
+import { name, sentence } from "../parts/sentence.js";
+import { sign } from "../parts/sign.js";
+import { t } from "./texts.ts";
+
+/** The same as in applications/recovery/contract.py and reception/recoveries.py. */
+export const PROPOSAL_LIFETIME_MS = 30 * 24 * 60 * 60 * 1000;
+const NUMBER_DIGITS = 12;
+
+export interface Recovery {
+  key: string;
+  proposer: string;
+  proposed_ms: number;
+  approved_by: string[];
+  ready_ms: number | null;
+}
+
+export const recoveryNumber = (key: string): string => String(BigInt(`0x${key.slice(0, 16)}`) % 10n ** BigInt(NUMBER_DIGITS)).padStart(NUMBER_DIGITS, "0");
+
+export async function openRecoveries(session: Session, patient: string): Promise<Recovery[]> {
+  const { value, timeMs } = await session.stateAt("recovery.recoveries", patient);
+  return (value?.proposals ?? []).filter((one: Recovery) => timeMs < (one.ready_ms ?? one.proposed_ms) + PROPOSAL_LIFETIME_MS);
+}
+
+export const describeRecovery = (session: Session, one: Recovery): TemplateResult => html`
+  <p>${sentence("recovery.started", { who: name(session, one.proposer), when: moment(one.proposed_ms) })}
+    ${one.ready_ms === null ? t("recovery.unapproved") : t("recovery.due", { when: moment(one.ready_ms) })}</p>`;
+
+class RecoveryAlert extends Part {
+  static override properties = { session: { attribute: false }, initial: { attribute: false }, current: { state: true }, isStopped: { state: true } };
+  declare session: Session;
+  /** The recoveries that were open at login. */
+  declare initial: Recovery[];
+  declare current: Recovery[] | undefined;
+  declare isStopped: boolean | undefined;
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    document.addEventListener("visibilitychange", this.#refresh);
+  }
+
+  override disconnectedCallback(): void {
+    super.disconnectedCallback();
+    document.removeEventListener("visibilitychange", this.#refresh);
+  }
+
+  /** A patient who follows a notification may return to a tab that is still logged in. */
+  readonly #refresh = async (): Promise<void> => {
+    if (!document.hidden) this.current = await openRecoveries(this.session, this.session.identity).catch(() => this.current);
+  };
+
+  async #veto(one: Recovery): Promise<void> {
+    const act = (): Promise<unknown> => this.session.act("recovery.veto", { key: one.key });
+    if (!(await sign({ title: t("recovery.stop.title"), shows: html`<p>${t("recovery.stop.effect")}</p>`, button: t("recovery.stop.yes"), act }))) return;
+    [this.current, this.isStopped] = [(this.current ?? this.initial).filter(({ key }) => key !== one.key), true];
+  }
+
+  override render(): TemplateResult {
+    return html`${(this.current ?? this.initial).map((one) => html`<div class="recovery-alert" role="alert">
+        <p><b>${t("recovery.alert")}</b></p>
+        ${describeRecovery(this.session, one)}
+        <p>${t("recovery.alert.advice")}</p>
+        <button class="danger" @click=${() => this.#veto(one)}>${t("recovery.stop")}</button>
+      </div>`)}
+      ${this.isStopped ? html`<p class="told" role="status">${t("recovery.stopped")}</p>` : nothing}`;
+  }
+}
+customElements.define("cs-recovery-alert", RecoveryAlert);

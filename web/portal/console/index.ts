@@ -1,0 +1,23 @@
+// The pages of the operator's console and of the auditor's workspace. This file loads at every staff login.
+
+import type { Listed } from "../areas.js";
+import { addTexts } from "../parts/language.js";
+import { permitted } from "../parts/permissions.ts";
+import { isReviewer } from "../review/api.ts";
+import de from "./texts/menu-de.ts";
+import en from "./texts/menu-en.ts";
+
+addTexts({ en, de });
+
+const operating = { application: "console", group: "console", isFor: permitted("console.read") };
+const auditing = { application: "audit", group: "audit", isFor: permitted("audit.read") };
+
+export const pages: Listed[] = [
+  { ...operating, name: "votes", element: "cs-votes", load: () => import("./votes.ts") },
+  { ...operating, name: "explorer", element: "cs-explorer", load: () => import("./explorer.ts") },
+  { ...operating, name: "monitor", element: "cs-monitor", load: () => import("./monitor.ts") },
+  { ...operating, name: "queue", element: "cs-queue", load: () => import("../review/page.ts"), isFor: async (_, shift) => Boolean(shift && (await isReviewer(shift.fhir))) },
+  { ...auditing, name: "flags", element: "cs-flags", load: () => import("../audit/flags.ts") },
+  { ...auditing, name: "disclosures", element: "cs-disclosures", load: () => import("../audit/disclosures.ts") },
+  { ...auditing, name: "emergencies", element: "cs-emergencies", load: () => import("../audit/emergencies.ts") },
+];

@@ -1,0 +1,28 @@
+// The German texts for correction requests.
+
+export default {
+  "corrections.how": "Wenn ein Eintrag falsch ist, öffnen Sie ihn und wählen Sie „Berichtigung beantragen“. Die Antwort erscheint hier.",
+  "corrections.none": "Es gibt keine Anträge.",
+  "corrections.back": "Zurück zur Akte",
+  "corrections.gone": "Für diesen Eintrag können Sie keine Berichtigung beantragen. Vielleicht wurde er ersetzt oder gelöscht.",
+  "corrections.delegate": "Eine Berichtigung kann nur die betroffene Person oder ihre gesetzliche Vertretung beantragen.",
+  "corrections.ask": "Berichtigung bei {institution} beantragen",
+  "corrections.next": "Das Personal dort liest und beantwortet Ihren Antrag. Nutzen Sie dieses Formular nicht für dringende Anliegen.",
+  "corrections.text": "Was ist falsch?",
+  "corrections.text.hint": "Schreiben Sie auch, wie der Eintrag richtig lauten müsste.",
+  "corrections.send": "Antrag senden",
+  "corrections.sent": "Ihr Antrag wurde gesendet.",
+  "corrections.unreachable": "Die Einrichtung ist gerade nicht erreichbar. Ihr Text ist auf diesem Gerät gespeichert. Versuchen Sie es später erneut.",
+  "corrections.earlier": "Eine frühere Fassung dieses Antrags ist bereits angekommen. Wenn Sie diesen Text senden, entsteht ein zweiter Antrag.",
+  "corrections.silent": "{institution} ist nicht erreichbar. Anträge an diese Einrichtung fehlen daher hier.",
+  "corrections.status": "Status",
+  "corrections.open": "Noch nicht beantwortet",
+  "corrections.accepted": "Angenommen",
+  "corrections.declined": "Abgelehnt",
+  "corrections.to": "Gesendet an",
+  "corrections.asked": "Antrag vom {date}",
+  "corrections.answered": "Antwort vom {date}",
+  "corrections.disagree": "Wenn Sie anderer Meinung sind, können Sie Ihre Sicht festhalten.",
+  "corrections.addNote": "Notiz hinzufügen",
+  "refused.corrections.too_many_requests": "Viele Ihrer Anträge sind noch offen. Bitte warten Sie zunächst auf eine Antwort.",
+};

@@ -1,0 +1,28 @@
+// The English texts for correction requests.
+
+export default {
+  "corrections.how": "If a record is wrong, open it and choose “Ask for a correction”. The answer appears here.",
+  "corrections.none": "There are no requests.",
+  "corrections.back": "Back to the records",
+  "corrections.gone": "You cannot ask for a correction of this record. It may have been replaced or erased.",
+  "corrections.delegate": "Only the patient or a guardian can ask for a correction.",
+  "corrections.ask": "Ask {institution} to correct this record",
+  "corrections.next": "Their staff will read your request and answer it. Do not use this form for anything urgent.",
+  "corrections.text": "What is wrong?",
+  "corrections.text.hint": "Also say what the record should say instead.",
+  "corrections.send": "Send the request",
+  "corrections.sent": "Your request has been sent.",
+  "corrections.unreachable": "The author cannot be reached at the moment. Your text is saved on this device, so you can try again later.",
+  "corrections.earlier": "An earlier version of this request has already arrived. If you send this text, it becomes a second request.",
+  "corrections.silent": "{institution} cannot be reached, so any requests to them are missing here.",
+  "corrections.status": "Status",
+  "corrections.open": "Waiting for an answer",
+  "corrections.accepted": "Accepted",
+  "corrections.declined": "Declined",
+  "corrections.to": "Sent to",
+  "corrections.asked": "Request of {date}",
+  "corrections.answered": "Answer of {date}",
+  "corrections.disagree": "If you disagree, you can put your view on record.",
+  "corrections.addNote": "Add a note",
+  "refused.corrections.too_many_requests": "Many of your requests are still waiting. Please wait for an answer first.",
+};
