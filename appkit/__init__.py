@@ -109,6 +109,7 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.managed_sessions import managed_session
     from consilium.appkit.manifest import Application, Store
+    from consilium.appkit.patient_calls import PatientCall, PatientRequest
     from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.route_context import Caller, Context, JobContext
     from consilium.appkit.routes import (
@@ -184,6 +185,8 @@ __all__ = [
     "Node",
     "Once",
     "Packs",
+    "PatientCall",
+    "PatientRequest",
     "Payments",
     "Priced",
     "PrivacyHooks",
@@ -295,7 +298,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "output": ("table",),
     "plugins": ("all_offered", "offered"),
     "qr": ("PICTURES", "draw", "inline", "shown"),
-    "sensitive_terms": ("is_sensitive", "report"),
+    "sensitive_terms": ("categories_in", "is_sensitive", "report"),
     "staff_actions": ("Act",),
     "tag_reports": ("lookups", "unlinked"),
 }

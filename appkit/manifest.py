@@ -51,6 +51,8 @@ class Application:
             Erasure certificates show this sentence.
         hooks: The module with the functions that other applications may call (`appkit.hooks`).
         staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
+        patient_calls: The module whose `CALLS` holds the calls that patients make to one institution
+            (`appkit.patient_calls`).
         routes: The module whose `ROUTES` declares the HTTP routes, permissions and staff roles (`appkit.routes`).
         converter: The module whose `convert(path)` returns what the application reads from a file, as JSON values, or
             None if the file is in none of its formats. `consilium convert` calls it.
@@ -73,6 +75,7 @@ class Application:
     unlinked: str | None = None
     hooks: str | None = None
     staff_actions: str | None = None
+    patient_calls: str | None = None
     routes: str | None = None
     converter: str | None = None
     portal: str | None = None
@@ -101,6 +104,7 @@ class Application:
             self.privacy,
             self.hooks,
             self.staff_actions,
+            self.patient_calls,
             self.routes,
             self.converter,
             self.demo,

@@ -17,6 +17,7 @@ from consilium.appkit.privacy import PrivacyHooks
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:  # A caller that only needs names does not wait for the contracts to load.
+    from consilium.appkit.patient_calls import PatientCall
     from consilium.appkit.routes import Routes
     from consilium.appkit.staff_actions import StaffActionsByApplication
     from consilium.appkit.tag_policy import TagPolicy
@@ -47,7 +48,7 @@ def schemas() -> list[StoreSchema]:
 
     found = built_in_schemas()
     for name in installed():
-        found += _schemas_of(name)
+        found += schemas_of(name)
     return found
 
 
@@ -55,10 +56,10 @@ def retained_schemas(ends: Mapping[bytes, int], time_ms: int) -> list[StoreSchem
     """Return the stores that retention rules still keep at `time_ms`, given `retention_rules.retained_by`."""
     from consilium.contracts.erasure.retention_rules import rule_id
 
-    return [one for name in installed() if time_ms < ends.get(rule_id(name), 0) for one in _schemas_of(name)]
+    return [one for name in installed() if time_ms < ends.get(rule_id(name), 0) for one in schemas_of(name)]
 
 
-def _schemas_of(name: str) -> list[StoreSchema]:
+def schemas_of(name: str) -> list[StoreSchema]:
     """Return an application's stores, with its erasure hook registered on the first."""
     from consilium.database.schema import PATIENT
 
@@ -198,6 +199,15 @@ def staff_actions() -> StaffActionsByApplication:
         for name, plugin in installed().items()
         if plugin.manifest.staff_actions
     }
+
+
+def patient_calls(name: str) -> Mapping[str, PatientCall]:
+    """Return the calls that patients can make to an application. One that is not installed has none."""
+    plugin = installed().get(name)
+    if plugin is None or not plugin.manifest.patient_calls:
+        return {}
+    calls: Mapping[str, PatientCall] = plugin.attribute(plugin.manifest.patient_calls, "CALLS")
+    return calls
 
 
 def routes() -> dict[str, Routes]:

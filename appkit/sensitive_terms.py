@@ -30,6 +30,11 @@ def is_sensitive(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
     )
 
 
+def categories_in(text: str) -> set[int]:
+    """Return the sensitivity categories (`contracts.api.classes`) whose keywords occur in a text."""
+    return set(sensitive_words(text))
+
+
 def report(terms: Iterable[str], kinds: tuple[str, ...], tables: Tables) -> None:
     """Tell the user which of the terms ask about sensitive records."""
     for term in terms:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from consilium.client.crypto.texts import OPEN_BYTES_MAX
     from consilium.client.events import Bookmark, EventCursor, first_position, wait_until_visible
     from consilium.client.format_version import refuse_newer
+    from consilium.client.notifications import notify
     from consilium.client.operations.charts import charts, files, research
     from consilium.client.operations.charts.patient_data import (
         conditions_of,
@@ -51,6 +52,7 @@ if TYPE_CHECKING:
         import_records,
     )
     from consilium.client.operations.records.writing import lacks_reason
+    from consilium.client.patient_calls import PatientChannel
     from consilium.client.private_data import (
         BEHIND_RETRY,
         LETTER_BYTES_MAX,
@@ -120,6 +122,7 @@ __all__ = [
     "Outbox",
     "OutboxStore",
     "Outcome",
+    "PatientChannel",
     "Payload",
     "RecordLine",
     "RefusedByLedger",
@@ -171,6 +174,7 @@ __all__ = [
     "named_file",
     "new_id",
     "new_key_proof",
+    "notify",
     "operation",
     "own_id",
     "parse_subject",

@@ -168,6 +168,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "GUARDIAN",
         "REPRESENTATIVES_MAX",
         "account_of",
+        "capacity_of",
         "current",
         "require_patient",
         "speaks_as",

@@ -39,6 +39,7 @@ SELF_AUTHENTICATED: Final = (
     *("custodian.deposit", "custodian.conditions", "custodian.release", "custodian.piece"),
     *("accounting.list", "readings.lines", "patients.data", "staff.names", "letters.leave", "letters.fetch"),
     *(
+        "patients.call",
         "patients.deposit",
         "patients.deposited",
         "patients.look",

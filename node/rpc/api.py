@@ -124,6 +124,10 @@ class NodeApi(Protocol):
         """Store a patient's text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposit`."""
         ...
 
+    async def patient_call(self, sealed: bytes) -> bytes:
+        """Run a patient's call. Raises Refused `readings.not_yours`, and as `PatientDataService.call`."""
+        ...
+
     async def deposited(self, sealed: bytes) -> bytes | None:
         """Return a deposited text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposited`."""
         ...

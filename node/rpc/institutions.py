@@ -44,6 +44,7 @@ ANSWERED: Final = frozenset(
         *patient_requests.FORWARDED,
         "events.list",
         "node.status",
+        "patients.call",
         "patients.data",
         "patients.deposit",
         "patients.deposited",

@@ -1,4 +1,4 @@
-"""The RPC methods of the disclosure log, of deposits, and of a patient's request for what the applications store."""
+"""The RPC methods of the disclosure log, of deposits, and of a patient's requests to the applications."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from consilium.client.rpc import patient_call_format
 from consilium.client.rpc.deposit_calls import SEALED_BYTES_MAX, DepositedValue, DepositValue
 from consilium.client.rpc.disclosure_log import PATIENTS_PER_CALL_MAX, Disclosure, LoggedValue, Part
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
@@ -58,6 +59,12 @@ class DepositedParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     sealed: Annotated[bytes, msgspec.Meta(max_length=TICKET_BYTES_MAX)]
 
 
+class CallParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `patients.call`."""
+
+    sealed: Annotated[bytes, msgspec.Meta(max_length=patient_call_format.SEALED_BYTES_MAX)]
+
+
 def _signed(params: LogParams | DataParams | DepositParams) -> Signed:
     return Signed(bytes(params.key), params.asked_ms, bytes(params.signature))
 
@@ -84,7 +91,12 @@ async def deposited(context: Context, params: DepositedParams) -> Any:
     return DepositedValue(await context.api.deposited(params.sealed))
 
 
+async def call(context: Context, params: CallParams) -> Any:
+    return patient_call_format.CallValue(await context.api.patient_call(params.sealed))
+
+
 ROWS: Final = (
+    Method("patients.call", "Run a patient's encrypted call to an application.", CallParams, call),
     Method("disclosures.log", "Log that an application disclosed patients' data.", LogParams, log),
     Method(
         "patients.data",

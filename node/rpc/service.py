@@ -111,6 +111,7 @@ class Service:
         self._patient_data_calls = Bulkhead("patient data", "rpc.busy")
         self._patient_requests = patient_requests
         self._patient_request_calls = Bulkhead("patient requests", "rpc.busy")
+        self._application_calls = Bulkhead("patient calls", "rpc.busy")
         self._staff = staff
         self._receipts = ReceiptBuilder(store, genesis)
 
@@ -182,6 +183,10 @@ class Service:
     async def deposit(self, sealed: bytes, signed: Signed) -> bool:
         """See `NodeApi.deposit`."""
         return await self._patient_data_calls.run(self._require_patient_data().deposit, sealed, signed)
+
+    async def patient_call(self, sealed: bytes) -> bytes:
+        """See `NodeApi.patient_call`."""
+        return await self._application_calls.run(self._require_patient_data().call, sealed)
 
     async def deposited(self, sealed: bytes) -> bytes | None:
         """See `NodeApi.deposited`."""

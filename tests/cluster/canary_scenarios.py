@@ -31,6 +31,7 @@ from consilium.client.rpc import patient_requests as calls
 from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
+from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import LOOPBACK, reserve_port
 from tests.cluster.application_gateway import Caller
 from tests.cluster.endpoint import endpoint_of
@@ -426,6 +427,23 @@ async def genomes(journey):
     await journey.refused(CLINIC, *importing)
 
 
+async def messages(journey):
+    await journey.at(CLINIC, "messages", "team", "Family practice")
+    named = f"{journey.word('attachment name')}.pdf"
+    append(named, f"%PDF-1.4 {journey.word('message attachment')}")
+    to = ("--team", "Family practice", "--subject", journey.word("message subject"))
+    words = ("messages", "send", CLINIC, journey.word("message text"), *to, "--attach", named)
+    words += ("--refill", journey.word("refill medication"), "--wallet", journey.wallet_file)
+    thread = (await journey.at(PAYER, *words))["thread"]  # The payer's node only relays it.
+    channel = await sdk.messages.connect(
+        journey.cluster.session(1, journey.patient), journey.sessions[CLINIC].identity
+    )
+    await sdk.messages.subscribe(channel, is_on=True)
+    yield
+    with pytest.raises(Refused, match=r"identity\.|erasure\."):
+        await sdk.messages.send(channel, thread, journey.word("message text"))
+
+
 async def recovery(journey):
     guardian = ("--role", "patient", "--label", journey.unstored_word("guardian name"))
     bob = (await Walker.type(journey, "keys", "create", *guardian, "--out", "bob.wallet"))["identity"]
@@ -474,6 +492,7 @@ SCENARIOS = {
     "datasets": datasets_sale,
     "devices": devices,
     "genomes": genomes,
+    "messages": messages,
     "prescription": prescription,
     "questions": questions,
     "recovery": recovery,

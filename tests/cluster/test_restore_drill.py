@@ -34,6 +34,7 @@ QUERIES = {
     "datasets": ("offers", "orders"),
     "devices": ("list", "readings --patient $ADA", "gateways", "plans", "looks"),
     "gateway": ("staff list",),
+    "messages": ("teams",),
     "prescription": ("list",),
     "questions": ("tables", "inquiries", "show $ASKED"),
     "recovery": ("list --patient $ADA",),
@@ -98,7 +99,8 @@ def stored_rows(folder):
                 if table.info["backed_up"]
             }
             for schema in plugins.schemas()
-            if schema.name in plugins.names()
+            if schema.name
+            in {*plugins.names(), "mailbox"} - {"messages"}  # The application messages owns the mailbox.
         }
 
 

@@ -25,6 +25,7 @@ WALKED = {
     "accounts": (0, {}),
     "claims": (0, {"keys create": lambda made: {"ADA": made["identity"]}}),
     "devices": (0, {"records import": lambda done: {"ADA": done[0]["patient"]}}),
+    "messages": (0, {"messages send": lambda done: {"THREAD": done["thread"]}}),
     "prescription": (
         0,
         {

@@ -39,6 +39,7 @@ FIRST_SCREENS = {
     "pharmacist": ("fill", ".rows li"),
     "billing-clerk": ("claims", WORKLIST_ROW),
     "claims-reviewer": ("adjudication", WORKLIST_ROW),
+    "care-team": ("inbox", WORKLIST_ROW),
     "monitoring-nurse": ("alerts", WORKLIST_ROW),
     "goods-in": ("deliveries", WORKLIST_ROW),
     "vaccinator": ("doses", WORKLIST_ROW),

@@ -18,7 +18,16 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 FILM_BYTES = 5_000_000
 """More than a page reads without being asked."""
 SCRIPT = "<img src=x onerror=alert(1)><script>alert(2)</script>"
-MENU = ["Home", "My records", "My medicines", "Sharing", "Bills and insurance", "Services", "Settings"]
+MENU = [
+    "Home",
+    "My records",
+    "My medicines",
+    "Sharing",
+    "Bills and insurance",
+    "Services",
+    "Messages",
+    "Settings",
+]
 LOINC = "http://loinc.org"
 
 

@@ -104,6 +104,11 @@ export class Wallet {
     return kept?.blinding ?? toHex(tagged("consilium/wallet-class-blinding/1", this.#root, fromHex(compartment)));
   }
 
+  /** Returns a secret that encrypts data on this device, such as drafts. @returns {Uint8Array} */
+  get localSecret() {
+    return tagged("consilium/wallet-local/1", this.#root);
+  }
+
   /** Sign a digest of 32 bytes, which has a tag of its purpose. @param {Uint8Array} digest @returns {Uint8Array} */
   sign(digest) {
     return sodium.crypto_sign_detached(digest, this.#secret);

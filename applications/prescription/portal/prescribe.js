@@ -7,6 +7,7 @@ import { fromHex, toHex } from "consilium-web/msgpack.js";
 import { t } from "consilium-web/portal/parts/language.js";
 import "consilium-web/portal/parts/own-key.js";
 import { Page } from "consilium-web/portal/parts/page.js";
+import { takePrefill } from "consilium-web/portal/parts/prefill.ts";
 import { qr } from "consilium-web/portal/parts/qr.js";
 import "./alerts.ts";
 import { readDraft, signText } from "./document.js";
@@ -39,6 +40,7 @@ class Prescribe extends Page {
   #waiting = [];
 
   async load() {
+    this.typed = takePrefill(this.shift, "prescribe") ?? this.typed;
     this.#waiting = await loadDrafts(this.shift);
   }
 

@@ -12,6 +12,7 @@ import msgspec
 from consilium.appkit import plugins
 from consilium.client.crypto import boxes
 from consilium.client.crypto.obligations import is_sealed_conditions
+from consilium.client.rpc import patient_call_format
 from consilium.client.rpc.deposit_calls import SEALED_BYTES_MAX, Deposit, Ticket, deposit_request_digest
 from consilium.client.rpc.disclosure_log import (
     DataItem,
@@ -60,7 +61,7 @@ class Signed:
 
 
 class PatientDataService:
-    """The service behind `disclosures.log`, `patients.data` and deposits. Call its methods in a thread."""
+    """The service behind `disclosures.log`, `patients.data`, `patients.call` and deposits. Its methods block."""
 
     def __init__(
         self,
@@ -220,6 +221,21 @@ class PatientDataService:
         with database.read() as transaction:
             text = deposits.text_of(transaction, asked.ticket, self._clock())
         return None if text is None else boxes.seal_to(asked.reply_to, text.encode())
+
+    def call(self, sealed: bytes) -> bytes:
+        """Run the call of a patient or representative to an application, and return its encrypted result.
+
+        Raises Refused `sealing.*`, `codec.*`, `readings.*`, and as `calls.run`.
+        """
+        from consilium.node.services.patient_data import calls
+
+        opened, own = boxes.open_sealed_with_pair(self._reads.wallet.encryption, sealed)
+        signed = codec.decode(opened, patient_call_format.SignedCall, patient_call_format.SEALED_BYTES_MAX)
+        call, institution = signed.call, self._reads.institution
+        digest = patient_call_format.call_digest(self._chain_id, institution, call)
+        self._reads.require_signed(call.signer, call.key, call.asked_ms, digest, signed.signature)
+        result = calls.run(call, institution, self._database(), self._state, self._clock())
+        return boxes.seal_between(own, call.reply_to, result)
 
     def expire(self) -> None:
         """Delete the expired deposits. Raises Refused `database.*`."""

@@ -23,6 +23,8 @@ export interface FormOptions {
   change?: (values: FormValues) => void;
   /** Styles the button as a warning, for an action that cannot be undone. */
   isDestructive?: boolean;
+  /** Rendered between the fields and the submit button. */
+  extra?: unknown;
   /** Rendered next to the submit button, such as a link that cancels. */
   secondary?: unknown;
 }
@@ -85,11 +87,12 @@ class Form extends Part {
   }
 
   override render(): TemplateResult {
-    const { fields, button, change, isDestructive, secondary } = this.options;
+    const { fields, button, change, isDestructive, extra, secondary } = this.options;
     return html`<form novalidate @submit=${(event: SubmitEvent) => this.#submit(event)}
       @input=${(event: Event) => change?.(new FormValues(new FormData(event.currentTarget as HTMLFormElement)))}>
       ${this.errors.size ? this.#errorSummary() : nothing}
       ${repeat(fields, (field) => field.name, (field) => html`<div class="field ${this.errors.has(field.name) ? "has-error" : ""}">${this.#field(field)}</div>`)}
+      ${extra ?? nothing}
       <div class="buttons">
         <button class=${isDestructive ? "danger" : ""} aria-disabled=${this.isBusy}>${button}</button>${secondary ?? nothing}
         ${this.isBusy ? html`<span class="busy" role="status">${t("shell.working")}</span>` : nothing}

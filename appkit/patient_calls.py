@@ -1,0 +1,51 @@
+"""The calls that patients and their representatives make to an application at one institution, without the ledger.
+
+The manifest's `patient_calls` names a module whose `CALLS` maps names to `PatientCall`. The institution's node decrypts
+and authenticates each call, and runs its handler in one transaction of the institution's database.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PatientRequest:
+    """An authenticated call about a patient who is active on the ledger.
+
+    Attributes:
+        signer: The patient, or a current representative.
+        capacity: `patient`, `guardian` or `delegate`.
+        is_registered: Whether the institution enrolled the patient, or has a basis for writing to their chart.
+        time_ms: The node's time.
+        value: The arguments, as the call's `arguments` type.
+        data: The binary data that came with the arguments.
+    """
+
+    patient: bytes
+    signer: bytes
+    capacity: str
+    is_registered: bool
+    time_ms: int
+    value: Any = None
+    data: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class PatientCall:
+    """One call. A relaying node can repeat a call for some minutes, so a handler that writes must be idempotent.
+
+    Attributes:
+        handler: Returns bytes, which are sent as they are, or any other value, which is sent as JSON. If it raises an
+            error, the transaction is rolled back.
+        arguments: The msgspec type of the JSON arguments.
+    """
+
+    handler: Callable[[DatabaseTransaction, PatientRequest], object]
+    arguments: Any = None
+    is_write: bool = False

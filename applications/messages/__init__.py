@@ -1,0 +1,1 @@
+"""Secure messages between patients and care teams, with attachments, refill requests and health tips."""

@@ -1,0 +1,94 @@
+"""Convert a message to the FHIR Communication that is filed in the chart."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+from typing import Any, Final, Literal
+
+from consilium.appkit import sensitive_terms
+from consilium.applications.messages.model import Message, Thread
+from consilium.client import IDENTITY_SYSTEM
+from consilium.contracts.api import classes
+
+Category = Literal[
+    "general",
+    "psychiatry",
+    "substance-use",
+    "hiv",
+    "reproductive",
+    "genetics",
+    "violence",
+    "adolescent-confidential",
+    "restricted",
+]
+
+_CODE_SYSTEMS: Final = "http://terminology.hl7.org/CodeSystem"
+_LABELS: Final = {
+    "psychiatry": "PSY",
+    "substance-use": "ETH",
+    "hiv": "HIV",
+    "reproductive": "SEX",
+    "genetics": "GDIS",
+    "violence": "SDV",
+    "adolescent-confidential": "ADOL",
+    "restricted": "PHY",
+}
+
+
+def categories_in(thread: Thread, messages: Sequence[Message]) -> list[str]:
+    """Return the sensitivity categories whose keywords occur anywhere in a thread.
+
+    They apply to each of its messages, because an answer such as "It is positive" has no keyword of its own.
+    """
+    texts = [thread.subject, thread.medication]
+    for message in messages:
+        texts += [message.text, *(one.name for one in message.attachments)]
+    found = {code for text in texts for code in sensitive_terms.categories_in(text)}
+    return [classes.NAMES[code] for code in sorted(found)]
+
+
+def communication(
+    thread: Thread, team: str, message: Message, contents: Sequence[bytes], categories: Collection[str]
+) -> dict[str, Any]:
+    """Return a message as a Communication. `contents` are its attachments, and `team` is the team's name."""
+    patient, writer = {"reference": f"Patient/{thread.patient}"}, message.writer
+    named = {
+        "type": "Practitioner" if writer.capacity == "staff" else "RelatedPerson",
+        "identifier": {"system": IDENTITY_SYSTEM, "value": writer.id},
+        "display": writer.name
+        if writer.capacity == "staff"
+        else f"{writer.name} ({writer.capacity})".strip(),
+    }
+    payload: list[dict[str, Any]] = []
+    if thread.medication and message.number == 1:
+        payload.append({"contentString": f"Refill request: {thread.medication}"})
+    if message.text.strip():
+        payload.append({"contentString": message.text})
+    for attachment, content in zip(message.attachments, contents, strict=True):
+        file = {"contentType": attachment.media_type, "title": attachment.name, "size": attachment.size}
+        payload.append({"contentAttachment": {**file, "data": base64.b64encode(content).decode()}})
+    return {
+        "resourceType": "Communication",
+        "id": f"{thread.id}-{message.number}",
+        "meta": {"security": _labels(categories)},
+        "status": "completed",
+        "medium": [{"coding": [{"system": f"{_CODE_SYSTEMS}/v3-ParticipationMode", "code": "ONLINEWRIT"}]}],
+        "subject": patient,
+        "topic": {"text": thread.subject},
+        "sent": datetime.fromtimestamp(message.sent_ms / 1000, UTC).isoformat(timespec="milliseconds"),
+        "sender": patient
+        if writer.capacity == "patient"
+        else {key: one for key, one in named.items() if one},
+        "recipient": [patient if writer.capacity == "staff" else {"type": "CareTeam", "display": team}],
+        "payload": payload,
+    }
+
+
+def _labels(categories: Collection[str]) -> list[dict[str, str]]:
+    """Return the security labels. `N` says that a person has reviewed the free text, so it is not `restricted`."""
+    level = "R" if "restricted" in categories else "N"
+    codes = [code for name, code in _LABELS.items() if name in categories]
+    labels = [{"system": f"{_CODE_SYSTEMS}/v3-ActCode", "code": code} for code in codes]
+    return [{"system": f"{_CODE_SYSTEMS}/v3-Confidentiality", "code": level}, *labels]

@@ -1,0 +1,24 @@
+"""The manifest of the messages application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="messages",
+    summary="Secure messages between patients and care teams, refill requests and health tips.",
+    contracts=("contract",),
+    client="client",
+    commands="cli",
+    errors="errors",
+    stores=(
+        Store(
+            "messages", "Patients' messages and attachments, teams and health tips.", schema="store.schema"
+        ),
+    ),
+    privacy="privacy",
+    unlinked="The messages that the person wrote as another patient's representative, which remain in that "
+    "patient's conversations until that patient is erased.",
+    patient_calls="calls",
+    routes="routes",
+    portal="portal",
+    demo_data="demo_data",
+)

@@ -1,0 +1,3 @@
+// The portal pages of patients and care teams (web/portal/areas.js).
+
+export default { patient: () => import("./patient.ts"), staff: () => import("./staff.ts") };

@@ -1,0 +1,168 @@
+"""The handlers of the team inbox."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from consilium.appkit import Context, Request, Response, RouteError
+from consilium.applications.messages import filing
+from consilium.applications.messages.errors import CHANGED, NOT_REGISTERED, UNKNOWN_TEAM, UNKNOWN_THREAD
+from consilium.applications.messages.model import Draft, Message, Team, Thread, reference_to
+from consilium.applications.messages.routes import views
+from consilium.applications.messages.routes.access import open_thread, own_teams, store_of, writer_of
+from consilium.applications.messages.store import files, teams, threads
+from consilium.database import DatabaseTransaction
+
+THREADS_LISTED_MAX: Final = 500
+DOWNLOAD_HEADERS: Final = {
+    "Content-Disposition": "attachment",
+    "Content-Security-Policy": "sandbox; default-src 'none'",
+    "X-Content-Type-Options": "nosniff",
+}
+
+
+async def list_threads(context: Context, request: Request) -> Response:
+    """List the threads of the caller's teams."""
+    own, is_done = await own_teams(context), request.parameters.status == "done"
+    found = await store_of(context).run(
+        lambda transaction: threads.of_teams(transaction, list(own), THREADS_LISTED_MAX, is_done=is_done)
+    )
+    rows = await _rows(context, found, own)
+    inbox = views.Inbox(rows, len(found) - len(rows), len(found) == THREADS_LISTED_MAX)
+    return Response(inbox, patients=sorted({bytes.fromhex(one.thread.patient) for one in rows}))
+
+
+async def search(context: Context, request: Request) -> Response:
+    """Find one of the institution's patients, and list their threads."""
+    patient = await context.account(request.value.patient.strip())
+    if patient is None or not (name := await _name_of(context, patient)):
+        raise RouteError(NOT_REGISTERED("no patient has this record number"), 404, field="patient")
+    own = await own_teams(context)
+    found = await store_of(context).run(lambda transaction: threads.of_patient(transaction, patient))
+    rows = [views.Row(one, name, own[one.team].name) for one in found if one.team in own]
+    return Response(views.PatientInbox(patient.hex(), name, rows, _open(own.values())), patients=[patient])
+
+
+async def read(context: Context, request: Request) -> Response:
+    """Return a thread with its messages."""
+    thread, team = await open_thread(context, request.path["id"])
+    patient, store = bytes.fromhex(thread.patient), store_of(context)
+    messages = await _messages(context, thread, thread.count)
+    row = views.Row(thread, await _name_of(context, patient), team.name)
+    categories = await asyncio.to_thread(filing.categories_in, thread, messages)
+    known = await store.run(teams.by_id)
+    return Response(views.Detail(row, messages, _open(known.values()), categories), patients=[patient])
+
+
+async def change(context: Context, request: Request) -> Response:
+    """Apply a `Change` to a thread."""
+    opened, _ = await open_thread(context, request.path["id"])
+    asked: views.Change = request.value
+    handler = writer_of(context) if asked.handler == "me" else None
+
+    def apply(transaction: DatabaseTransaction) -> None:
+        thread = threads.get(transaction, opened.id)
+        if asked.is_done and asked.seen != thread.count:
+            raise CHANGED(
+                f"the conversation has {thread.count} messages, of which you have seen {asked.seen}"
+            )
+        if asked.team not in (None, thread.team):
+            teams.require_open(transaction, asked.team or "")
+            thread = replace(thread, team=asked.team, handler=None)
+        if asked.handler is not None:
+            thread = replace(thread, handler=handler)
+        if asked.is_done is not None:
+            thread = replace(thread, is_done=asked.is_done)
+        if asked.is_confidential:
+            thread = replace(thread, is_shared=False, representative=None)
+        threads.save(transaction, thread)
+
+    await store_of(context).run(apply, write=True)
+    return Response(patients=[bytes.fromhex(opened.patient)])
+
+
+async def download(context: Context, request: Request) -> Response:
+    """Return an attachment in a form that no browser displays or runs."""
+    thread, _ = await open_thread(context, request.path["id"])
+    attachments = (
+        one for message in await _messages(context, thread, thread.count) for one in message.attachments
+    )
+    attachment = next((one for one in attachments if one.sha256 == request.path["digest"]), None)
+    if attachment is None:
+        raise UNKNOWN_THREAD("the conversation has no such attachment")
+    content = await store_of(context).run(
+        lambda transaction: files.content_of(transaction, thread, attachment)
+    )
+    return Response(content, headers=DOWNLOAD_HEADERS, patients=[bytes.fromhex(thread.patient)])
+
+
+async def send(context: Context, request: Request) -> Response:
+    """Store a staff member's message, and queue the patient's notification."""
+    given: views.Outgoing = request.value
+    if given.opening is None:
+        patient = bytes.fromhex((await open_thread(context, given.thread or ""))[0].patient)
+    elif given.opening.team not in await own_teams(context):
+        raise UNKNOWN_TEAM(given.opening.team)
+    elif not await _name_of(context, patient := bytes.fromhex(given.patient or "")):
+        raise NOT_REGISTERED(patient.hex())
+    writer, time_ms = writer_of(context), context.session.clock_ms
+
+    def store(transaction: DatabaseTransaction) -> Thread:
+        contents = {reference_to(one.name, one.content): one.content for one in given.files}
+        draft = Draft(given.id, given.text, given.opening, given.thread, tuple(contents))
+        return threads.send(transaction, patient, writer, draft, contents.__getitem__, time_ms)
+
+    return Response(views.Sent((await store_of(context).run(store, write=True)).id), patients=[patient])
+
+
+async def file(context: Context, request: Request) -> Response:
+    """File the messages that the caller has seen and that are not filed yet, and return all their references."""
+    thread, team = await open_thread(context, request.path["id"])
+    messages, store = await _messages(context, thread, request.value.seen), store_of(context)
+    categories = {request.value.category, *await asyncio.to_thread(filing.categories_in, thread, messages)}
+
+    def convert(message: Message, transaction: DatabaseTransaction) -> dict[str, Any]:
+        contents = [files.content_of(transaction, thread, one) for one in message.attachments]
+        return filing.communication(thread, team.name, message, contents, categories)
+
+    references = []
+    for message in messages:
+        if not (reference := message.filed_as):
+            (reference,) = await context.file(await store.run(partial(convert, message)))
+            mark = partial(threads.mark_filed, thread=thread, message=message, reference=reference)
+            await store.run(mark, write=True)
+        references.append(reference)
+    return Response(references, patients=[bytes.fromhex(thread.patient)])
+
+
+async def draft_key(context: Context, _: Request) -> views.DraftKey:
+    """Derive the caller's key from the database's key, so that no row has to store it."""
+    lookup = partial(context.database.lookup, "messages.draft-key", context.caller.person)
+    return views.DraftKey(await store_of(context).run(lambda _: lookup(0) + lookup(1)))
+
+
+async def _messages(context: Context, thread: Thread, count: int) -> list[Message]:
+    return (await store_of(context).run(lambda transaction: threads.messages_of(transaction, thread)))[:count]
+
+
+async def _name_of(context: Context, patient: bytes) -> str:
+    return (await context.names(await context.visible([patient], completely=True))).get(patient, "")
+
+
+async def _rows(context: Context, found: Sequence[Thread], own: Mapping[str, Team]) -> list[views.Row]:
+    shown = await context.visible({bytes.fromhex(one.patient) for one in found}, completely=True)
+    names = await context.names(shown)
+    return [
+        views.Row(one, names.get(patient, ""), own[one.team].name)
+        for one in found
+        if (patient := bytes.fromhex(one.patient)) in shown
+    ]
+
+
+def _open(known: Collection[Team]) -> dict[str, str]:
+    return {one.id: one.name for one in known if one.is_open}

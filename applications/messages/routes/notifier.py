@@ -1,0 +1,65 @@
+"""The gateway's background jobs: notifying patients, and deleting abandoned uploads."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from consilium.appkit import JobContext
+from consilium.applications.messages.errors import UNKNOWN_THREAD
+from consilium.applications.messages.model import Thread
+from consilium.applications.messages.routes.access import store_of
+from consilium.applications.messages.store import files, notifications, threads
+from consilium.client import CertifiedState, notify
+from consilium.contracts.api import representation
+from consilium.ledger.api import Refused, StateReader
+
+NOTIFICATIONS_PER_RUN_MAX: Final = 32
+
+
+async def notify_patients(context: JobContext) -> None:
+    """Send the queued notifications. If a node is unreachable, the notification is retried for a day."""
+    store, time_ms = store_of(context), context.session.clock_ms
+    due = await store.run(partial(notifications.due, time_ms=time_ms, limit=NOTIFICATIONS_PER_RUN_MAX))
+
+    async def deliver(pending: notifications.Pending) -> None:
+        people = [one for one in await _readers(context, pending, time_ms) if one not in pending.notified]
+        reached = [one for one in people if await notify(context.session, one, representatives=False)]
+        progress = pending._replace(notified=(*pending.notified, *reached))
+        finish = partial(notifications.finish, pending=progress, time_ms=time_ms, is_sent=reached == people)
+        await store.run(finish, write=True)
+
+    async with asyncio.TaskGroup() as group:
+        for one in due:
+            group.create_task(deliver(one))
+
+
+async def expire_uploads(context: JobContext) -> None:
+    """Delete the uploads whose message was never sent."""
+    await store_of(context).run(partial(files.expire_uploads, time_ms=context.session.clock_ms), write=True)
+
+
+async def _readers(context: JobContext, pending: notifications.Pending, time_ms: int) -> list[bytes]:
+    """Return the patient and the representatives who may read the news. Others must not learn that it exists."""
+    thread: Thread | None = None
+    if pending.thread != notifications.TIP:
+        try:
+            thread = await store_of(context).run(partial(threads.get, thread=pending.thread))
+        except Refused as refusal:
+            if refusal.code != UNKNOWN_THREAD.code:
+                raise
+            return []  # The patient was erased meanwhile.
+        if not thread.is_shared and thread.representative is None:
+            return [pending.patient]
+
+    def representatives(state: StateReader) -> list[bytes]:
+        account = representation.account_of(state, pending.patient)
+        return [
+            one.identity
+            for one in account.representatives
+            if representation.capacity_of(state, one.identity, pending.patient, time_ms) is not None
+            and (thread is None or thread.is_open_to(one.identity, one.capacity))
+        ]
+
+    return [pending.patient, *await CertifiedState(context.session.rpc).judge(representatives)]

@@ -1,0 +1,127 @@
+"""The requests and responses of the inbox's routes."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from consilium.applications.messages.filing import Category
+from consilium.applications.messages.model import (
+    FILES_MAX,
+    Count,
+    Id,
+    Line,
+    Message,
+    Opening,
+    Strict,
+    Text,
+    Thread,
+    Title,
+)
+
+
+class Filter(Strict, frozen=True):
+    """The threads to list."""
+
+    status: Literal["open", "done"] = "open"
+
+
+class Search(Strict, frozen=True):
+    """A patient's record number, with or without its system, or a reference to the patient."""
+
+    patient: Line
+
+
+class File(Strict, frozen=True):
+    """An attachment with its content."""
+
+    name: Title
+    content: bytes
+
+
+class Outgoing(Strict, frozen=True):
+    """A staff member's message. It names a `thread`, or else has an `opening` and the `patient`'s account."""
+
+    id: Id
+    text: Text
+    thread: Id | None = None
+    opening: Opening | None = None
+    patient: Id | None = None
+    files: Annotated[tuple[File, ...], msgspec.Meta(max_length=FILES_MAX)] = ()
+
+    def __post_init__(self) -> None:
+        if (self.thread is None) == (self.opening is None) or (self.opening is None) != (
+            self.patient is None
+        ):
+            raise ValueError("a message needs either `thread`, or `opening` and `patient`")
+        if not self.text.strip() and not self.files:
+            raise ValueError("a message needs a text or an attachment")
+
+
+class Change(Strict, frozen=True):
+    """Changes to a thread. Absent fields stay as they are.
+
+    Attributes:
+        seen: The number of messages that the caller has seen. A thread with more cannot be marked as done.
+        is_confidential: Hides the thread from all of the patient's representatives, for good.
+    """
+
+    handler: Literal["me", "nobody"] | None = None
+    team: Id | None = None
+    is_done: bool | None = None
+    seen: Count = 0
+    is_confidential: Literal[True] | None = None
+
+
+class Filing(Strict, frozen=True):
+    """The category that the caller chose after reading the thread's first `seen` messages."""
+
+    category: Category
+    seen: Count
+
+
+class Sent(msgspec.Struct, frozen=True):
+    """The thread in which a message is stored."""
+
+    thread: str
+
+
+class Row(msgspec.Struct, frozen=True):
+    """A thread, with the names of its patient and team. The patient's is empty if the institution has none."""
+
+    thread: Thread
+    name: str
+    team: str
+
+
+class Inbox(msgspec.Struct, frozen=True):
+    """A list of threads. `withheld` counts those whose patient has denied the caller access."""
+
+    rows: list[Row]
+    withheld: int
+    is_truncated: bool
+
+
+class PatientInbox(msgspec.Struct, frozen=True):
+    """One patient's threads, and the teams in whose name the caller can start another."""
+
+    patient: str
+    name: str
+    rows: list[Row]
+    teams: dict[str, str]
+
+
+class Detail(msgspec.Struct, frozen=True):
+    """A thread with its messages, the teams that can take it over, and the sensitivity categories of its keywords."""
+
+    row: Row
+    messages: list[Message]
+    teams: dict[str, str]
+    categories: list[str]
+
+
+class DraftKey(msgspec.Struct, frozen=True):
+    """A 32-byte key, which is the same at each login of one person."""
+
+    key: bytes

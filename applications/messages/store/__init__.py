@@ -1,0 +1,1 @@
+"""The tables of the messages application, and the transactions on them."""

@@ -1,0 +1,170 @@
+"""A patient on a phone and a care team at a desktop exchange messages in a browser."""
+
+import base64
+
+import pytest
+from playwright.async_api import expect
+
+from consilium.applications.messages.model import FILES_BYTES_MAX
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
+from tests.portal.demo import demo_of
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+PIXEL = base64.b64decode(
+    "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
+)
+PHOTO = PIXEL + bytes(30_000)
+"""It needs several relayed calls."""
+TEXT = "The rash has spread.\n<img src=x onerror=alert(1)> Is that normal?"
+PHONE = {"width": 390, "height": 844}
+
+
+def file(name, content):
+    return {"name": name, "mimeType": "image/png", "buffer": content}
+
+
+async def click(page, name):
+    await page.get_by_role("button", name=name).click()
+
+
+async def write_with_a_bad_connection(demo, patient):
+    page = patient.page
+    await demo.log_in(patient, "patient", "messages")
+    await expect(page.get_by_text("Messages are not for emergencies.")).to_be_visible()
+    await expect(page.get_by_text("New message", exact=True)).to_be_visible()
+    await patient.look("messages")
+    await page.set_viewport_size(PHONE)
+    await page.get_by_role("link", name="Write a message").click()
+    await page.get_by_label("Subject").fill("A rash")
+    await page.get_by_label("Message", exact=True).fill(TEXT)
+    await page.get_by_label("Attachments").set_input_files(
+        [
+            file("page.png", b"<script>alert(1)</script>"),
+            file("huge.png", PIXEL + bytes(FILES_BYTES_MAX)),
+            file("rash.png", PHOTO),
+        ]
+    )
+    await expect(page.locator(".field-error")).to_contain_text(["page.png", "huge.png"])
+    await expect(page.locator(".draft-files li")).to_have_count(1)
+    await expect(page.get_by_text("Your draft is saved on this device.")).to_be_visible()
+    await patient.look("messages-new")
+
+    await demo.log_in(patient, "patient", "messages/new")  # This loads the portal again.
+    await page.set_viewport_size(PHONE)
+    await expect(page.get_by_label("Message", exact=True)).to_have_value(TEXT)
+    await expect(page.locator(".draft-files li")).to_contain_text(["rash.png"])
+    await click(page, "Send message")
+    await expect(page.get_by_text("Your message has been sent.")).to_be_visible()
+
+    async def lose_the_answer(route):
+        await route.fetch()
+        await route.abort()
+
+    await page.get_by_label("Your reply").fill("It also itches.")
+    await patient.intercept("**/rpc", lose_the_answer)
+    await click(page, "Send message")
+    await expect(page.get_by_text("We could not confirm that your message arrived.")).to_be_visible()
+    await page.unroute_all(behavior="wait")
+    await click(page, "Send message")
+    await expect(page.get_by_label("Your reply")).to_have_value("")
+    await expect(page.locator(".message-text")).to_have_text([TEXT, "It also itches."])
+    patient.complaints[:] = [one for one in patient.complaints if "net::ERR_FAILED" not in one]
+
+
+async def answer_and_file(demo, nurse):
+    page = nurse.page
+    await demo.log_in(nurse, "care-team")
+    await expect(page.locator("tbody tr")).to_have_count(5)
+    await nurse.look("inbox")
+    await page.get_by_role("row").filter(has_text="A rash").get_by_role("link").click()
+    await expect(page.locator(".message-text")).to_have_text([TEXT, "It also itches."])
+    assert await page.locator(".message-text *").count() == 0
+    await page.get_by_text("rash.png").click()
+    await expect(page.locator(".file-content :is(canvas, img)")).to_be_attached()
+    await click(page, "Assign to me")
+    await expect(page.get_by_text("You now handle this conversation.")).to_be_visible()
+    await page.get_by_label("Your reply").fill("Please come in tomorrow at nine.")
+    await page.get_by_label("Attachments").set_input_files(file("map.png", PIXEL))
+    await click(page, "Send message")
+    await expect(page.get_by_text("Your message has been sent.")).to_be_visible()
+    await page.get_by_text("File in the chart").click()
+    await page.get_by_label("General", exact=True).check()
+    await nurse.look("inbox-thread")
+    await click(page, "File 3 messages")
+    await expect(page.get_by_text("All messages are filed in the chart.")).to_be_visible()
+    await click(page, "Mark as done")
+    await expect(page.locator("tbody tr")).to_have_count(4)
+
+    await page.get_by_role("link", name="Find or write to a patient").click()
+    await page.get_by_label("Patient’s record number").fill(
+        "{system}|{value}".format(**demo.network.patients[0].identifier)
+    )
+    await click(page, "Find patient")
+    await page.get_by_label("Subject").fill("Your flu vaccination")
+    await page.get_by_label("Message", exact=True).fill("It is due this month.")
+    await nurse.look("inbox-patient")
+    await click(page, "Send message")
+    await expect(page.get_by_text("Your message has been sent.")).to_be_visible()
+
+    await nurse.turn_to("send-tips")
+    await page.get_by_label("Title").fill("Stay active")
+    await page.get_by_label("Tip", exact=True).fill("A short walk every day helps.")
+    await click(page, "Send tip")
+    await expect(page.get_by_text("The tip has been sent to 4 patients.")).to_be_visible()
+    await nurse.look("send-tips")
+
+
+async def read_and_request_a_refill(patient):
+    """Return the medication."""
+    page = patient.page
+    await patient.turn_to("tips")
+    await expect(page.get_by_role("heading", name="Stay active")).to_be_visible()
+    await patient.look("tips")
+    await click(page, "Stop health tips")
+    await expect(page.get_by_text("You do not get health tips from")).to_be_visible()
+    await expect(page.locator("article")).to_have_count(0)
+
+    await patient.turn_to("messages")
+    await expect(page.get_by_role("link", name="Your flu vaccination")).to_be_visible()
+    await page.get_by_role("link", name="A rash").click()
+    answer = page.locator(".message-thread > li").last
+    await expect(answer).to_contain_text("Grace Mensah")
+    await expect(answer).to_contain_text("Please come in tomorrow at nine.")
+    await page.get_by_text("map.png").click()
+    await expect(page.locator(".file-content :is(canvas, img)")).to_be_attached()
+    await patient.look("messages-thread")
+
+    await patient.turn_to("messages/refill")
+    choice = page.locator("input[name=medication]").first
+    await choice.check()
+    medication = await choice.get_attribute("value")
+    await patient.look("messages-refill")
+    await click(page, "Send request")
+    await expect(page.get_by_role("heading", name=f"Refill request: {medication}")).to_be_visible()
+    return medication
+
+
+async def test_a_message_its_answer_a_tip_and_a_refill(visitor, tmp_path):
+    async with demo_of(tmp_path, "messages", "prescription") as demo:
+        patient = await visitor.somebody_else()
+        await write_with_a_bad_connection(demo, patient)
+        await answer_and_file(demo, visitor)
+        medication = await read_and_request_a_refill(patient)
+
+        page, name = visitor.page, demo.network.patients[0].name
+        await demo.log_in(visitor, "doctor", "inbox")
+        await (
+            page.get_by_role("row")
+            .filter(has_text=name)
+            .filter(has_text="Refill")
+            .get_by_role("link")
+            .click()
+        )
+        await click(page, "Prescribe")
+        await expect(page.locator("input[name=medicine]")).to_have_value(medication)
+        await expect(page.locator("input[name=patient]")).to_have_value(name)

@@ -1,0 +1,66 @@
+"""Authorise a patient's call to an application, and run its handler (`appkit.patient_calls`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from consilium.appkit import plugins
+from consilium.appkit.patient_calls import PatientRequest
+from consilium.client.rpc.patient_call_format import Call
+from consilium.contracts.network import rules
+from consilium.contracts.people import identity, representation
+from consilium.contracts.writing import reasons
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+if TYPE_CHECKING:
+    from consilium.database import Database
+
+
+def run(
+    call: Call, institution: bytes, database: Database, state: Callable[[], StateReader], time_ms: int
+) -> bytes:
+    """Run a call whose signature is verified, and return its encoded result.
+
+    Raises Refused `rpc.unknown_method`, `rpc.invalid_params`, `identity.*`, `representation.not_appointed`,
+    `records.not_a_patient`, `database.*`, and the handler's errors.
+    """
+    is_active = any(one.name == call.application for one in rules.in_force(state(), time_ms))
+    declared = plugins.patient_calls(call.application).get(call.name) if is_active else None
+    if declared is None:
+        raise Refused("rpc.unknown_method", f"no active application has {call.application}.{call.name}")
+    try:
+        value = msgspec.json.decode(call.arguments, type=declared.arguments)
+    except msgspec.DecodeError as error:
+        raise Refused("rpc.invalid_params", str(error)) from None
+    for schema in plugins.schemas_of(call.application):
+        database.prepare(schema)
+    with database.write() if declared.is_write else database.read() as transaction:
+        # This check holds the write lock, so that no row can follow the deletion of an erased patient's rows.
+        current = state()
+        patient = representation.require_patient(current, call.patient)
+        request = PatientRequest(
+            patient=call.patient,
+            signer=call.signer,
+            capacity=_capacity(current, call, time_ms),
+            is_registered=patient.sponsor == institution
+            or reasons.reason_of(current, institution, call.patient, time_ms) != reasons.NO_REASON,
+            time_ms=time_ms,
+            value=value,
+            data=call.data,
+        )
+        result = declared.handler(transaction, request)
+    return result if isinstance(result, bytes) else msgspec.json.encode(result)
+
+
+def _capacity(state: StateReader, call: Call, time_ms: int) -> str:
+    capacity = representation.capacity_of(state, call.signer, call.patient, time_ms)
+    if capacity is None or capacity == representation.MANAGER:
+        raise Refused("representation.not_appointed", call.signer.hex())
+    # An employer can create session keys for its staff, so only a person's own key counts.
+    if call.key not in identity.require(state, call.signer).keys:
+        raise Refused("identity.session_key", call.signer.hex())
+    return capacity
