@@ -362,6 +362,7 @@ if TYPE_CHECKING:
     from consilium.applications.datasets import client as datasets
     from consilium.applications.devices import client as devices
     from consilium.applications.genomes import client as genomes
+    from consilium.applications.messages import client as messages
     from consilium.applications.prescription import client as prescription
     from consilium.applications.questions import client as questions
     from consilium.applications.recovery import client as recovery
@@ -378,6 +379,7 @@ if TYPE_CHECKING:
         "datasets",
         "devices",
         "genomes",
+        "messages",
         "prescription",
         "questions",
         "recovery",
