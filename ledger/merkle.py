@@ -209,3 +209,58 @@ def _range_root(source: NodeSource, start: int, end: int) -> bytes:
         return source(NodePosition(level, start >> level))
     middle = start + _split(count)
     return node_hash(_range_root(source, start, middle), _range_root(source, middle, end))
+
+
+def history_root(source: NodeSource, size: int) -> Digest:
+    """Return the root of the tree over the first `size` leaves, from stored perfect subtrees."""
+    return Digest(_range_root(source, 0, size)) if size else EMPTY_ROOT
+
+
+def consistency_proof(source: NodeSource, old_size: int, size: int) -> tuple[bytes, ...]:
+    """Prove that the tree over `size` leaves extends the tree over `old_size` leaves (RFC 6962 section 2.1.2).
+
+    The proof is empty if the old tree is empty or the sizes are equal. Raises IndexError if the old tree is larger.
+    """
+    if not 0 <= old_size <= size:
+        raise IndexError(f"a tree of {size} leaves cannot extend a tree of {old_size}")
+    if old_size == 0:
+        return ()
+    proof = []
+    start, end = 0, size
+    while end != old_size:
+        middle = start + _split(end - start)
+        if old_size <= middle:
+            proof.append(_range_root(source, middle, end))
+            end = middle
+        else:
+            proof.append(_range_root(source, start, middle))
+            start = middle
+    if start:  # Otherwise this subtree is the old tree, whose root the verifier has.
+        proof.append(_range_root(source, start, end))
+    return tuple(reversed(proof))
+
+
+def verify_consistency(
+    old_size: int, old_root: bytes, size: int, root: bytes, proof: Sequence[bytes]
+) -> bool:
+    """Return whether `proof` shows that the new tree extends the old tree (RFC 9162 section 2.1.4.2)."""
+    if not 0 < old_size < size:
+        return not proof and (0 == old_size <= size or (old_size == size and old_root == root))
+    hashes = [old_root, *proof] if old_size & (old_size - 1) == 0 else list(proof)
+    if not hashes:
+        return False
+    position, last = old_size - 1, size - 1
+    while position & 1:
+        position, last = position >> 1, last >> 1
+    old = new = hashes[0]
+    for sibling in hashes[1:]:
+        if last == 0:
+            return False
+        if position & 1 or position == last:
+            old, new = node_hash(sibling, old), node_hash(sibling, new)
+            while position & 1 == 0 and position != 0:
+                position, last = position >> 1, last >> 1
+        else:
+            new = node_hash(new, sibling)
+        position, last = position >> 1, last >> 1
+    return last == 0 and old == old_root and new == root

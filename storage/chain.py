@@ -280,6 +280,22 @@ class ChainStore:
             )
         return merkle.history_proof(self._history_node, height, size)
 
+    def history_root(self, size: int) -> bytes:
+        """Return the root of the tree over the first `size` headers. Raises Refused `chain.unknown_height`."""
+        self._require_headers(size)
+        return merkle.history_root(self._history_node, size)
+
+    def consistency_proof(self, old_size: int, size: int) -> tuple[bytes, ...]:
+        """Prove that the first `size` headers extend the first `old_size`. Raises Refused `chain.unknown_height`."""
+        self._require_headers(size)
+        return merkle.consistency_proof(self._history_node, old_size, size)
+
+    def _require_headers(self, count: int) -> None:
+        if not 0 <= count <= self._tip.history.count:
+            raise Refused(
+                "chain.unknown_height", f"this node has {self._tip.history.count} headers, not {count}"
+            )
+
     # ---- reading state
 
     @property
