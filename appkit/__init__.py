@@ -85,7 +85,7 @@ if TYPE_CHECKING:
     from consilium.appkit.decision_support import advise
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
-    from consilium.appkit.demo_output import Stage, Teller
+    from consilium.appkit.demo_output import DemoWitness, Stage, Teller
     from consilium.appkit.hooks import (
         Bind,
         Budget,
@@ -134,6 +134,7 @@ if TYPE_CHECKING:
         exclusive_folder_lock as exclusive_lock,
         names_in,
         read_bounded,
+        sync_folder,
         write_atomically,
     )
     from consilium.runtime.lazy_exports import lazy_module
@@ -163,6 +164,7 @@ __all__ = [
     "DemoRole",
     "DemoSite",
     "DemoStaff",
+    "DemoWitness",
     "Desk",
     "Earned",
     "EarnedBy",
@@ -276,6 +278,7 @@ __all__ = [
     "signed",
     "staff_actions",
     "stopwatch_s",
+    "sync_folder",
     "table",
     "tag_reports",
     "terminology_of",

@@ -10,13 +10,16 @@ import textwrap
 from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from rich.console import Console
 from rich.markup import escape
 
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:
+    from consilium.client.witnessing.policy import WitnessPolicy
 
 WIDTH_MAX: Final = 78
 INDENT: Final = "   "
@@ -71,6 +74,18 @@ class Teller:
         self._console.print(escape("\n".join(lines)))
 
 
+class DemoWitness(Protocol):
+    """The witness of the first institution's log, which a demo requests with `WITNESSED = True`."""
+
+    policy: WitnessPolicy
+
+    def backdate(self, receipt: bytes, by_ms: int) -> bytes:
+        """Forge a receipt whose header has an earlier time, with the keys of all validators."""
+
+    async def submit_history(self, receipt: bytes) -> None:
+        """Ask the witness to cosign a history that contains a forged receipt. Raises Refused `witness.*`."""
+
+
 @dataclass(frozen=True, slots=True)
 class Stage:
     """The environment of an application's demo: a new local network and a narrator.
@@ -81,6 +96,7 @@ class Stage:
 
     sessions: Sequence[Session]
     teller: Teller
+    witness: DemoWitness | None = None
 
     def __post_init__(self) -> None:
         for one in self.sessions[1:]:

@@ -56,6 +56,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "Proofs and signatures": {
         "receipt": "Get receipts for transactions and verify them offline.",
+        "witnesses": "Set up outside witnesses, and audit published checkpoints.",
         "attestation": "Co-sign operations that need two signatures.",
     },
     "Emergencies and legal orders": {
@@ -103,6 +104,7 @@ MODULES: Final = {
     "teams": "identity.teams",
     "terminology": "node.terminology",
     "treatment": "consent.treatment",
+    "witnesses": "network.witnesses",
 }
 """The module below `consilium.cli` whose `app` holds each group's commands."""
 SINGLE: Final = (

@@ -88,6 +88,9 @@ if TYPE_CHECKING:
     from consilium.client.wallet.derived_ids import own_id
     from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity, parse_subject
     from consilium.client.wallet.pseudonyms import institutions_of
+    from consilium.client.witnessing.policy import WitnessPolicy, read_policy
+    from consilium.client.witnessing.publications import fetch_witness_proof
+    from consilium.client.witnessing.verification import Witnessed, verify_witnessed
     from consilium.contracts import registry
     from consilium.contracts.registry import CONTRACTS, Registry, operation
 else:
@@ -133,6 +136,8 @@ __all__ = [
     "Session",
     "Together",
     "Wallet",
+    "WitnessPolicy",
+    "Witnessed",
     "as_one",
     "boxes",
     "carried",
@@ -156,6 +161,7 @@ __all__ = [
     "enrolment_tags",
     "erased_patients",
     "events_of",
+    "fetch_witness_proof",
     "files",
     "first_position",
     "former_keys",
@@ -185,6 +191,7 @@ __all__ = [
     "read_bounded",
     "read_given",
     "read_json",
+    "read_policy",
     "read_sensitive",
     "reading_private_data",
     "recommit_classes",
@@ -203,6 +210,7 @@ __all__ = [
     "shared_version",
     "slices",
     "texts",
+    "verify_witnessed",
     "wait_until_visible",
     "whole_file",
     "write_json",

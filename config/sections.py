@@ -953,6 +953,58 @@ class TelemetrySection(Section, frozen=True):
     audit_key: Annotated[str, Meta(max_length=1_024, description="That certificate's private key.")] = ""
 
 
+class WitnessesSection(Section, frozen=True):
+    """Checkpoints that outside witnesses cosign and an authority timestamps (docs/guides/operators/witnesses.md)."""
+
+    origin: Annotated[
+        str,
+        Meta(
+            max_length=128,
+            pattern=r"^[A-Za-z0-9._/-]*\Z",
+            description='The name of this institution\'s log, such as "north.example.org/consilium". The node appends '
+            "the chain id. Empty: no checkpoints.",
+        ),
+    ] = ""
+    log_key_file: Annotated[Text, Meta(description="The Ed25519 seed that signs checkpoints; mode 0600.")] = (
+        "checkpoint.key"
+    )
+    policy_file: Annotated[
+        str,
+        Meta(
+            max_length=1_024,
+            description="A C2SP policy with the keys and URLs of the witnesses, and their quorum. Empty: no witnesses.",
+        ),
+    ] = ""
+    interval_ms: Annotated[
+        int,
+        Meta(ge=100, le=86_400_000, description="The time between checkpoints. Use the same on all nodes."),
+    ] = 600_000
+    timeout_ms: Annotated[
+        int,
+        Meta(ge=10, le=120_000, description="The time limit of one request to a witness or the authority."),
+    ] = 10_000
+    timestamp_url: Annotated[
+        str,
+        Meta(
+            max_length=1_024, description="The URL of an RFC 3161 time-stamp authority. Empty: no timestamps."
+        ),
+    ] = ""
+    timestamp_ca_file: Annotated[
+        str, Meta(max_length=1_024, description="A PEM file with the root certificates of that authority.")
+    ] = ""
+    timestamp_interval_ms: Annotated[
+        int, Meta(ge=100, le=31 * 86_400_000, description="The time between timestamps.")
+    ] = 86_400_000
+
+    def __post_init__(self) -> None:
+        if self.timestamp_url and not (_URL.fullmatch(self.timestamp_url) and self.timestamp_ca_file):
+            raise ValueError(
+                "Expected an http or https URL as timestamp_url, together with timestamp_ca_file"
+            )
+        if (self.policy_file or self.timestamp_url) and not self.origin:
+            raise ValueError("Expected an origin, because policy_file or timestamp_url is set")
+
+
 class LogSection(Section, frozen=True):
     """Logs go to standard error."""
 
@@ -992,6 +1044,7 @@ class Config(Section, frozen=True):
     follow: FollowSection
     login: LoginSection
     telemetry: TelemetrySection
+    witnesses: WitnessesSection
     log: LogSection
 
     @property
@@ -1046,6 +1099,7 @@ SECTIONS: Final[dict[str, type[Section]]] = {
     "follow": FollowSection,
     "login": LoginSection,
     "telemetry": TelemetrySection,
+    "witnesses": WitnessesSection,
     "log": LogSection,
 }
 

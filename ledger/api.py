@@ -108,6 +108,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "inclusion_proof_of_hashes",
         "leaf_hash",
         "merkle_root_of_hashes",
+        "node_hash",
         "verify_inclusion",
     ),
 }

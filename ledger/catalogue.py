@@ -445,6 +445,19 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "height and view of this chain.",
             "No action is needed, because invalid evidence is ignored. Its sender is faulty or malicious.",
         ),
+        "receipt.bad_data": _entry(
+            "The data is wrong: the receipt's statement does not match its header, or the file is damaged.",
+            "Ask any node for the receipt again, and do not rely on this file.",
+        ),
+        "receipt.bad_header": _entry(
+            "The header is wrong: it is not in a history that the policy's witnesses have cosigned.",
+            "Do not rely on this receipt. If the receipt is newer than the checkpoint, run `consilium receipt "
+            "extend --witnessed` again. If the witnesses have another header at this height, report a forgery.",
+        ),
+        "receipt.bad_path": _entry(
+            "The path is wrong: the Merkle path does not lead from the header to the checkpoint.",
+            "Get a new path with `consilium receipt extend --witnessed`. The receipt itself may be valid.",
+        ),
         "receipt.cannot_extend": _entry(
             "The receipt cannot be extended to that height: it is not above the receipt's own header, or it is below "
             "the header that the verifier trusts.",
@@ -502,6 +515,61 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "snapshot.wrong_version": _entry(
             "This program does not know the snapshot's version.",
             "Update the older of the two nodes. The node does not penalise the peer, and tries another.",
+        ),
+    },
+    "Witnesses": {
+        "witness.ahead": _entry(
+            "A witness has cosigned a longer history than this node's checkpoint.",
+            "Let the node catch up. If the network lost blocks in a recovery, configure a new `witnesses.origin`.",
+        ),
+        "witness.bad_policy": _entry(
+            "The witness policy is not a valid C2SP policy, or lacks a line that this use requires.",
+            "Correct the line that the message names.",
+        ),
+        "witness.bad_signature": _entry(
+            "A signature that the policy requires is missing from the checkpoint, or is invalid.",
+            "Check the keys in the policy, and fetch the checkpoint again.",
+        ),
+        "witness.bad_timestamp": _entry(
+            "An RFC 3161 timestamp is invalid, covers other data, or comes from an authority that is not trusted.",
+            "Check that the CA file contains the root certificate of the time-stamp authority.",
+        ),
+        "witness.inconsistent": _entry(
+            "Two checkpoints contradict each other, so they describe different histories.",
+            "Keep both checkpoints as evidence. Unless a recovery lost blocks, treat the log's key as stolen.",
+        ),
+        "witness.malformed": _entry(
+            "A checkpoint, a proof, or the response of a witness or time-stamp authority has an invalid format.",
+            "Fetch the file again. If a node reports this, check the configured address.",
+        ),
+        "witness.not_published": _entry(
+            "The node has published no checkpoint that covers this block.",
+            "Wait for the next checkpoint, or ask a node that has witnesses.",
+        ),
+        "witness.overdue": _entry(
+            "The node's last attempt to have a checkpoint cosigned or timestamped failed.",
+            "Correct the cause that the message names. The node keeps running, and retries at the next interval.",
+        ),
+        "witness.oversized": _entry(
+            "The response of a witness or time-stamp authority exceeds the size limit.",
+            "Check the configured address, and tell the service's operator.",
+        ),
+        "witness.rejected": _entry(
+            "A witness or time-stamp authority answered with an HTTP error or a redirect.",
+            "After status 403 or 404, send the output of `consilium witnesses key` to the witness's operator. "
+            "Otherwise, check the configured address.",
+        ),
+        "witness.stale": _entry(
+            "The time in a new cosignature or timestamp is far from this machine's time.",
+            "Check this machine's clock, and tell the service's operator if the clock is correct.",
+        ),
+        "witness.timeout": _entry(
+            "A witness or time-stamp authority did not finish its response in time.",
+            "No action is needed if this is rare. Otherwise, raise `witnesses.timeout_ms` or use another service.",
+        ),
+        "witness.unreachable": _entry(
+            "The node could not connect to a witness or time-stamp authority.",
+            "Check the configured address and the firewall.",
         ),
     },
     "Recovery from a lost quorum": {

@@ -68,6 +68,15 @@ class Proved:
     trusted_height: int | None = None
 
 
+class InvalidPart(Refused):
+    """The error `receipt.invalid`, with the part of the receipt that failed: "data", "path" or "header"."""
+
+    def __init__(self, part: str, reason: str) -> None:
+        super().__init__("receipt.invalid", f"the {part} is wrong: {reason}")
+        self.part = part
+        self.reason = reason
+
+
 def verify_receipt(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Proved:
     """Verify a receipt offline, using only the genesis document.
 
@@ -87,20 +96,31 @@ def verify_receipt(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -
         if header.version != BLOCK_VERSION:
             raise Refused("receipt.invalid", f"a header has version {header.version}; known: {BLOCK_VERSION}")
     trusted_height = _check_trust(receipt, trusted)
+    part = "header"
     try:
         if receipt.sealing is not None:
             _check_sealed(receipt.top, receipt.sealing, _validators_of_top(receipt, genesis))
+        part = "path"
         if receipt.extension is not None:
             _check_extension(receipt.header, receipt.extension)
-        proved = _check_statement(receipt.statement, receipt.header, chain_id)
+        part = "data"
+        proved = check_statement(receipt)
     except Refused as refusal:
-        raise Refused("receipt.invalid", refusal.detail or refusal.entry.cause) from None
+        raise InvalidPart(part, refusal.detail or refusal.entry.cause) from None
     return dataclasses.replace(
         proved,
         top_height=receipt.top.height,
         set_changes=len(receipt.changes),
         trusted_height=trusted_height,
     )
+
+
+def check_statement(receipt: Receipt) -> Proved:
+    """Check a receipt's statement against its header. The caller must authenticate that header.
+
+    Raises Refused `receipt.invalid`, `codec.*` or `transaction.*`.
+    """
+    return _check_statement(receipt.statement, receipt.header, receipt.header.chain_id)
 
 
 def validators_of(receipt: Receipt, genesis: Genesis) -> ValidatorSet | None:

@@ -369,6 +369,7 @@ if TYPE_CHECKING:
     from consilium.applications.register import client as register
     from consilium.applications.rewards import client as rewards
     from consilium.applications.supply import client as supply
+    from consilium.applications.timestamps import client as timestamps
     from consilium.applications.trials import client as trials
     from consilium.applications.vaccination import client as vaccination
     from consilium.applications.visit import client as visit
@@ -386,6 +387,7 @@ if TYPE_CHECKING:
         "register",
         "rewards",
         "supply",
+        "timestamps",
         "trials",
         "vaccination",
         "visit",

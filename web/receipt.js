@@ -89,7 +89,7 @@ const sha256 = async (...parts) => hashed(join(...parts));
 // Take another SHA-256 (Uint8Array to Uint8Array): for who checks thousands of receipts, one that answers at once is faster.
 export const hashWith = (act) => (hashed = act);
 const tagged = (tag, ...parts) => sha256([tag.length], ascii(tag), [0], ...parts);
-const headerHash = (at) => tagged("consilium/header/1", at.raw);
+export const headerHash = (at) => tagged("consilium/header/1", at.raw);
 const setHash = (set) => tagged("consilium/validators/1", packed([set.map((one) => [one.key, one.institution])]));
 
 async function isGood(key, message, signature) {
@@ -136,8 +136,8 @@ function inOrder(set) {
 // validators sealed the top, as far as their seals were checked here.
 export async function verifyReceipt(bytes, genesisFile, trustedHeader, sealed = null) {
   const genesis = typeof genesisFile === "string" ? await readGenesis(genesisFile) : genesisFile;
-  const receipt = whole(bytes, 16 * 1024 * 1024, receiptShape);
-  need(same(receipt.checksum, await tagged("consilium/receipt/1", bytes.subarray(0, -34))), "checksum"); // 1
+  const { receipt, isIntact } = await readReceipt(bytes);
+  need(isIntact, "checksum"); // 1
   const top = receipt.extension ? receipt.extension.header : receipt.header;
   const headers = [receipt.header, top, ...receipt.changes.map((change) => change.header)];
   if (receipt.start) headers.push(receipt.start.header);
@@ -157,6 +157,12 @@ export async function verifyReceipt(bytes, genesisFile, trustedHeader, sealed = 
   return { network: genesis.network, chainId: toHex(genesis.chainId), ...proved, sealedBy,
     certifiedHeight: Number(receipt.header.height), timeMs: Number(receipt.header.time), topHeight: Number(top.height),
     setChanges: receipt.changes.length, trustedHeight: trusted ? Number(trusted.height) : null };
+}
+
+// Decodes a receipt without verifying it. `isIntact` says whether its checksum is correct.
+export async function readReceipt(bytes) {
+  const receipt = whole(bytes, 16 * 1024 * 1024, receiptShape);
+  return { receipt, isIntact: same(receipt.checksum, await tagged("consilium/receipt/1", bytes.subarray(0, -34))) };
 }
 
 async function trustedOf(receipt, top, headers, hash) {
@@ -218,7 +224,7 @@ async function rootAbove(data, { left, siblings }) { // 6
   return running;
 }
 
-async function checkStatement(it, at, chainId) { // 7
+export async function checkStatement(it, at, chainId) { // 7
   const { kind } = it;
   const height = Number(at.height);
   if (kind === "transaction") {

@@ -22,6 +22,19 @@ Node = Annotated[
 ]
 NodeFolder = Annotated[Path, option("--node DIR", "The node's folder.", envvar="CONSILIUM_NODE")]
 Genesis = Annotated[Path, option("--genesis FILE", "The network's genesis file.")]
+Policy = Annotated[
+    Path | None,
+    option(
+        "--policy FILE",
+        "A witness policy. The proof must then lead to a checkpoint that its witnesses cosigned.",
+    ),
+]
+TimestampCa = Annotated[
+    Path | None,
+    option(
+        "--timestamp-ca FILE", "Also verify RFC 3161 timestamps, with the root certificates in this PEM file."
+    ),
+]
 OutFile = Annotated[Path, option("--out FILE", "The file to write.", parser=free_path)]
 OutFolder = Annotated[Path, option("--out DIR", "The folder to write the records to.")]
 Json = Annotated[bool, option("--json", "Print one JSON value on standard output.")]

@@ -83,6 +83,7 @@ INPUT_CODES: Final = frozenset(
         "patients.bad_card",
         "patients.bad_number",
         "patients.placeholder",
+        "witness.bad_policy",
         "patients.unknown_scheme",
         "records.imported_before",
         "store.exists",

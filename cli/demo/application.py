@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from types import ModuleType
 
 from consilium.appkit import plugins
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.cli.demo.interruption import Interruption
+from consilium.cli.demo.witness import WitnessedCluster
 from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.witness import LocalWitness
 
 
 def show(name: str, teller: Teller) -> None:
@@ -30,7 +33,12 @@ async def _show(demo: ModuleType, teller: Teller) -> None:
     teller.say(
         f"{len(names)} institutions start a network on this computer: {', '.join(names[:-1])} and {names[-1]}."
     )
-    async with LocalCluster(len(names), names=names) as cluster:
-        await demo.tell(Stage([cluster.session(place) for place in range(len(names))], teller))
+    async with AsyncExitStack() as stack:
+        witnessed = None
+        if getattr(demo, "WITNESSED", False):
+            witnessed = WitnessedCluster(await stack.enter_async_context(LocalWitness()))
+        prepare = (lambda cluster: None) if witnessed is None else witnessed.prepare
+        cluster = await stack.enter_async_context(LocalCluster(len(names), names=names, prepare=prepare))
+        await demo.tell(Stage([cluster.session(place) for place in range(len(names))], teller, witnessed))
     teller.say("")
     teller.say("The demo network has been removed.")

@@ -60,3 +60,10 @@ def licences(node: Examined) -> Iterator[Finding]:
     """No member's licence has lapsed."""
     if warning := (node.status or {}).get("licences", {}).get("warning"):
         yield Finding("credential.member_lapsed", warning)
+
+
+@check(after=(configuration, secrets))
+def witnesses(node: Examined) -> Iterator[Finding]:
+    """If the node publishes checkpoints, the last one was cosigned and any timestamp that was due was obtained."""
+    if warning := (node.status or {}).get("witnesses", {}).get("warning"):
+        yield Finding("witness.overdue", warning)

@@ -22,7 +22,17 @@ from consilium.p2p.handshake import Verdict
 from consilium.runtime.net.listener import is_address, is_loopback
 
 FIRST_RELEASE: Final = "the first release"
-TOLD_ELSEWHERE: Final = ("storage", "rpc", "clock", "recovery", "backup", "block_time", "licences", "repair")
+TOLD_ELSEWHERE: Final = (
+    "storage",
+    "rpc",
+    "clock",
+    "recovery",
+    "backup",
+    "block_time",
+    "licences",
+    "repair",
+    "witnesses",
+)
 """The status components that other checks cover."""
 STANDINGS: Final = {"removed": "node.removed", "doubled": "key.doubled"}
 """Maps the membership problems that a running node reports to error codes."""

@@ -1,4 +1,4 @@
-"""`consilium receipt`: fetch proofs of transactions and state, and verify them with only the genesis file."""
+"""`consilium receipt`: fetch proofs of transactions and state, and verify them offline."""
 
 from __future__ import annotations
 
@@ -18,10 +18,16 @@ from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, unsigned
 from consilium.client.session import Session
-from consilium.client.user_files import write_over
+from consilium.client.user_files import read_given, write_over
+from consilium.client.witnessing import time_authority
+from consilium.client.witnessing.checkpoints import PROOF_BYTES_MAX, PROOF_SUFFIX, WitnessProof
+from consilium.client.witnessing.policy import read_policy
+from consilium.client.witnessing.publications import fetch_timestamp, fetch_witness_proof
+from consilium.client.witnessing.verification import verify_witnessed
 from consilium.contracts.descriptions import describe_entry, describe_operation, describe_receipt
 from consilium.ledger.crypto import DIGEST_BYTES
 from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import Genesis
 from consilium.ledger.receipt import Proved, verify_receipt
 from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX, Statement, decode_receipt
 from consilium.ledger.state import STATE_KEY_BYTES_MAX
@@ -132,16 +138,55 @@ async def get(
     return _kept(out, raw, verify_receipt(raw, session.genesis, ground.header))
 
 
-def _old(
+class Extending(NamedTuple):
+    """A receipt to extend, and the file to write it to. If `out` is None, only its proof is written."""
+
+    file: Path
+    raw: bytes
+    statement: Statement
+    out: Path | None
+    witnessed: bool
+    timestamped: bool
+
+
+def _extending(
     file: Annotated[Path, argument("FILE", "The receipt.")],
-) -> tuple[bytes, Statement]:
+    out: Annotated[
+        Path | None,
+        variant(options.OutFile, "The receipt file to write. It is optional with --witnessed.", parser=None),
+    ] = None,
+    force: Annotated[bool, option("--force", "Overwrite the files if they exist.")] = False,
+    witnessed: Annotated[
+        bool,
+        option(
+            "--witnessed", "Save the path to a cosigned checkpoint next to the receipt, as FILE.tlog-proof."
+        ),
+    ] = False,
+    timestamped: Annotated[
+        bool,
+        option(
+            "--timestamped", "As --witnessed, and also save the checkpoint's RFC 3161 timestamp as FILE.tsr."
+        ),
+    ] = False,
+) -> Extending:
+    witnessed = witnessed or timestamped
+    if out is None and not witnessed:
+        raise typer.BadParameter("give --out FILE or --witnessed")
+    if out is not None:
+        _place(out, force)
+    for suffix in [PROOF_SUFFIX] * witnessed + [time_authority.TIMESTAMP_SUFFIX] * timestamped:
+        _place(_with_suffix(out or file, suffix), force)
     raw = _bytes_of(file)
     try:
-        return raw, decode_receipt(raw).statement
+        return Extending(file, raw, decode_receipt(raw).statement, out, witnessed, timestamped)
     except Refused as refusal:
         raise Refused(
             "receipt.invalid", f"{file} is not a receipt, or has been modified ({refusal})"
         ) from None
+
+
+def _with_suffix(file: Path, suffix: str) -> Path:
+    return Path(f"{file}{suffix}")
 
 
 @app.command(
@@ -154,8 +199,7 @@ def _old(
 async def extend(
     session: Session,
     ground: Annotated[TrustAnchor, Made(_ground)],
-    out: Annotated[Path, Made(_place)],
-    old: Annotated[tuple[bytes, Statement], Made(_old)],
+    old: Annotated[Extending, Made(_extending)],
     to_height: Annotated[
         int | None,
         option(
@@ -163,13 +207,36 @@ async def extend(
         ),
     ] = None,
 ) -> Answer:
-    """Extend a receipt's proof to a later header, or base it on a header that the verifier trusts."""
-    before, statement = old
-    raw = await session.rpc.extend_receipt(before, to_height, ground.since)
+    """Extend a receipt's proof to a later header, to a header that the verifier trusts, or to a cosigned checkpoint."""
+    if old.out is None:
+        if to_height is not None or ground.since is not None:
+            raise Refused("cli.bad_value", "--to and --since write a new receipt, so they need --out")
+        return await _witnessed(session, old)
+    raw = await session.rpc.extend_receipt(old.raw, to_height, ground.since)
     proved = verify_receipt(raw, session.genesis, ground.header)
-    if decode_receipt(raw).statement != statement:
+    if decode_receipt(raw).statement != old.statement:
         raise Refused("receipt.invalid", "the node returned a receipt for a different statement")
-    return _kept(out, raw, proved)
+    if not old.witnessed:
+        return _kept(old.out, raw, proved)
+    witnessed = await _witnessed(session, old)
+    kept = _kept(old.out, raw, proved)
+    return Answer(kept.value | witnessed.value, f"{kept.shown}\n{witnessed.shown}")
+
+
+async def _witnessed(session: Session, old: Extending) -> Answer:
+    """Fetch the path to a checkpoint, and its timestamp if it was requested, and save them next to the receipt."""
+    proof = await fetch_witness_proof(session.rpc, old.raw, timestamped=old.timestamped)
+    size = WitnessProof.parse(proof).checkpoint.size
+    path = _with_suffix(old.out or old.file, PROOF_SUFFIX)
+    value: dict[str, Any] = {"proof": str(path), "checkpoint_size": size}
+    lines = [f"{path}: the path to the checkpoint of the first {size} headers"]
+    if old.timestamped:
+        token = _with_suffix(old.out or old.file, time_authority.TIMESTAMP_SUFFIX)
+        write_over(token, await fetch_timestamp(session.rpc, size))
+        value["timestamp"] = str(token)
+        lines.append(f"{token}: the timestamp of that checkpoint")
+    write_over(path, proof)
+    return Answer(value, "\n".join(lines))
 
 
 def _kept(out: Path, raw: bytes, proved: Proved) -> Answer:
@@ -182,7 +249,16 @@ def _kept(out: Path, raw: bytes, proved: Proved) -> Answer:
 @reported
 def verify(
     file: Annotated[Path, argument("FILE", "The receipt.")],
-    genesis_file: options.Genesis,
+    genesis_file: Annotated[
+        Path | None,
+        variant(options.Genesis, "The network's genesis file. The validators' signatures must then verify."),
+    ] = None,
+    policy_file: options.Policy = None,
+    proof_file: Annotated[
+        Path | None,
+        option("--proof FILE", "With --policy, the path to a checkpoint.", show_default="FILE.tlog-proof"),
+    ] = None,
+    ca_file: options.TimestampCa = None,
     trusted: Annotated[
         bytes | None,
         option(
@@ -193,11 +269,19 @@ def verify(
         ),
     ] = None,
 ) -> Answer:
-    """Verify a receipt offline with only the genesis file, and show what it proves.
+    """Verify a receipt offline with the genesis file, a witness policy or both, and show what it proves.
 
     Exit status 1 means that it is invalid.
     """
-    genesis = ceremony.read_genesis(genesis_file)
+    if genesis_file is None and trusted is not None:
+        raise Refused("cli.bad_value", "--trusted-header needs --genesis")
+    genesis = None if genesis_file is None else ceremony.read_genesis(genesis_file)
+    if policy_file is not None:
+        return _verify_under_policy(file, proof_file, policy_file, ca_file, genesis, trusted)
+    if proof_file is not None or ca_file is not None:
+        raise Refused("cli.bad_value", "--proof and --timestamp-ca need --policy")
+    if genesis is None:
+        raise Refused("cli.bad_value", "give --genesis FILE, --policy FILE or both")
     raw = _bytes_of(file)
     try:
         proved = verify_receipt(raw, genesis, trusted)
@@ -211,6 +295,49 @@ def verify(
     value = {"valid": True, "network": genesis.network, **_value(proved), "words": words}
     said = [f"Proved for {genesis.network}: {_title(proved)}", _basis(proved), *words]
     return Answer(value, Whole("\n".join(said)))
+
+
+def _verify_under_policy(
+    file: Path,
+    proof_file: Path | None,
+    policy_file: Path,
+    ca_file: Path | None,
+    genesis: Genesis | None,
+    trusted: bytes | None,
+) -> Answer:
+    policy, raw = read_policy(policy_file), _bytes_of(file)
+    proof_file = proof_file or _with_suffix(file, PROOF_SUFFIX)
+    if not proof_file.exists():
+        raise Refused(
+            "cli.unreadable", f"{proof_file} does not exist; `receipt extend --witnessed` writes it"
+        )
+    found = verify_witnessed(raw, read_given(proof_file, PROOF_BYTES_MAX), policy, genesis, trusted)
+    proved, checkpoint, cosigned = found.proved, found.checkpoint, found.cosigned
+    witnessed: dict[str, Any] = {
+        "origin": checkpoint.origin,
+        "size": checkpoint.size,
+        "witnesses": list(cosigned.witnesses),
+        "no_later_than_ms": cosigned.time_ms,
+    }
+    lines = [
+        f"Proved: {_title(proved)}",
+        f"It existed no later than {when(cosigned.time_ms)}, according to {', '.join(cosigned.witnesses)}.",
+        f"They cosigned the log {checkpoint.origin}.",
+        "No validator's signature was checked."
+        if genesis is None
+        else "The validators' signatures also verify.",
+    ]
+    if ca_file is not None:
+        token = read_given(
+            _with_suffix(file, time_authority.TIMESTAMP_SUFFIX), time_authority.RESPONSE_BYTES_MAX
+        )
+        roots = read_given(ca_file, time_authority.CERTIFICATES_BYTES_MAX)
+        witnessed["timestamp_ms"] = time_authority.verify_timestamp(token, checkpoint.body, roots)
+        lines.append(f"The time-stamp authority signed the checkpoint at {when(witnessed['timestamp_ms'])}.")
+    words = _words(proved)
+    network = None if genesis is None else genesis.network
+    value = {"valid": True, "network": network, **_value(proved), "witnessed": witnessed, "words": words}
+    return Answer(value, Whole("\n".join([*lines, *words])))
 
 
 def _bytes_of(file: Path) -> bytes:

@@ -103,6 +103,8 @@ from consilium.node.stores.state_scan import search
 from consilium.node.sync.read_throttle import ReadThrottle
 from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS, Snapshots
 from consilium.node.sync.synchroniser import Synchroniser
+from consilium.node.witnessing.publisher import Publisher
+from consilium.node.witnessing.routes import CheckpointRoutes
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy
 from consilium.runtime.logging.setup import log_state, register_log_names
 from consilium.runtime.threads import AGREEMENT, own_threads
@@ -415,6 +417,7 @@ class _Node:
             None if parts.wallet is None else parts.wallet.identity,
         )
         self._licences = LicenceWatch(store, lambda: parts.executor.context.validators, self._all_names)
+        self._checkpoints = Publisher(config, store, self._clock)
         self._status = status = NodeStatus(
             node=NodeIdentity(config.node.name, config.node.role, parts.key.public, parts.genesis),
             executor=parts.executor,
@@ -439,6 +442,7 @@ class _Node:
                 "recovery": self._recovery.status,
                 "backup": self._backups.status,
                 "licences": self._licences.status,
+                "witnesses": self._checkpoints.status,
                 "block_time": lambda: block_time_status(store.tip.time_ms, self._clock()),
                 "rules": self._rule_watch.status,
                 "rpc": lambda: self._rpc.status(),
@@ -521,6 +525,7 @@ class _Node:
             *VaultStreams(self._custody.vault, self._break, self._vault_room).routes,
             *ReleasedFiles(service.release_file, self._custody.vault, self._break).routes,
             *DocumentRoutes(store, self._break).routes,
+            *CheckpointRoutes(self._checkpoints.archive, store).routes,
             *Pages(
                 parts.genesis, endpoint=partial(gateway_address.read, config.data_dir, config.gateway.url)
             ).routes,
@@ -644,6 +649,7 @@ class _Node:
             "invitation handler": self._reception,
             "admission poller": self._on_the_way,
             "recovery requests": self._recovery,
+            "checkpoint publisher": self._checkpoints if self._checkpoints.is_enabled else None,
         }
         beside: dict[str, Callable[[], Awaitable[None]]] = {
             name: part.run for name, part in parts.items() if part is not None

@@ -50,6 +50,7 @@ _STATUSES: Final = {
     "vault.no_room": 507,
     "vault.oversized": 413,
     "vault.unavailable": 503,
+    "witness.not_published": 404,
     "rpc.busy": 503,
     "rpc.timeout": 408,
     "rpc.internal": 500,

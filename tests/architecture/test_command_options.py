@@ -7,8 +7,11 @@ PROJECT = Path(__file__).parents[2]
 OPTIONS = "appkit/cli/options.py"
 TYPER_USERS = {"appkit/cli/parameters.py", "cli/help_index.py", "cli/main.py"}
 """The root command and its help must start without the imports of `appkit.cli.parameters`."""
-OTHER_MEANINGS = {("applications/register/cli/commands.py", "--as")}
-"""This released flag names a kind of document, not a signer."""
+OTHER_MEANINGS = {
+    ("applications/register/cli/commands.py", "--as"),
+    ("cli/consent/fhir_files.py", "--policy"),
+}
+"""These flags name a kind of document and a consent's policy, not a signer and a witness policy."""
 
 
 def calls(*functions):

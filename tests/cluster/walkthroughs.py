@@ -56,7 +56,7 @@ WALKED = {
         },
     ),
 }
-DEMONSTRATED = ("datasets", "genomes", "register", "vaccination", "visit")
+DEMONSTRATED = ("datasets", "genomes", "register", "timestamps", "vaccination", "visit")
 LAST_STEP = {"trials": "trials data"}
 """The rest of this walkthrough stops a node, and adds nothing to the site's store."""
 

@@ -42,6 +42,10 @@ TOOLS = [
     "nginx",
     "helm",
     "cargo",
+    "openssl",
+    "ssh-agent",
+    "litewitness",
+    "witnessctl",
 ]
 BASH = shutil.which("bash")
 

@@ -9,6 +9,7 @@ import { identityOf } from "../../client/wallet.js";
 import { Malformed, fromHex, toHex } from "../../msgpack.js";
 import { readGenesis, verifyReceipt } from "../../receipt.js";
 import { tidy } from "../parts/staff.js";
+import { identifyWitnessFile, provedUnder } from "./proofs-witnessed.ts";
 
 const BYTES_MAX = 64 * 1024 * 1024;
 const RECEIPT = [0x98, 0x01]; // eight fields, of which the first is the version
@@ -18,11 +19,11 @@ const REASONS = [[/another chain/, "other"], [/a header that you trust|whose sea
 /**
  * @typedef {{kind: "genesis", network: string, chainId: string, genesis: any}} GenesisFile
  * @typedef {{kind: "card", id: string, name: string}} Card
- * @typedef {{kind: "receipt" | "certificate" | "accounting", prove: (genesis: any) => Promise<any>}} Provable
+ * @typedef {{kind: "receipt" | "certificate" | "accounting", bytes?: Uint8Array, prove: (genesis: any) => Promise<any>}} Provable
  * @typedef {{kind: "unknown" | "damaged" | "wallet" | "table" | "large" | "empty" | "unreadable"}} Useless
  */
 
-/** What a file is, by what is in it. @param {File} file @returns {Promise<GenesisFile | Card | Provable | Useless>} */
+/** What a file is, by what is in it. @param {File} file @returns {Promise<GenesisFile | Card | Provable | Useless | import("./proofs-witnessed.ts").WitnessFile>} */
 export async function identify(file) {
   if (file.size > BYTES_MAX) return { kind: "large" };
   await loadSodium();
@@ -35,10 +36,10 @@ export async function identify(file) {
   if (!bytes.length) return { kind: "empty" };
   const text = new TextDecoder().decode(bytes);
   if (text.startsWith(MAGIC)) return { kind: "certificate", prove: (genesis) => verifyCertificate(bytes, genesis) };
-  if (RECEIPT.every((byte, i) => bytes[i] === byte)) return { kind: "receipt", prove: (genesis) => receipt(bytes, genesis) };
+  if (RECEIPT.every((byte, i) => bytes[i] === byte)) return { kind: "receipt", bytes, prove: async (genesis) => described(await verifyReceipt(bytes, genesis)) };
   if (text.startsWith("consilium wallet")) return { kind: "wallet" };
   if (text.startsWith("number,kind,time") || text.includes("IHE.BasicAudit")) return { kind: "table" };
-  return text.trimStart().startsWith("{") && text.includes('"consilium-') ? document(text) : { kind: "unknown" };
+  return text.trimStart().startsWith("{") && text.includes('"consilium-') ? document(text) : (await identifyWitnessFile(text)) ?? { kind: "unknown" };
 }
 
 /** @returns {Promise<GenesisFile | Card | Provable | Useless>} */
@@ -64,8 +65,13 @@ async function document(text) {
 /**
  * What a file proves by one of these genesis files; or in one word why it proves nothing.
  * @param {Provable} file @param {any[]} known what `readGenesis` made of them @returns {Promise<any>}
+ * @param {import("./proofs-witnessed.ts").Trust | null} trust If it is given, a receipt must satisfy its witness policy.
  */
-export async function proved(file, known) {
+export async function proved(file, known, trust = null) {
+  if (trust && file.bytes) {
+    const found = await provedUnder(file.bytes, trust, known);
+    return "why" in found ? found : described(found);
+  }
   let why = "other";
   for (const genesis of known) {
     try {
@@ -79,8 +85,7 @@ export async function proved(file, known) {
   return { why };
 }
 
-async function receipt(bytes, genesis) {
-  const found = await verifyReceipt(bytes, genesis);
+async function described(found) {
   if (found.kind === "state") {
     const entry = entryOf(found.key);
     return { ...found, entry: entry && { ...entry, value: found.value && readable(() => stateValue(entry.name, fromHex(found.value))) } };

@@ -28,14 +28,18 @@ class Proof extends Part {
     const { found, what: { kind, network, chainId, id, name } } = this;
     if (kind === "genesis") return this.#frame(t("proofs.file.genesis", { network, id: short(chainId) }), nothing, "soft");
     if (kind === "card") return this.#frame(t("proofs.file.card", { name, id: short(id) }), nothing, "soft");
+    if (kind === "policy" || kind === "path") return this.#frame(t(`proofs.file.${kind}`), nothing, "soft");
     if (!found) return this.#frame(t(`proofs.file.${kind}`), nothing, "bad");
     if (found.why) return this.#frame(t(found.why === "other" && !this.hasGenesis ? "proofs.why.genesis" : `proofs.why.${found.why}`), nothing, "bad");
     const { title, lines, not, isList } = said(kind, found, this.who);
+    const { witnessed } = found;
     const sealers = [...new Set(found.sealedBy)];
     return this.#frame(title, html`
       ${isList ? html`<ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>` : lines.map((line) => html`<p>${line}</p>`)}
       <p class="verified"><svg viewBox="0 0 20 20" width="20" height="20" aria-hidden="true"><path d="m4.5 10.5 3.7 3.7 7.3-8"/></svg>
-        <span>${sentence("proofs.by", { who: people(sealers, (id) => this.who(id, true)), when: moment(found.timeMs), network: found.network })}</span></p>
+        <span>${sealers.length || !witnessed ? sentence("proofs.by", { who: people(sealers, (id) => this.who(id, true)), when: moment(found.timeMs), network: found.network }) : nothing}
+          ${witnessed ? t("proofs.witnessed", { when: moment(witnessed.noLaterThanMs), witnesses: witnessed.witnesses.join(", ") }) : nothing}
+          ${witnessed && !sealers.length ? t("proofs.witnessed.only") : nothing}</span></p>
       <h3>${t("proofs.not")}</h3>
       <ul class="not">${not.map((line) => html`<li>${line}</li>`)}</ul>
       <details><summary>${t("proofs.details")}</summary><pre tabindex="0">${JSON.stringify(found, plain, 1)}</pre></details>`);

@@ -11,13 +11,14 @@ import { short } from "../parts/names.js";
 import { Page } from "../parts/page.js";
 import { name } from "../parts/sentence.js";
 import { identify, proved } from "./proofs-files.js";
+import { trustOf } from "./proofs-witnessed.ts";
 import "./proofs-one.js";
 import "./words.js";
 
 /** What is looked at in one go. */
 const FILES_MAX = 256;
 /** Files by which others are checked and named: they stand last. */
-const HELPS = new Set(["genesis", "card"]);
+const HELPS = new Set(["genesis", "card", "policy", "path"]);
 
 class Proofs extends Page {
   static properties = { ...Page.properties, read: { state: true }, isOver: { state: true }, isBusy: { state: true },
@@ -89,7 +90,8 @@ class Proofs extends Page {
     }
     // One that waited for its genesis file has it by now, perhaps.
     const all = [...taken, ...this.read].sort((one, other) => Number(HELPS.has(one.file.kind)) - Number(HELPS.has(other.file.kind)));
-    for (const one of all) if ("prove" in one.file && (!one.found || one.found.why === "other")) one.found = await proved(one.file, [...this.known.values()]);
+    const trust = trustOf(all.map((one) => one.file));
+    for (const one of all) if ("prove" in one.file && (trust || !one.found || one.found.why === "other")) one.found = await proved(one.file, [...this.known.values()], trust);
     this.read = all;
     await this.updateComplete;
     /** @type {HTMLElement | null} */ (this.querySelector("cs-proof h2"))?.focus();
@@ -106,6 +108,7 @@ class Proofs extends Page {
   view() {
     const networks = [...this.known.values()].map((one) => one.network);
     const isBrought = [...this.known.keys()].some((one) => one !== this.session?.chainId);
+    const hasPolicy = this.read.some((one) => one.file.kind === "policy");
     return html`
       <label class="drop ${this.isOver ? "over" : ""}">
         <b>${t("proofs.drop")}</b> <span>${t("proofs.drop.what")}</span>
@@ -114,9 +117,10 @@ class Proofs extends Page {
           event.target.value = "";
         }}>
       </label>
-      <p class="soft">${networks.length ? t("proofs.network", { networks: networks.join(", ") }) : t("proofs.network.none")}
+      <p class="soft">${networks.length ? t("proofs.network", { networks: networks.join(", ") }) : hasPolicy ? nothing : t("proofs.network.none")}
         ${this.session || this.names.size ? nothing : t("proofs.cards")}</p>
       ${isBrought ? html`<p><strong>${t("proofs.genesis.trust")}</strong></p>` : nothing}
+      ${hasPolicy ? html`<p><strong>${t("proofs.policy.trust")}</strong></p>` : nothing}
       <p role="status">${this.isBusy ? t("proofs.reading") : this.left ? t("proofs.left", { count: this.left }) : nothing}</p>
       ${this.read.map(({ name: file, file: what, found }) => html`<cs-proof .file=${file} .what=${what} .found=${found}
         .hasGenesis=${this.known.size > 0} .who=${this.#who(found ?? {})}></cs-proof>`)}`;

@@ -21,7 +21,7 @@ ended: list[str] = []
 class Network:
     """Stands in for a `LocalCluster`."""
 
-    def __init__(self, size: int, *, names: tuple[str, ...]) -> None:
+    def __init__(self, size: int, *, names: tuple[str, ...], prepare: object) -> None:
         assert size == len(names)
         self.names = names
 

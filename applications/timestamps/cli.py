@@ -1,0 +1,192 @@
+"""The commands of `consilium timestamps`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+from typing import Annotated, Any, Final, NamedTuple
+
+import msgspec
+
+from consilium.appkit import (
+    Answer,
+    ExitStatus,
+    Made,
+    Whole,
+    anybody,
+    argument,
+    committed,
+    example,
+    group,
+    one_line,
+    option,
+    options,
+    plural,
+    reported,
+    signed,
+    unsigned,
+    variant,
+    when,
+)
+from consilium.applications.timestamps import client, files
+from consilium.applications.timestamps.proofs import Batch, Proof, Verifier
+from consilium.client import Session, read_given, read_policy
+from consilium.ledger.api import GENESIS_BYTES_MAX, Refused, genesis_from_json
+
+Paths = Annotated[list[Path], argument("FILE…", "Files, or folders whose files are all included.")]
+Proofs = Annotated[
+    Path | None, option("--proofs DIR", "The folder of the proofs.", show_default="next to each file")
+]
+LINES_SHOWN_MAX: Final = 20
+EXTENDED_AT_ONCE: Final = 10_000
+
+app = group()
+
+
+class Pending(NamedTuple):
+    """The files that need a proof, with their hashes."""
+
+    listing: files.Listing
+    targets: list[files.Target]
+    digests: list[bytes]
+
+
+def _pending(
+    paths: Paths,
+    proofs: Proofs = None,
+    force: Annotated[
+        bool, option("--force", "Replace existing proofs. Their earlier times are lost.")
+    ] = False,
+) -> Pending:
+    listing = files.find(paths, proofs)
+    targets, digests = files.without_proof(listing.targets, force=force)
+    files.prepare_folders(targets)
+    return Pending(listing, targets, digests)
+
+
+@app.command("create", epilog=example("consilium timestamps create protocol.pdf scans --node demo/node-0"))
+@signed(by=anybody)
+async def create(session: Session, pending: Annotated[Pending, Made(_pending)]) -> Answer:
+    """Timestamp files in one transaction, and write a proof for each as FILE.timestamp.
+
+    No file, name or file hash leaves this machine. A file that already has a proof keeps it.
+    """
+    listing, targets, digests = pending
+    kept = len(listing.targets) - len(targets)
+    value: dict[str, Any] = {"created": len(targets), "kept": kept, "skipped": _names(listing.skipped)}
+    lines = []
+    if targets:
+        batch = await asyncio.to_thread(Batch, digests)
+        done, receipt = await client.create(session, batch)
+        proofs = (batch.proof(index, receipt) for index in range(len(targets)))
+        await asyncio.to_thread(files.write_proofs, targets, proofs)
+        value |= committed(done)
+        lines.append(f"Timestamped {plural(len(targets), 'file')} at {when(done.time_ms)}. Keep the proofs.")
+    if kept:
+        lines.append(f"{plural(kept, 'file')} already had a proof.")
+    return Answer(value, Whole("\n".join([*lines, *_skipped(listing)])))
+
+
+@app.command("extend", epilog=example("consilium timestamps extend protocol.pdf scans --node demo/node-0"))
+@unsigned
+async def extend(
+    session: Session,
+    paths: Paths,
+    proofs: Proofs = None,
+    force: Annotated[bool, option("--force", "Replace paths that the proofs already have.")] = False,
+) -> Answer:
+    """Add the path to a cosigned checkpoint to the files' proofs, so that a witness policy can verify them."""
+    listing = await asyncio.to_thread(files.find, paths, proofs)
+    fetched: dict[bytes, str | None] = {}
+    extended = 0
+    for start in range(0, len(listing.targets), EXTENDED_AT_ONCE):
+        targets = listing.targets[start : start + EXTENDED_AT_ONCE]
+        read = await asyncio.to_thread(_read_proofs, targets)
+        pending = {target: proof for target, proof in read.items() if force or proof.witness_proof is None}
+        for target, proof in pending.items():
+            if proof.receipt not in fetched:
+                fetched[proof.receipt] = (await client.extend(session, proof)).witness_proof
+            pending[target] = msgspec.structs.replace(proof, witness_proof=fetched[proof.receipt])
+        await asyncio.to_thread(files.write_proofs, list(pending), pending.values())
+        extended += len(pending)
+    kept = len(listing.targets) - extended
+    return Answer(
+        {"extended": extended, "kept": kept},
+        f"Extended {plural(extended, 'proof')}. {plural(kept, 'proof')} already had a checkpoint.",
+    )
+
+
+def _read_proofs(targets: list[files.Target]) -> dict[files.Target, Proof]:
+    return {target: files.read_proof(target) for target in targets}
+
+
+@app.command("verify", epilog=example("consilium timestamps verify protocol.pdf --genesis genesis.json"))
+@reported
+def verify(
+    paths: Paths,
+    genesis_file: Annotated[
+        Path | None,
+        variant(options.Genesis, "The network's genesis file. The validators' signatures must then verify."),
+    ] = None,
+    policy_file: options.Policy = None,
+    proofs: Proofs = None,
+) -> Answer:
+    """Verify files against their proofs offline, and show since when they have existed.
+
+    Exit status 1 means that a file has changed, or that its proof is missing or invalid.
+    """
+    if genesis_file is None and policy_file is None:
+        raise Refused("cli.bad_value", "give --genesis FILE, --policy FILE or both")
+    verifier = Verifier(
+        None if genesis_file is None else genesis_from_json(read_given(genesis_file, GENESIS_BYTES_MAX)),
+        None if policy_file is None else read_policy(policy_file),
+    )
+    listing = files.find(paths, proofs)
+    results = [_verified(verifier, target) for target in listing.targets]
+    failed = [one for one in results if not one["valid"]]
+    shown = failed + [one for one in results if one["valid"]][:LINES_SHOWN_MAX]
+    summary = f"{len(results) - len(failed)} of {plural(len(results), 'file')} verified."
+    return Answer(
+        {"valid": not failed, "files": results, "skipped": _names(listing.skipped)},
+        Whole("\n".join([*map(_line, shown), *_skipped(listing), summary])),
+        ExitStatus.REFUSED if failed else ExitStatus.OK,
+    )
+
+
+def _verified(verifier: Verifier, target: files.Target) -> dict[str, Any]:
+    name = _printable(target.file)
+    try:
+        found = verifier.verify(files.digest_of(target.file), files.read_proof(target))
+    except Refused as error:
+        return {"file": name, "valid": False, "code": error.code, "detail": _printable(error.words)}
+    return {
+        "file": name,
+        "valid": True,
+        "time_ms": found.time_ms,
+        "witnessed_ms": found.witnessed_ms,
+        "height": found.height,
+        "sender": found.sender.hex(),
+    }
+
+
+def _line(result: dict[str, Any]) -> str:
+    if not result["valid"]:
+        return one_line(f"{result['file']}: FAILED ({result['code']}): {result['detail']}")
+    is_witnessed = result["witnessed_ms"] is not None
+    time_ms = result["witnessed_ms" if is_witnessed else "time_ms"]
+    source = "witnesses" if is_witnessed else "validators"
+    return one_line(f"{result['file']}: existed no later than {when(time_ms)}, according to the {source}")
+
+
+def _skipped(listing: files.Listing) -> list[str]:
+    return [one_line(f"Skipped {name}: it is not a regular file.") for name in _names(listing.skipped)]
+
+
+def _names(paths: list[str]) -> list[str]:
+    return [_printable(path) for path in paths]
+
+
+def _printable(text: str) -> str:
+    """Escape the bytes of a file name that are not UTF-8, because JSON cannot contain them."""
+    return os.fsencode(text).decode(errors="backslashreplace")

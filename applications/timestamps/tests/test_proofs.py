@@ -1,0 +1,66 @@
+"""Batches and proofs, on a network in memory."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+import pytest
+from msgspec.structs import replace
+
+from consilium.applications.timestamps import client
+from consilium.applications.timestamps.proofs import Batch, Proof, Verifier
+from consilium.client.rpc.values import Hex32
+from consilium.ledger import merkle
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+from consilium.ledger.receipt import verify_receipt
+from consilium.testkit.memory.network import network
+from tests.unit.ledger import receipts_world
+
+DIGESTS = [sha256(bytes([number])).digest() for number in range(20)]
+
+
+def test_a_batch_is_an_rfc_6962_tree_of_distinctly_salted_hashes():
+    for size in range(1, len(DIGESTS) + 1):
+        batch = Batch(DIGESTS[:size])
+        proofs = [batch.proof(index, b"") for index in range(size)]
+        leaves = [Tag("consilium/timestamp/1").digest(one.salt, one.sha256) for one in proofs]
+        assert batch.root == merkle.merkle_root(leaves)
+        assert [tuple(one.path) for one in proofs] == [
+            merkle.inclusion_proof(leaves, at).path for at in range(size)
+        ]
+        assert len({one.salt for one in proofs}) == size
+    assert Batch(DIGESTS).root != Batch(DIGESTS).root
+
+
+async def test_a_failure_names_the_data_the_path_or_the_header():
+    async with network() as here:
+        batch = Batch(DIGESTS)
+        done, receipt = await client.create(here.north, batch)
+        _, other_receipt = await client.create(here.north, Batch(DIGESTS))
+        genesis = here.north.genesis
+    proof, verifier = Proof.decode(batch.proof(3, receipt).encode()), Verifier(genesis)
+    assert verifier.verify(DIGESTS[3], proof).height == done.height
+    (operation,) = verify_receipt(receipt, genesis).transaction.operations
+    assert operation.body == b"\x91\xc4\x20" + batch.root, "the transaction contains only the root"
+
+    def code(digest=DIGESTS[3], verifier=verifier, **changes):
+        with pytest.raises(Refused) as refusal:
+            verifier.verify(digest, replace(proof, **changes))
+        return refusal.value.code
+
+    assert code(DIGESTS[4]) == "timestamps.bad_data"
+    assert code(DIGESTS[4], sha256=Hex32(DIGESTS[4])) == "timestamps.bad_path"
+    assert code(index=4) == code(path=proof.path[1:]) == code(receipt=other_receipt) == "timestamps.bad_path"
+    assert code(receipt=receipt[:-1] + bytes([receipt[-1] ^ 1])) == "receipt.invalid"
+    other = receipts_world.quiet()
+    assert code(verifier=Verifier(other.genesis)) == "receipt.wrong_chain"
+    refused = receipts_world.builder(other).verdict(other.store.transactions(1).ids[1])
+    assert code(verifier=Verifier(other.genesis), receipt=refused) == "timestamps.bad_proof"
+    assert code(verifier=Verifier()) == "cli.bad_value"
+
+
+@pytest.mark.parametrize("raw", [b"", b"\xff", b"[]", b'{"format": "consilium-timestamp/2"}', b"[" * 5_000])
+def test_a_malformed_proof_is_refused(raw):
+    with pytest.raises(Refused, match=r"timestamps\.bad_proof"):
+        Proof.decode(raw)

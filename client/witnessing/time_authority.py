@@ -1,0 +1,50 @@
+"""Build and verify the messages of an RFC 3161 time-stamp authority.
+
+A response contains the authority's certificates. They are checked as of the token's time, so a token stays valid
+after they expire.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from consilium.ledger.errors import Refused
+
+RESPONSE_BYTES_MAX: Final = 64 * 1024
+CERTIFICATES_BYTES_MAX: Final = 1024 * 1024
+TIMESTAMP_SUFFIX: Final = ".tsr"
+
+
+class TimestampRequest(NamedTuple):
+    """A DER-encoded TimeStampReq, and the nonce that the response must repeat."""
+
+    encoded: bytes
+    nonce: int | None
+
+
+def timestamp_request(message: bytes) -> TimestampRequest:
+    """Build a request for the SHA-256 hash of a message. It asks for the authority's certificates."""
+    import rfc3161_client as rfc3161  # Most processes never need this library.
+
+    request = rfc3161.TimestampRequestBuilder(message, rfc3161.HashAlgorithm.SHA256).build()
+    return TimestampRequest(request.as_bytes(), request.nonce)
+
+
+def verify_timestamp(response: bytes, message: bytes, roots_pem: bytes, nonce: int | None = None) -> int:
+    """Verify a DER-encoded TimeStampResp for a message, and return its time in milliseconds since 1970.
+
+    Raises Refused `witness.bad_timestamp`.
+    """
+    import rfc3161_client as rfc3161
+    from cryptography import x509
+
+    try:
+        roots = x509.load_pem_x509_certificates(roots_pem)
+    except ValueError:
+        raise Refused("witness.bad_timestamp", "the CA file contains no valid PEM certificate") from None
+    try:
+        decoded = rfc3161.decode_timestamp_response(response)
+        rfc3161.VerifierBuilder(roots=roots, nonce=nonce).build().verify_message(decoded, message)
+        return int(decoded.tst_info.gen_time.timestamp() * 1000)
+    except (ValueError, x509.InvalidVersion, rfc3161.VerificationError) as error:
+        raise Refused("witness.bad_timestamp", f"the timestamp does not verify: {str(error)[:200]}") from None

@@ -1,0 +1,127 @@
+"""A C2SP witness for demos and tests, and the forgeries that a witness exists to expose.
+
+The witness keeps its state in memory, so it gives no assurance. Use an outside witness for a real network.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, Self
+
+import msgspec
+import nacl.signing
+from aiohttp import web
+
+from consilium.client.rpc import RpcClient
+from consilium.client.witnessing import checkpoints
+from consilium.client.witnessing.checkpoints import LOG_KEY, WITNESS_KEY, Checkpoint, Signature, VerifierKey
+from consilium.ledger import merkle
+from consilium.ledger.block import Header, sign_seal
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import Genesis
+from consilium.ledger.receipt_format import Sealing, decode_receipt, encode_receipt
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.files import create_node_key
+
+POLICY_FILE: Final = "witnesses.policy"
+
+
+class LocalWitness:
+    """An async context manager that serves `add-checkpoint` on loopback for the logs in `logs`."""
+
+    def __init__(self, name: str = "witness.example") -> None:
+        self._signer = nacl.signing.SigningKey.generate()
+        self.key = VerifierKey(name, WITNESS_KEY, bytes(self._signer.verify_key))
+        self.logs: list[VerifierKey] = []
+        self.url = ""
+        self._latest: dict[str, Checkpoint] = {}
+        app = web.Application()
+        app.router.add_post("/add-checkpoint", self.add_checkpoint)
+        self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
+
+    async def __aenter__(self) -> Self:
+        await self._runner.setup()
+        await web.TCPSite(self._runner, "127.0.0.1", 0).start()
+        self.url = f"http://127.0.0.1:{self._runner.addresses[0][1]}"
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._runner.cleanup()
+
+    def cosign(self, checkpoint: Checkpoint, time_s: int) -> Signature:
+        """Cosign a checkpoint without checking it."""
+        signature = self._signer.sign(checkpoint.cosigned_message(time_s)).signature
+        return Signature(self.key.name, self.key.id + time_s.to_bytes(checkpoints.TIME_BYTES) + signature)
+
+    async def add_checkpoint(self, request: web.Request) -> web.StreamResponse:
+        """Cosign a checkpoint if a known log signed it and it extends that log's last checkpoint."""
+        try:
+            head, _, note = checkpoints.decode_text(await request.read()).partition("\n\n")
+            first, *lines = head.split("\n")
+            old_size = checkpoints.parse_number(first.removeprefix("old "))
+            proof, new = [checkpoints.parse_hash(line) for line in lines], Checkpoint.parse(note)
+            if not any(new.signature_of(log) for log in self.logs if log.name == new.origin):
+                return web.Response(status=403)
+        except Refused:
+            return web.Response(status=400)
+        old = self._latest.get(new.origin, Checkpoint(new.origin, 0, merkle.EMPTY_ROOT))
+        if old_size != old.size:
+            return web.Response(status=409, text=f"{old.size}\n", content_type="text/x.tlog.size")
+        if not merkle.verify_consistency(old.size, old.root, new.size, new.root, proof):
+            return web.Response(status=422)
+        self._latest[new.origin] = new
+        return web.Response(text=str(self.cosign(new, wall_ms() // 1000)))
+
+
+def create_log(path: Path, name: str, chain_id: bytes) -> VerifierKey:
+    """Create the key file of a node's log, and return its verifier key."""
+    return VerifierKey(checkpoints.origin_of(name, chain_id), LOG_KEY, create_node_key(path).public)
+
+
+def policy_text(logs: Sequence[VerifierKey], witness: VerifierKey, url: str) -> str:
+    """Return a policy that requires one witness."""
+    return "".join(f"log {log}\n" for log in logs) + f"witness outside {witness} {url}\nquorum outside\n"
+
+
+def backdated(raw: bytes, by_ms: int, genesis: Genesis, keys: Sequence[SigningKey]) -> bytes:
+    """Forge a receipt whose header has an earlier time, with the keys of the founding validators."""
+    receipt, validators = decode_receipt(raw), genesis.validator_set
+    header = msgspec.structs.replace(receipt.header, time_ms=receipt.header.time_ms - by_ms)
+    by_public = {key.public: key for key in keys}
+    signers = [by_public[public] for public in validators.keys[: validators.quorum]]
+    seals = b"".join(sign_seal(key, header.chain_id, header.height, 0, header.hash) for key in signers)
+    sealing = Sealing(0, (1 << validators.quorum) - 1, seals)
+    return encode_receipt(msgspec.structs.replace(receipt, header=header, extension=None, sealing=sealing))
+
+
+class SecondHistory:
+    """A history that shares a chain's headers below a forged one, and that is longer than the true history."""
+
+    EXTRA_HEADERS: Final = 10_000
+
+    def __init__(self, hashes: Sequence[bytes]) -> None:
+        self._nodes: dict[merkle.NodePosition, bytes] = {}
+        self._tree = merkle.MountainRange()
+        for one in hashes:
+            self._tree, completed = self._tree.grow(merkle.leaf_hash(one))
+            self._nodes.update(completed)
+
+    @classmethod
+    async def with_header(cls, rpc: RpcClient, forged: Header) -> SecondHistory:
+        """Build the history that contains a forged header."""
+        shared = [(await rpc.block(height)).block.header.hash for height in range(forged.height)]
+        return cls([*shared, *[forged.hash] * cls.EXTRA_HEADERS])
+
+    def checkpoint(self, origin: str, seed: bytes) -> Checkpoint:
+        """Return the history's checkpoint, signed with a log's key."""
+        return Checkpoint(origin, self._tree.count, self._tree.root()).signed(seed)
+
+    def consistency_proof(self, old_size: int, size: int) -> tuple[bytes, ...]:
+        """Prove that this history extends its own beginning."""
+        return merkle.consistency_proof(self._nodes.__getitem__, old_size, size)
+
+    def path(self, height: int) -> tuple[bytes, ...]:
+        """Return the path from a header to the history's root."""
+        return merkle.history_proof(self._nodes.__getitem__, height, self._tree.count).path

@@ -1,0 +1,47 @@
+"""The page of proofs verifies receipts under a witness policy, without a node and without the genesis file."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.ledger.genesis import genesis_to_json
+from consilium.node.portal.pages import single_file
+from tests.portal.test_oversight_page import drop
+from tests.unit.client.witnessing.cases import cases
+from tests.unit.ledger import receipts_world
+
+pytestmark = pytest.mark.integration
+
+
+async def test_a_policy_accepts_the_true_receipt_and_names_what_is_wrong_with_others(visitor, tmp_path):
+    page, case = visitor.page, {one.name: one for one in cases()}
+    await page.context.set_offline(True)
+    (tmp_path / "portal.html").write_bytes(single_file())
+    await page.goto((tmp_path / "portal.html").as_uri())
+    await page.get_by_role("link", name="What does this file prove?").click()
+
+    async def shows(file, text):
+        await page.locator("article", has_text=file).get_by_text(text).first.wait_for()
+
+    true = case["verdict"]
+    await drop(visitor, tmp_path, {"true.receipt": true.receipt, "witnesses.policy": true.policy.encode()})
+    await shows("true.receipt", "needs this receipt's .tlog-proof file")
+    await drop(visitor, tmp_path, {"changed.tlog-proof": case["changed sibling"].proof.encode()})
+    await shows("true.receipt", "The path is wrong")
+    files = {
+        "true.tlog-proof": true.proof.encode(),
+        "forged.receipt": case["second history with the true proof"].receipt,
+        "edited.receipt": case["changed transaction"].receipt,
+        "broken.policy": case["policy: no quorum"].policy.encode(),
+    }
+    await drop(visitor, tmp_path, files)
+    await shows("true.receipt", "a.example, b.example, c.example")
+    await shows("true.receipt", "To check the institutions' signatures too")
+    await shows("forged.receipt", "The header is wrong")
+    await shows("edited.receipt", "The data is wrong")
+    await shows("broken.policy", "has an error")
+    await visitor.look("proofs-witnessed")
+
+    await drop(visitor, tmp_path, {"genesis.json": genesis_to_json(receipts_world.quiet().genesis)})
+    await shows("true.receipt", "signed by")
+    await shows("forged.receipt", "The header is wrong")

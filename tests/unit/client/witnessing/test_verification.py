@@ -1,0 +1,66 @@
+"""Receipts under a witness policy, and the text formats that carry the proof."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.client.witnessing.checkpoints import Checkpoint
+from consilium.client.witnessing.policy import WitnessPolicy
+from consilium.client.witnessing.publications import require_consistent
+from consilium.client.witnessing.verification import verify_witnessed
+from consilium.ledger.errors import Refused
+from consilium.ledger.receipt import verify_receipt
+from tests.tables import for_each
+from tests.unit.client.witnessing.cases import cases
+from tests.unit.ledger import receipts_world
+
+CASES = {case.name: case for case in cases()}
+
+
+def outcome(case, proof=None):
+    try:
+        policy = WitnessPolicy.parse(case.policy.encode())
+        return verify_witnessed(
+            case.receipt, proof or case.proof.encode(), policy, case.genesis
+        ).cosigned.time_ms
+    except Refused as error:
+        return error.code
+
+
+@for_each("name", list(CASES))
+def test_each_case_has_its_expected_result(name):
+    assert outcome(CASES[name]) == CASES[name].expected
+
+
+def test_the_genesis_file_alone_accepts_the_second_history():
+    forged, genesis = CASES["second history with the true proof"].receipt, receipts_world.quiet().genesis
+    assert (
+        verify_receipt(forged, genesis).time_ms
+        == verify_receipt(CASES["verdict"].receipt, genesis).time_ms - 1000
+    )
+
+
+def test_a_failure_without_a_policy_also_names_the_part():
+    case = CASES["bad validator signatures with genesis"]
+    with pytest.raises(Refused, match=r"receipt\.invalid: the header is wrong"):
+        verify_receipt(case.receipt, case.genesis)
+
+
+def test_no_changed_byte_of_a_proof_yields_an_earlier_time():
+    case = CASES["without extra data"]
+    raw = case.proof.encode()
+    results = {outcome(case, raw[:at] + bytes([raw[at] ^ 1]) + raw[at + 1 :]) for at in range(0, len(raw), 3)}
+    # A changed name hides one cosignature. The other two still form a quorum, at the same time or a later one.
+    assert results == {200_000, 300_000, "receipt.bad_path", "receipt.bad_header", "receipt.wrong_chain"}
+
+
+def test_a_policy_error_names_its_line():
+    with pytest.raises(Refused, match="line 5: z is not defined"):
+        WitnessPolicy.parse(CASES["policy: undefined name"].policy.encode())
+
+
+def test_logs_of_one_chain_must_agree_at_equal_sizes():
+    north, south = Checkpoint("north/aa", 5, b"1" * 32), Checkpoint("south/aa", 5, b"1" * 32)
+    assert require_consistent([north, south, Checkpoint("south/bb", 5, b"2" * 32)]) == 1
+    with pytest.raises(Refused, match=r"witness\.inconsistent: north/aa and south/aa"):
+        require_consistent([north, Checkpoint("south/aa", 5, b"2" * 32)])
