@@ -53,6 +53,9 @@ def describe(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
     }
 
 
+_ECMA_ANCHORS = {r"\A": "^", r"\Z": "$"}
+
+
 def _with_ecma_patterns(schema: Any) -> Any:
     """Replace Python's end anchor with `$`, because JSON Schema's ECMA-262 patterns read it as the letter Z."""
     if isinstance(schema, list | tuple):
@@ -61,7 +64,7 @@ def _with_ecma_patterns(schema: Any) -> Any:
         return schema
     found = {name: _with_ecma_patterns(value) for name, value in schema.items()}
     if isinstance(pattern := found.get("pattern"), str):
-        found["pattern"] = re.sub(r"\\Z$", "$", pattern)
+        found["pattern"] = re.sub(r"\\.", lambda escape: _ECMA_ANCHORS.get(escape[0], escape[0]), pattern)
     return found
 
 
