@@ -29,6 +29,7 @@ SIMULTANEOUS = slice(4, 7)
 """The steps that may run in any order."""
 PROGRAMS = sorted({step.split()[0] for step in STEPS})
 TOOLS = [
+    "bcftools",
     "softhsm2-util",
     "chromium-headless-shell",
     "firefox-esr",

@@ -39,7 +39,7 @@ def refused(act: Callable[[], object]) -> None:
     with pytest.raises(Refused) as found:
         act()
     assert found.value.code == "rules.missing"
-    assert "recovery, version 1" in str(found.value)
+    assert "recovery, version 2" in str(found.value)
     assert found.value.entry.remedy.startswith("Install the version of Consilium that the other nodes run")
 
 

@@ -103,7 +103,7 @@ class Voter:
         changed = enumerate(self._changed_ms if kinds == ("settings.changed",) else ())
         return [EventAt(Cursor(n, 0), Event(kinds[0], [ANNA], bytes(32), 0, ms, b"")) for n, ms in changed]
 
-    async def submit(self, operations: object) -> None:
+    async def submit(self, operations: object, keep: object) -> None:
         raise Submitted
 
 
