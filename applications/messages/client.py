@@ -125,7 +125,7 @@ async def download(channel: PatientChannel, thread: str, attachment: Attachment)
     return b"".join(pieces)
 
 
-async def subscribe(channel: PatientChannel, *, is_on: bool) -> Subscription:
+async def choose_tips(channel: PatientChannel, *, is_on: bool) -> Subscription:
     """Opt in to the institution's health tips, or out of them.
 
     Args:

@@ -55,7 +55,7 @@ async def seed(demo: DemoNetwork) -> None:
 
     async def write(patient: DemoPatient, subject: str, medication: str, text: str) -> str:
         channel = await client.connect(patient.session, hospital)
-        await client.subscribe(channel, is_on=True)
+        await client.choose_tips(channel, is_on=True)
         return await client.send(channel, Opening(team.id, subject, medication), text)
 
     await demo.grant("doctor", "messages.care-team")

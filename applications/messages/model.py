@@ -19,7 +19,7 @@ PIECE_BYTES: Final = 1024 * 1024
 """An attachment is stored and downloaded in pieces of this size."""
 
 _CONTROLS: Final = r"\x00-\x08\x0b\x0c\x0e-\x1f\x7f"
-_ONE_LINE: Final = rf"\A[^{_CONTROLS}\r\n]*\Z"
+_ONE_LINE: Final = rf"[^{_CONTROLS}\r\n]*\Z"
 _FILE_TYPES: Final = (
     (re.compile(rb"(?:\xef\xbb\xbf)?\s{0,1024}%PDF-"), "application/pdf", ("pdf",)),
     (re.compile(rb"\xff\xd8\xff"), "image/jpeg", ("jpg", "jpeg")),
@@ -29,11 +29,11 @@ _FILE_TYPES: Final = (
 )
 _UNSAFE_IN_NAME: Final = re.compile(r'[\\/:*?"<>|\u200e\u200f\u202a-\u202e\u2066-\u2069]')
 
-Id = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
-Sha256 = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
-Title = Annotated[str, msgspec.Meta(max_length=100, pattern=rf"(?=.*\S){_ONE_LINE}")]
-Line = Annotated[str, msgspec.Meta(max_length=200, pattern=_ONE_LINE)]
-Text = Annotated[str, msgspec.Meta(max_length=TEXT_CHARS_MAX, pattern=rf"\A[^{_CONTROLS}]*\Z")]
+Id = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
+Sha256 = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{64}\Z")]
+Title = Annotated[str, msgspec.Meta(max_length=100, pattern=rf"^(?=.*\S){_ONE_LINE}")]
+Line = Annotated[str, msgspec.Meta(max_length=200, pattern=f"^{_ONE_LINE}")]
+Text = Annotated[str, msgspec.Meta(max_length=TEXT_CHARS_MAX, pattern=rf"^[^{_CONTROLS}]*\Z")]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**31 - 1)]
 
 
@@ -76,7 +76,7 @@ class Draft(Strict, frozen=True):
     opening: Opening | None = None
     thread: Id | None = None
     files: tuple[FileReference, ...] = ()
-    name: Annotated[str, msgspec.Meta(max_length=100, pattern=_ONE_LINE)] = ""
+    name: Annotated[str, msgspec.Meta(max_length=100, pattern=f"^{_ONE_LINE}")] = ""
 
     def __post_init__(self) -> None:
         if (self.opening is None) == (self.thread is None):

@@ -433,12 +433,12 @@ async def messages(journey):
     append(named, f"%PDF-1.4 {journey.word('message attachment')}")
     to = ("--team", "Family practice", "--subject", journey.word("message subject"))
     words = ("messages", "send", CLINIC, journey.word("message text"), *to, "--attach", named)
-    words += ("--refill", journey.word("refill medication"), "--wallet", journey.wallet_file)
+    words += ("--refill", journey.word("refill medication"), "--wallet", journey.wallet_file, "--yes")
     thread = (await journey.at(PAYER, *words))["thread"]  # The payer's node only relays it.
     channel = await sdk.messages.connect(
         journey.cluster.session(1, journey.patient), journey.sessions[CLINIC].identity
     )
-    await sdk.messages.subscribe(channel, is_on=True)
+    await sdk.messages.choose_tips(channel, is_on=True)
     yield
     with pytest.raises(Refused, match=r"identity\.|erasure\."):
         await sdk.messages.send(channel, thread, journey.word("message text"))

@@ -164,7 +164,7 @@ async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_threa
         await client.send(channel, thread, "One more question.")
         assert thread in (await nurse.get(f"{ROUTES}/threads")).text
 
-        await client.subscribe(channel, is_on=True)
+        await client.choose_tips(channel, is_on=True)
         tip = {"id": new_id().hex(), "title": "Walk", "text": "Walk every day."}
         assert (await outsider.post(f"{ROUTES}/tips", tip)).status == 403
         assert (await nurse.post(f"{ROUTES}/tips", tip)).status == 201
@@ -183,7 +183,7 @@ async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_threa
         for reference in references:
             await gateway.anchored(nurse, reference)
         chart = await sdk.charts.read_chart(patient, cluster.clients[:3], "PATRQT", patient.identity)
-        filed = sorted(bytes(one.payload) for one in chart.records if b'"Communication"' in one.payload)
+        filed = sorted(bytes(one.payload) for one in chart if b'"Communication"' in one.payload)
         assert [b'"HIV"' in one for one in filed] == [True, True]
         assert base64.b64encode(PDF) in b"".join(filed)
         assert patient.identity in await chain_since(cluster, height)  # Filing is visible, as any record is.
