@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PatientRequest:
-    """An authenticated call about a patient who is active on the ledger.
+    """An authenticated call about a patient who is active on the ledger, and has not been erased.
 
     Attributes:
         signer: The patient, or a current representative.

@@ -1,6 +1,6 @@
 """Read and write secure messages, as a patient or representative. Nothing here submits a transaction.
 
-Every function raises Refused `messages.*`, `representation.not_appointed`, `identity.*` or `rpc.*`.
+Every function raises Refused `messages.*`, `representation.not_appointed`, `erasure.erased`, `identity.*` or `rpc.*`.
 """
 
 from __future__ import annotations

@@ -434,14 +434,15 @@ async def messages(journey):
     to = ("--team", "Family practice", "--subject", journey.word("message subject"))
     words = ("messages", "send", CLINIC, journey.word("message text"), *to, "--attach", named)
     words += ("--refill", journey.word("refill medication"), "--wallet", journey.wallet_file, "--yes")
-    thread = (await journey.at(PAYER, *words))["thread"]  # The payer's node only relays it.
+    await journey.at(PAYER, *words)  # The payer's node only relays it.
     channel = await sdk.messages.connect(
         journey.cluster.session(1, journey.patient), journey.sessions[CLINIC].identity
     )
     await sdk.messages.choose_tips(channel, is_on=True)
     yield
-    with pytest.raises(Refused, match=r"identity\.|erasure\."):
-        await sdk.messages.send(channel, thread, journey.word("message text"))
+    await journey.refused(PAYER, *words)
+    with pytest.raises(Refused, match=r"erasure\.erased"):
+        await sdk.messages.choose_tips(channel, is_on=True)
 
 
 async def recovery(journey):

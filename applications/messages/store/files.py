@@ -46,18 +46,18 @@ class Upload:
         }
         expire_uploads(transaction, time_ms)
         transaction.upsert(UPLOADS, row)
-        totals = sa.select(sa.func.count(), sa.func.sum(UPLOADS.c.size))
-        parts, size = transaction.execute(totals.where(UPLOADS.c.patient == self._patient)).one()
-        if parts > UPLOADS_PARTS_MAX or size > UPLOADS_BYTES_MAX:
+        query = sa.select(sa.func.count().label("parts"), sa.func.sum(UPLOADS.c.size).label("size"))
+        total = transaction.execute(query.where(UPLOADS.c.patient == self._patient)).one()
+        if total.parts > UPLOADS_PARTS_MAX or total.size > UPLOADS_BYTES_MAX:
             raise RATE_LIMITED("too many attachments were uploaded and not sent; they expire after a day")
 
     def received(self) -> int:
         """Return how many bytes have arrived without a gap."""
         query = sa.select(UPLOADS.c.start, UPLOADS.c.size).where(UPLOADS.c.key == self._key)
         end = 0
-        for start, size in self._transaction.execute(query.order_by(UPLOADS.c.start)).all():
-            if start <= end:
-                end = max(end, start + size)
+        for part in self._transaction.execute(query.order_by(UPLOADS.c.start)).all():
+            if part.start <= end:
+                end = max(end, part.start + part.size)
         return end
 
     def take(self, file: FileReference) -> bytes:

@@ -12,6 +12,7 @@ from consilium.appkit.patient_calls import PatientRequest
 from consilium.client.rpc.patient_call_format import Call
 from consilium.contracts.network import rules
 from consilium.contracts.people import identity, representation
+from consilium.contracts.records.tombstones import patient_erased
 from consilium.contracts.writing import reasons
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -26,7 +27,7 @@ def run(
     """Run a call whose signature is verified, and return its encoded result.
 
     Raises Refused `rpc.unknown_method`, `rpc.invalid_params`, `identity.*`, `representation.not_appointed`,
-    `records.not_a_patient`, `database.*`, and the handler's errors.
+    `records.not_a_patient`, `erasure.erased`, `database.*`, and the handler's errors.
     """
     is_active = any(one.name == call.application for one in rules.in_force(state(), time_ms))
     declared = plugins.patient_calls(call.application).get(call.name) if is_active else None
@@ -42,10 +43,13 @@ def run(
         # This check holds the write lock, so that no row can follow the deletion of an erased patient's rows.
         current = state()
         patient = representation.require_patient(current, call.patient)
+        capacity = _capacity(current, call, time_ms)
+        if patient_erased(current, call.patient):
+            raise Refused("erasure.erased", call.patient.hex())
         request = PatientRequest(
             patient=call.patient,
             signer=call.signer,
-            capacity=_capacity(current, call, time_ms),
+            capacity=capacity,
             is_registered=patient.sponsor == institution
             or reasons.reason_of(current, institution, call.patient, time_ms) != reasons.NO_REASON,
             time_ms=time_ms,
