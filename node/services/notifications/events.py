@@ -8,12 +8,15 @@ from typing import Final
 
 from consilium.appkit import plugins
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.people import representation, vital_status
+from consilium.contracts.people import representation
+from consilium.contracts.records.records import ANCHORED, COMPARTMENTS, COMPLETED, RECORDS, Anchored
 from consilium.contracts.registry import default_registry
+from consilium.contracts.writing.corrections import CORRECTED, Corrected
+from consilium.ledger import codec
 from consilium.ledger.execution import Event
 from consilium.ledger.state import StateReader
 
-NEWS: Final = ("access.notice", "corrections.corrected", "mandate.issued", "records.completed")
+NEWS: Final = ("access.notice", "mandate.issued", ANCHORED.name, COMPLETED.name, CORRECTED.name)
 URGENT: Final = (
     "disclosure.opened",
     "emergency.declared",
@@ -35,16 +38,35 @@ def urgency_by_kind() -> dict[str, bool]:
 
 def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict[bytes, bool]:
     """Return each event's first subject and their current representatives, and whether their news is urgent."""
-    patients: dict[bytes, bool] = {}
+
+    @cache
+    def representatives_of(patient: bytes) -> list[bytes]:
+        appointed = [one.identity for one in representation.account_of(state, patient).representatives]
+        return [one for one in appointed if representation.capacity_of(state, one, patient, now_ms)]
+
+    found: dict[bytes, bool] = {}
     for event in events:
         patient = event.subjects[0]
-        is_upload = event.kind == "records.completed" and event.subjects[1] == patient
-        if not is_upload and now_ms - event.time_ms < AGE_MS_MAX:
-            patients[patient] = patients.get(patient, False) or urgency_by_kind()[event.kind]
-    found = dict(patients)
-    for patient, is_urgent in patients.items():
-        account = representation.ACCOUNTS.get(state, patient)
-        for one in account.representatives if account else ():
-            if now_ms < one.not_after and not vital_status.has_died(state, patient, now_ms):
-                found[one.identity] = found.get(one.identity, False) or is_urgent
+        is_upload = event.kind in (ANCHORED.name, COMPLETED.name) and event.subjects[1] == patient
+        if is_upload or now_ms - event.time_ms >= AGE_MS_MAX:
+            continue
+        people = [] if event.kind == ANCHORED.name else [patient]
+        if representatives_of(patient) and _concerns_representatives(event, state):
+            people += representatives_of(patient)
+        for person in people:
+            found[person] = found.get(person, False) or urgency_by_kind()[event.kind]
     return found
+
+
+def _concerns_representatives(event: Event, state: StateReader) -> bool:
+    """Return False for news of a sensitive record, because a notification would reveal that the record exists.
+
+    `records.completed` names no record, so representatives hear of a new record through `records.anchored`.
+    """
+    if event.kind not in (ANCHORED.name, CORRECTED.name):
+        return event.kind != COMPLETED.name
+    kind = Anchored if event.kind == ANCHORED.name else Corrected
+    data: Anchored | Corrected = codec.decode_trusted(event.data, kind)
+    record = RECORDS.get(state, data.record)
+    place = None if record is None or record.also else COMPARTMENTS.get(state, record.compartment)
+    return place is not None and place.general

@@ -21,18 +21,21 @@ from consilium.client.rpc.patient_requests import (
     ShowSettings,
 )
 from consilium.config.sections import NotificationsSection
+from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.registry import default_registry
+from consilium.contracts.writing.corrections import Correct
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
 from consilium.node.services.notifications import events, mail, messages, notifier, push, settings, store
 from consilium.node.services.notifications.outcomes import Outcome
 from consilium.runtime.files import SECRET_MODE
 from consilium.storage.events import EVENT_INDEX_LAST, Place
-from consilium.testkit.contracts import NORTH, PAUL, PETRA
+from consilium.testkit.contracts import NORTH, PAUL, PETRA, anchoring
 from tests.certificates import self_signed
 from tests.databases import leaked
 from tests.notification_servers import PORTAL_URL, SENDER, Device, base64url, notification_servers
 from tests.unit.contracts import care
+from tests.unit.contracts.golden_writing_cases import contributing
 from tests.unit.contracts.records.test_records import _SHARED
 
 pytestmark = pytest.mark.integration
@@ -45,7 +48,7 @@ class Institution:
     """A notifier whose chain has one block for each event. Paul represents Petra."""
 
     def __init__(self, database, servers, http):
-        world = _SHARED.copy()
+        world = self.world = _SHARED.copy()
         world.ok(PETRA, care.appointing(PAUL))
         self.database, self.servers, self.http = database, servers, http
         self.state, self.now_ms, self.base, self.events = world.state, world.time_ms, 0, []
@@ -66,8 +69,13 @@ class Institution:
         found = [one for one in self.events[after.height :] if one.kind in kinds]
         return found, Place(len(self.events), EVENT_INDEX_LAST)
 
-    def emit(self, kind, second=NORTH):
-        self.events.append(Event(kind, [PETRA.id, second.id], bytes(32), 0, self.now_ms, b""))
+    def emit(self, kind):
+        self.events.append(Event(kind, [PETRA.id, NORTH.id], bytes(32), 0, self.now_ms, b""))
+
+    def record(self, body, author=NORTH):
+        """Anchor a record, and emit its events."""
+        self.world.ok(author, body)
+        self.events += self.world.events
 
     def subscribe(self, person=PETRA, name="phone"):
         device = self.servers.device(name)
@@ -128,11 +136,11 @@ async def test_a_push_is_encrypted_and_signed_and_names_nothing(institution):
 async def test_news_merges_reaches_representatives_and_survives_a_restart(institution):
     institution.subscribe(PETRA, "petra")
     institution.subscribe(PAUL, "paul")
-    institution.emit("records.completed", PETRA)
+    institution.record(contributing(), PETRA)
     institution.emit("consent.granted")
     assert await institution.run() == []
-    for _ in range(3):
-        institution.emit("records.completed")
+    for label in "abc":
+        institution.record(anchoring(label, PETRA, bundle=f"news/{label}"))
     institution.restart()
     assert sorted(request.path for request, _ in await institution.run()) == ["/push/paul", "/push/petra"]
     institution.restart()
@@ -142,6 +150,17 @@ async def test_news_merges_reaches_representatives_and_survives_a_restart(instit
     institution.configure(PAUL.id, RemovePush())
     institution.emit("emergency.declared")
     assert [request.path for request, _ in await institution.run()] == ["/push/petra"]
+
+
+def test_a_representative_does_not_learn_of_a_sensitive_record():
+    world = _SHARED.copy()
+    world.ok(PETRA, care.appointing(PAUL))
+    for code, told in ((GENERAL, {PETRA.id, PAUL.id}), (HIV, {PETRA.id})):
+        old, new = (anchoring(f"{one}{code}", PETRA, bundle=f"{one}{code}", classes=[code]) for one in "xy")
+        for bodies in ((old, new), (Correct(new.record, old.record, []),)):
+            world.ok(NORTH, *bodies)
+            news = [one for one in world.events if one.kind in events.urgency_by_kind()]
+            assert events.recipients(news, world.state, world.time_ms).keys() == told
 
 
 async def test_retries_are_durable_and_bounded_and_a_dead_subscription_is_removed(institution, monkeypatch):
