@@ -21,9 +21,14 @@ import msgspec
 
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity
+from consilium.formats.fhir.strict_json import read_json
 from consilium.gateway.charts.chart import Entry
+from consilium.ingest.readers.resource_checks import RESOURCE_VALUES_MAX
+from consilium.ingest.validation.bundle import JSON_DEPTH_MAX
 from consilium.ingest.validation.references import ABOUT
 from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION, base_in
+from consilium.ingest.validation.structure import check_resource
+from consilium.ledger.errors import Refused
 
 ORIGIN: Final = "urn:consilium:origin"
 """The `meta` extension that identifies a resource's author and the access decision that allowed it."""
@@ -146,9 +151,17 @@ def _part(one: ChartRecord) -> _Part:
         kind = msgspec.json.decode(members["resourceType"])
     except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError):
         return _Part(one, _binary(one), "Binary")
-    if one.is_patient_supplied and kind not in PATIENT_SUPPLIED_TYPES:
+    if one.is_patient_supplied and not (kind in PATIENT_SUPPLIED_TYPES and _is_valid(one.payload)):
         return _Part(one, _binary(one), "Binary")
     return _Part(one, members, kind if isinstance(kind, str) else one.type)
+
+
+def _is_valid(payload: bytes) -> bool:
+    """Validate a patient-supplied resource. No institution has done so, and an invalid one could break the chart."""
+    try:
+        return not check_resource(read_json(payload, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX)).faults
+    except Refused:
+        return False
 
 
 def _binary(one: ChartRecord) -> dict[str, msgspec.Raw]:

@@ -190,3 +190,13 @@ def test_only_the_ledger_marks_a_record_as_patient_supplied() -> None:
     assert "tag" not in forged["meta"]
     assert [one["meta"]["tag"] for one in (supplied, order, name)] == [[PATIENT_SUPPLIED]] * 3
     assert (order["resourceType"], name["resourceType"], person.get("name")) == ("Binary", "Binary", None)
+
+
+def test_an_invalid_patient_supplied_resource_is_served_as_a_file() -> None:
+    valid = '{"resourceType":"Observation","status":"final","code":{"text":"Größe"},"valueQuantity":{"value":1.70}}'
+    payloads = (valid.encode(), valid.encode("latin-1"), valid.replace('{"text":"Größe"}', "5").encode())
+    found = [
+        ChartRecord(bytes([number]) * 16, PATIENT, 1_000, raw, "Observation", is_patient_supplied=True)
+        for number, raw in enumerate(payloads)
+    ]
+    assert [one["resourceType"] for one in arranged(*found)] == ["Patient", "Observation", "Binary", "Binary"]
