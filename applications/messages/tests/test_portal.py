@@ -1,11 +1,14 @@
 """A patient on a phone and a care team at a desktop exchange messages in a browser."""
 
+import asyncio
 import base64
 
 import pytest
 from playwright.async_api import expect
 
 from consilium.applications.messages.model import FILES_BYTES_MAX
+from consilium.cli.demo.roles import uploads
+from tests.portal.charts import open_document
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
@@ -32,7 +35,7 @@ async def click(page, name):
     await page.get_by_role("button", name=name).click()
 
 
-async def write_with_a_bad_connection(demo, patient):
+async def write_with_a_bad_connection(demo, patient, folder):
     page = patient.page
     await demo.log_in(patient, "patient", "messages")
     await expect(page.get_by_text("Messages are not for emergencies.")).to_be_visible()
@@ -42,13 +45,15 @@ async def write_with_a_bad_connection(demo, patient):
     await page.get_by_role("link", name="Write a message").click()
     await page.get_by_label("Subject").fill("A rash")
     await page.get_by_label("Message", exact=True).fill(TEXT)
-    await page.get_by_label("Attachments").set_input_files(
-        [
-            file("page.png", b"<script>alert(1)</script>"),
-            file("huge.png", PIXEL + bytes(FILES_BYTES_MAX)),
-            file("rash.png", PHOTO),
-        ]
-    )
+    # Playwright takes seconds to pass a large buffer to the browser, and no time to pass a path.
+    files = {
+        "page.png": b"<script>alert(1)</script>",
+        "huge.png": PIXEL + bytes(FILES_BYTES_MAX),
+        "rash.png": PHOTO,
+    }
+    for name, content in files.items():
+        await asyncio.to_thread((folder / name).write_bytes, content)
+    await page.get_by_label("Attachments").set_input_files([folder / name for name in files])
     await expect(page.locator(".field-error")).to_contain_text(["page.png", "huge.png"])
     await expect(page.locator(".draft-files li")).to_have_count(1)
     await expect(page.get_by_text("Your draft is saved on this device.")).to_be_visible()
@@ -139,6 +144,10 @@ async def read_and_request_a_refill(patient):
     await expect(page.locator(".file-content :is(canvas, img)")).to_be_attached()
     await patient.look("messages-thread")
 
+    await patient.turn_to("records")
+    note = await open_document(page, uploads.TITLE)
+    await expect(note.locator("[data-warning=patient-supplied]")).to_be_visible()
+
     await patient.turn_to("messages/refill")
     choice = page.locator("input[name=medication]").first
     await choice.check()
@@ -150,9 +159,9 @@ async def read_and_request_a_refill(patient):
 
 
 async def test_a_message_its_answer_a_tip_and_a_refill(visitor, tmp_path):
-    async with demo_of(tmp_path, "messages", "prescription") as demo:
+    async with demo_of(tmp_path, "messages", "prescription", "uploads") as demo:
         patient = await visitor.somebody_else()
-        await write_with_a_bad_connection(demo, patient)
+        await write_with_a_bad_connection(demo, patient, tmp_path)
         await answer_and_file(demo, visitor)
         medication = await read_and_request_a_refill(patient)
 
@@ -168,3 +177,14 @@ async def test_a_message_its_answer_a_tip_and_a_refill(visitor, tmp_path):
         await click(page, "Prescribe")
         await expect(page.locator("input[name=medicine]")).to_have_value(medication)
         await expect(page.locator("input[name=patient]")).to_have_value(name)
+
+        # The order is checked against the requester's chart, without a search that a namesake would make ambiguous.
+        await page.locator("input[name=medicine]").fill("Cetirizine 10 mg")  # It duplicates no prescription.
+        await page.locator("input[name=amount]").fill("28 tablets")
+        searches = []
+        page.on("request", lambda request: "/fhir/Patient?" in request.url and searches.append(request.url))
+        async with page.expect_request("**/cds-services/order-sign") as checked:
+            await page.locator("cs-prescribe form button").click()
+        context = (await checked.value).post_data_json["context"]
+        assert (context["patientId"], searches) == (demo.network.patients[0].account.hex(), [])
+        await page.locator(".cds-cards").wait_for()

@@ -39,8 +39,12 @@ class Prescribe extends Page {
 
   #waiting = [];
 
+  /** The refill request that opened this page. Its account identifies the chart even if another patient has the same name. */
+  #refill = null;
+
   async load() {
-    this.typed = takePrefill(this.shift, "prescribe") ?? this.typed;
+    const refill = takePrefill(this.shift, "prescribe");
+    if (refill) [this.typed, this.#refill] = [refill, refill];
     this.#waiting = await loadDrafts(this.shift);
   }
 
@@ -92,7 +96,9 @@ class Prescribe extends Page {
   // What is shown is read from the very bytes that are signed.
   #signing(says) {
     const { prescription, limits } = says;
-    const order = { medicine: prescription.medicine, products: prescription.products, identifiers: prescription.patient, patientName: saidOf(says).whom };
+    const isRefill = this.#refill && !this.draft.task && this.#refill.patient === this.typed.patient;
+    const identifiers = isRefill ? [`Patient|${this.#refill.account}`] : prescription.patient;
+    const order = { medicine: prescription.medicine, products: prescription.products, identifiers, patientName: saidOf(says).whom };
     const times = 1 + prescription.repeats;
     return html`<h2 class="medicine">${prescription.medicine}</h2>
       <p class="whom">${t("prescribe.for", { patient: saidOf(says).whom })}</p>
@@ -131,7 +137,7 @@ class Prescribe extends Page {
   }
 
   #next() {
-    [this.slip, this.draft] = ["", null];
+    [this.slip, this.draft, this.#refill] = ["", null, null];
   }
 }
 customElements.define("cs-prescribe", Prescribe);

@@ -15,7 +15,7 @@ import structlog
 from consilium.appkit import plugins
 from consilium.appkit.demo_network import DemoRole, DemoSite
 from consilium.cli.demo import doctor
-from consilium.cli.demo.roles import family, oversight, patients
+from consilium.cli.demo.roles import family, oversight, patients, uploads
 from consilium.cli.demo.roles.application_view import ApplicationView
 from consilium.cli.demo.roles.institutions import open_institutions
 from consilium.cli.demo.roles.page import PATIENT_ROLE
@@ -26,6 +26,7 @@ from consilium.gateway.bulk.wards.list_store import PatientListStore
 
 STEP_TIMEOUT_S: Final = 600.0
 PATIENT_LIST: Final = "ward"
+BUILT_IN: Final[Mapping[str, ModuleType]] = {"audit": oversight, "uploads": uploads}
 
 PATIENT: Final = DemoRole(
     name=PATIENT_ROLE,
@@ -58,9 +59,9 @@ _log = structlog.get_logger("demo")
 def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
     """Import the `demo_data` modules of all applications, or of `only` some. This call blocks.
 
-    The console and the audit workspace count as one application, `audit`.
+    The console and the audit workspace count as one application, `audit`, and so do the patient's `uploads`.
     """
-    built_in = {"audit": oversight} if only is None or "audit" in only else {}
+    built_in = {name: module for name, module in BUILT_IN.items() if only is None or name in only}
     applications = {
         name: plugin.module(plugin.manifest.demo_data)
         for name, plugin in plugins.installed().items()
