@@ -1,6 +1,9 @@
 """A patient adds records, asks for a correction and saves an emergency card. Every reader sees the mark."""
 
+import asyncio
+import base64
 import json
+import re
 import secrets
 from datetime import UTC, datetime
 
@@ -9,16 +12,20 @@ from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.applications.vaccination.tests import card_issuer
+from consilium.client.operations.records.records import HeaderFields, Payload
+from consilium.client.patient_requests import send
+from consilium.client.rpc.patient_requests import LIST_CORRECTIONS, CorrectionRequests
 from consilium.client.wallet import Wallet
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
-from tests.cluster.endpoint import endpoint_of, gateway_command
-from tests.portal.at_work import NO_PASSWORD, log_in
+from tests.cluster.application_gateway import gateway_of
+from tests.portal.at_work import log_in
 from tests.portal.charts import PATIENT, allergy, import_chart, medication, open_document, pdf, png
-from tests.portal.visitor import PHONE, STOPPED_ENDPOINTS
+from tests.portal.visitor import PHONE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
+FHIR = "application/fhir+json"
 DAY_MS = 86_400_000
 MARK = "[data-warning=patient-supplied]"
 MARKUP = "<img src=x onerror=alert(1)> since Monday"
@@ -52,7 +59,21 @@ async def own_records(cluster):
     return [line for line in lines if line.author == cluster.patient.identity]
 
 
-async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visitor):
+async def add_cards(patient, *issuers):
+    cards = json.dumps({"verifiableCredential": [one.sign(card_issuer.claims()) for one in issuers]})
+    file = {"contentType": "application/smart-health-card", "data": base64.b64encode(cards.encode()).decode()}
+    document = {"resourceType": "DocumentReference", "status": "current", "content": [{"attachment": file}]}
+    document |= {
+        "type": {"text": "SMART Health Card"},
+        "subject": {"reference": f"Patient/{patient.identity.hex()}"},
+    }
+    header = HeaderFields("DocumentReference", "", FHIR)
+    await sdk.contributions.contribute(
+        patient, patient.identity, Payload(json.dumps(document).encode(), header)
+    )
+
+
+async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visitor, tmp_path):
     cluster, ada, page = consilium_cluster, consilium_cluster.patient, visitor.page
     await visitor.log_in(cluster, ada.wallet, "uploads")
     await visitor.look("uploads")
@@ -64,11 +85,14 @@ async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visito
 
     await page.get_by_role("link", name="A document or photo").click()
     await page.get_by_label("Title").fill("Letter from Lisbon")
-    for content, error in (
-        (b"<svg onload='alert(1)'>%PDF-1.4</svg>", "The file must be a PDF"),
-        (b"%PDF-1.4" + bytes(10_000_000), "10 MB or smaller"),
+    for name, content, error in (
+        ("script.pdf", b"<svg onload='alert(1)'>%PDF-1.4</svg>", "The file must be a PDF"),
+        ("large.pdf", b"%PDF-1.4" + bytes(10_000_000), "10 MB or smaller"),
     ):
-        await choose_file(page, "letter.pdf", content)
+        # Playwright takes seconds to pass a large buffer to the browser, and no time to pass a path.
+        await asyncio.to_thread((tmp_path / name).write_bytes, content)
+        await page.locator("input[type=file]").set_input_files(tmp_path / name)
+        await press(page, "Continue")
         await expect(page.locator(".error-summary")).to_contain_text(error)
     await choose_file(page, "scan.jpg", letter)
     await page.get_by_text("Check before you add it").wait_for()
@@ -132,6 +156,7 @@ async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visito
     opened = await sdk.access.fetch(ada, asked)
     kinds = [one.header.fields.resource_type for one in opened]
     assert sorted(kinds) == ["Binary", *["DocumentReference"] * 3, "Immunization", "Observation"]
+    assert b"whose signature was not checked" in opened[kinds.index("Immunization")].payload
     file = opened[kinds.index("Binary")]
     assert (file.payload, file.header.fields.media_type) == (letter, "application/pdf")
     assert [
@@ -144,6 +169,10 @@ async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visito
     await expect(note).to_contain_text(MARKUP)
     await expect(note.locator(MARK)).to_have_text("Patient-supplied")
     await (await open_document(page, "Letter from Lisbon")).locator("canvas").wait_for()
+    shown = (await open_document(page, "SMART Health Card")).locator("cs-health-card")
+    await expect(shown).to_contain_text(
+        re.compile("Not verified.*has not been checked.*Chidi Okafor", re.DOTALL)
+    )
     await visitor.look("own-records")
 
     # A guest sees the mark, and no sensitive record.
@@ -170,7 +199,7 @@ async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visito
     assert (len(erased), file.record in erased) == (2, True)
 
 
-async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_cluster, visitor):
+async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_cluster, visitor, tmp_path):
     cluster, child, page = consilium_cluster, consilium_cluster.patient, visitor.page
     await import_chart(cluster, allergy("Penicillin"))
     mother, lee = await cluster.new_patient("Grace"), Wallet.create("Reviewer Lee", "practitioner")
@@ -203,20 +232,21 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
     await press(page, "Send the request")
     await page.get_by_text("Waiting for an answer").wait_for()
 
+    issuer = card_issuer.OtherIssuer()
+    await add_cards(
+        child, issuer, card_issuer.OtherIssuer()
+    )  # The second issuer forges the first one's card.
+    trusting = {"vaccination": {"trust_list": str(issuer.write_trust_list(tmp_path / "trusted.json"))}}
     await sdk.records.enrol(cluster.session(0), "practitioner", lee)
-    node = str(cluster.nodes[0].path)
-    await gateway_command(
-        "staff", "add", "reviewer-lee", lee.identity.hex(), "--node", node, "--name", lee.label, "--yes"
-    )
-    async with endpoint_of(cluster, 0, None, NO_PASSWORD, reviewers=lee.identity.hex()) as endpoint:
-        origin, staff = endpoint.url.removesuffix("/fhir"), await visitor.somebody_else()
-        STOPPED_ENDPOINTS.discard(origin)
+    async with gateway_of(cluster, 0, trusting, reviewers=lee.identity.hex()) as gateway:
+        await gateway.person(lee, "vaccination.card-verifier")
+        staff = await visitor.somebody_else()
         await log_in(staff, cluster, 0, lee.label)
         await staff.turn_to("queue")
         await staff.page.get_by_role("link", name="Correction request").last.click()
         await staff.page.get_by_text(MARKUP).wait_for()
-        await staff.page.get_by_label("Decline the request").check()
-        await staff.page.get_by_label("Your answer to the patient").fill("A skin test confirmed it.")
+        await staff.page.get_by_label("Accept the request").check()
+        await staff.page.get_by_label("Your answer to the patient").fill("A skin test was negative.")
         await staff.look("correction-answer")
         await press(staff.page, "Send the answer")
         await staff.page.get_by_text("The item is resolved.").wait_for()
@@ -225,13 +255,27 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
         photo = await open_document(staff.page, "Rash on the arm")
         await expect(photo.locator(MARK)).to_be_visible()
         await photo.locator("img, canvas").first.wait_for()
-        STOPPED_ENDPOINTS.add(origin)
+        verdicts = (await open_document(staff.page, "SMART Health Card")).locator(
+            "cs-health-card .status-tag"
+        )
+        await expect(verdicts).to_have_text(["Signature verified", "Not valid"])
         await staff.page.close()
 
     await visitor.turn_to("corrections")
-    await expect(page.locator("cs-corrections")).to_contain_text("A skin test confirmed it.")
-    await expect(page.locator("cs-corrections .status-tag")).to_have_text("Declined")
+    await expect(page.locator("cs-corrections")).to_contain_text("A skin test was negative.")
+    await expect(page.locator("cs-corrections .status-tag")).to_have_text("Accepted")
+    await expect(page.locator("cs-corrections")).to_contain_text("It has not been changed yet.")
     await visitor.look("corrections")
+    author = cluster.institution(0).identity
+    (request,) = (
+        await send(child, author, LIST_CORRECTIONS, child.identity, b"", CorrectionRequests)
+    ).requests
+    corrected = Payload(json.dumps(allergy("Latex")).encode(), HeaderFields("AllergyIntolerance", "", FHIR))
+    (new,) = (await sdk.records.deliver(cluster.session(0), child.identity, [corrected])).records
+    await sdk.corrections.correct(cluster.session(0), {new: bytes.fromhex(request.record)})
+    await visitor.turn_to("uploads")
+    await visitor.turn_to("corrections")
+    await expect(page.locator("cs-corrections")).to_contain_text("It has been replaced or removed")
 
 
 async def test_the_emergency_card_opens_offline_until_it_is_removed(consilium_cluster, visitor):

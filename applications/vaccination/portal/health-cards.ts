@@ -25,7 +25,7 @@ class HealthCards extends Page {
   override view(): unknown {
     const source = walletSource(this);
     const documents = source.records
-      .filter(({ resource }) => resource.resourceType === "DocumentReference" && resource.status === "current" && Array.isArray(resource.content))
+      .filter(({ resource, isPatientSupplied }) => !isPatientSupplied && resource.resourceType === "DocumentReference" && resource.status === "current" && Array.isArray(resource.content))
       .map(({ resource }) => (resource.content as { attachment?: Attachment }[]).map((content) => content?.attachment ?? {}))
       .filter((attachments) => attachments.some((attachment) => attachment.contentType === CARD_FILE));
     const isEmpty = !documents.length && !source.loading && !source.failure;

@@ -19,6 +19,7 @@ ROUTES: Final = Routes(
     },
     roles={
         "vaccinator": Role("Vaccinator", ("read", "record", "certify", "revoke", "issue", "verify")),
+        "card-verifier": Role("Card verifier", ("verify",)),
     },
     settings=Settings,
     smart_capabilities=("health-cards",),

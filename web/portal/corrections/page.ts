@@ -18,6 +18,7 @@ import { t } from "./texts.ts";
 
 interface CorrectionRequest {
   id: string;
+  record: string;
   title: string;
   text: string;
   asked_ms: number;
@@ -40,6 +41,8 @@ class CorrectionsPage extends Page {
   #requests: (CorrectionRequest & { institution: string })[] = [];
   /** The institutions that did not answer. */
   #silent: string[] = [];
+  /** The records that the ledger shows as replaced or erased. An answer alone changes no record. */
+  #changed = new Set<string>();
   #isDelegate = false;
   #chosen: { context: ChartContext; entry: PortalEntry; draft: Draft } | undefined;
   #isSent = false;
@@ -60,7 +63,9 @@ class CorrectionsPage extends Page {
 
   async #loadRequests(): Promise<void> {
     const { session, patient } = this;
-    const authors = [...new Set((await chartOf(session, patient)).map((line) => line.author))].filter((author) => author !== patient);
+    const lines = await chartOf(session, patient);
+    const authors = [...new Set(lines.map((line) => line.author))].filter((author) => author !== patient);
+    this.#changed = new Set(lines.filter((line) => line.later || line.isErased).map((line) => line.record));
     const [answers] = await Promise.all([
       Promise.allSettled(authors.map((author) => sendRequest<{ requests: CorrectionRequest[] }>(session, author, "corrections.list", patient, {}))),
       loadNames(session, authors)]);
@@ -119,6 +124,7 @@ class CorrectionsPage extends Page {
       ${this.#requests.length || this.#silent.length ? nothing : html`<p class="soft">${t("corrections.none")}</p>`}
       ${this.#requests.map((one) => html`<section><h2><bdi>${one.title}</bdi></h2>${summaryList([
         [t("corrections.status"), tag(t(`corrections.${one.status}`), TONES[one.status])],
+        [t("corrections.record"), this.#changed.has(one.record) ? t("corrections.changed") : one.status === "accepted" ? t("corrections.unchanged") : ""],
         [t("corrections.to"), name(one.institution)],
         [t("corrections.asked", { date: day(one.asked_ms) }), html`<bdi class="written">${one.text}</bdi>`],
         [t("corrections.answered", { date: day(one.answered_ms ?? 0) }), one.answer && html`<bdi class="written">${one.answer}</bdi>`],

@@ -4,7 +4,7 @@ const ENDINGS = { "application/fhir+json": "json", "application/json": "json", "
   "application/dicom": "dcm", "image/jpeg": "jpg", "image/png": "png", "application/xml": "xml", "text/xml": "xml",
   "application/rtf": "rtf", "text/rtf": "rtf", "image/gif": "gif", "image/webp": "webp", "image/tiff": "tif", "text/csv": "csv",
   "application/msword": "doc", "application/vnd.openxmlformats-officedocument.wordprocessingml.document": "docx",
-  "application/vnd.consilium.erasure": "erasure", "application/zip": "zip" };
+  "application/vnd.consilium.erasure": "erasure", "application/zip": "zip", "application/smart-health-card": "smart-health-card" };
 
 /** @param {string} name without its ending @param {string} media its media type */
 export const fileName = (name, media) =>

@@ -7,9 +7,12 @@ import type { Attachment, Entry } from "../../clinical/index.ts";
 import { t } from "../parts/language.js";
 import "./documents/file-view.ts";
 import type { DocumentFile } from "./documents/file-view.ts";
+import "./documents/health-card-view.ts";
 import "./release.ts";
 import { SourceElement } from "./source-element.ts";
 import type { SourceRecord } from "./source.ts";
+
+const HEALTH_CARD = "application/smart-health-card";
 
 /** A file, or the reason why the record does not contain it. */
 type Content = DocumentFile | { title: string; problem: "elsewhere" | "invalid" | "missing"; url: string };
@@ -41,9 +44,14 @@ class DocumentElement extends SourceElement {
     }
   }
 
+  #file(file: DocumentFile) {
+    if (file.contentType !== HEALTH_CARD) return html`<cs-file-view .file=${file}></cs-file-view>`;
+    return html`<cs-health-card .shift=${"shift" in this.source ? this.source.shift : undefined} .file=${file}></cs-health-card>`;
+  }
+
   override render() {
     return html`<cs-release .source=${this.source} .record=${this.entry.record}></cs-release>
-      ${this.#contents.map((content) => ("bytes" in content ? html`<cs-file-view .file=${content}></cs-file-view>` : html`
+      ${this.#contents.map((content) => ("bytes" in content ? this.#file(content) : html`
         ${content.title ? html`<p class="file-title" dir="auto">${content.title}</p>` : nothing}
         <p class="file-notice">${t(`document.${content.problem}`, { url: content.url })}</p>`))}`;
   }

@@ -5,10 +5,11 @@ import { formatDate, isoDay } from "../parts/columns.ts";
 import type { Field, FormValues } from "../parts/form.ts";
 import { moment } from "../parts/language.js";
 import { bullets } from "../parts/summary.ts";
+import { cardLines } from "./card-lines.ts";
 import type { Draft } from "./draft.ts";
 import type { HealthCard } from "./health-card.ts";
 import { MEASUREMENTS, unitOf } from "./measurements.ts";
-import { cardLines, decimal, measuredAt } from "./resources.ts";
+import { decimal, measuredAt } from "./resources.ts";
 import { t } from "./texts.ts";
 
 export const FILE_BYTES_MAX = 10_000_000;

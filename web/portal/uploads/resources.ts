@@ -3,9 +3,7 @@
 import { fromBase64, toBase64 } from "../../client/base64.js";
 import type { NewRecord } from "../../client/contributions.ts";
 import { tagged } from "../../client/hash.js";
-import { describeResource } from "../../clinical/index.ts";
 import { fromHex, toHex } from "../../msgpack.js";
-import { locale } from "../parts/language.js";
 import type { Draft } from "./draft.ts";
 import type { HealthCard, Resource } from "./health-card.ts";
 import { MEASUREMENTS, unitOf } from "./measurements.ts";
@@ -26,12 +24,6 @@ export const decimal = (typed = ""): number => (typed.trim() ? Number(typed.repl
 /** Returns the time of a measurement: an instant, or only a date if the patient gave no time. */
 export const measuredAt = ({ date, time }: Draft["values"]): string =>
   (time?.trim() ? new Date(`${date}T${time.trim().replace(".", ":").padStart(5, "0")}`).toISOString() : date);
-
-/** Describes the entries of a card, one on each line. */
-export const cardLines = (card: HealthCard): string[] => card.resources.map((resource) => {
-  const { title, value, date, warnings } = describeResource(resource, { locale: locale(), audience: "patient" });
-  return [title, value, date?.day, ...warnings.map((warning) => warning.text)].filter(Boolean).join(", ");
-});
 
 /** Returns the records of a draft. `cards` are those that a draft of the kind `card` contains. */
 export function recordsOf(draft: Draft, patient: string, cards: HealthCard[]): NewRecord[] {
@@ -77,15 +69,13 @@ function observation(values: Draft["values"], subject: object): Resource {
   };
 }
 
-/** Returns a document with the signed cards and a readable copy, followed by their vaccinations. */
+/** Returns a document with the signed cards, followed by their vaccinations, each with a note that it is unverified. */
 function cardRecords(draft: Draft, subject: object, cards: HealthCard[]): NewRecord[] {
-  const readable = cards.map((card) => [card.name, card.birthDate, card.issuer, ...cardLines(card)].filter(Boolean).join("\n"));
   const signed = JSON.stringify({ verifiableCredential: cards.map((card) => card.jws) });
   const whole = document("SMART Health Card", subject, [
-    { contentType: TEXT, data: toBase64(utf8([...readable, t("uploads.card.unverified")].join("\n\n"))) },
     { contentType: "application/smart-health-card", title: "card.smart-health-card", data: toBase64(utf8(signed)) },
   ]);
   const doses = cards.flatMap((card) => card.resources).filter((resource) => resource.resourceType === "Immunization");
-  return [fhirRecord(draft, 0, whole),
-    ...doses.map((dose, index) => fhirRecord(draft, index + 1, { ...dose, patient: subject, primarySource: false }, dose.occurrenceDateTime))];
+  const copy = (dose: Resource): Resource => ({ ...dose, patient: subject, primarySource: false, note: [dose.note ?? [], { text: t("uploads.card.source") }].flat() });
+  return [fhirRecord(draft, 0, whole), ...doses.map((dose, index) => fhirRecord(draft, index + 1, copy(dose), dose.occurrenceDateTime))];
 }

@@ -54,6 +54,7 @@ export default {
   "uploads.card.issuer": "Ausgestellt von",
   "uploads.card.entries": "Einträge",
   "uploads.card.unverified": "Die Signatur der Karte wurde nicht geprüft.",
+  "uploads.card.source": "Aus einer SMART Health Card übernommen, deren Signatur beim Hinzufügen nicht geprüft wurde.",
   "uploads.card.whose": "Fügen Sie die Karte nur hinzu, wenn es Ihre eigene ist.",
   "uploads.card.whose.theirs": "Fügen Sie die Karte nur hinzu, wenn sie der Person gehört, die Sie vertreten.",
   "uploads.category": "Betrifft dieser Eintrag ein sensibles Thema?",

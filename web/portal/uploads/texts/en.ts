@@ -54,6 +54,7 @@ export default {
   "uploads.card.issuer": "Issued by",
   "uploads.card.entries": "Entries",
   "uploads.card.unverified": "The card’s signature has not been checked.",
+  "uploads.card.source": "Copied from a SMART Health Card, whose signature was not checked when it was added.",
   "uploads.card.whose": "Add the card only if it is yours.",
   "uploads.card.whose.theirs": "Add the card only if it belongs to the person you act for.",
   "uploads.category": "Is this record about a sensitive topic?",
