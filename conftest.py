@@ -25,6 +25,7 @@ from nacl.pwhash import argon2id  # noqa: E402
 from typer import testing  # noqa: E402
 
 if TYPE_CHECKING:
+    from consilium.testkit.shared_cluster import SharedCluster
     from tests.portal.browsers import Browsers
 
 pytest_plugins = ["tests.tiers", "tests.isolation", "tests.databases", "tests.conformance.fixtures"]
@@ -86,18 +87,24 @@ def pytest_collection_finish() -> None:
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
     """Stop the shared cluster if the next test does not use it. Idle nodes cost more than a restart.
 
-    A long test also gets a new cluster after a short one. That order occurs only if a worker takes over another's
-    tests, and a short test may have advanced the cluster's clock.
+    The next test also gets a new cluster if this one has advanced the cluster's clock, because the nodes would reject
+    the requests that commands sign with the machine's time. So does a long test after a short one.
     """
     try:
         return (yield)
     finally:
-        if (
-            nextitem is not None
-            and _shares(item)
-            and (not _shares(nextitem) or _allowed_s(nextitem) > _allowed_s(item))
-        ):
-            item._fixtureinfo.name2fixturedefs[NETWORK][-1].finish(item._request)
+        if nextitem is not None and _shares(item):
+            network = item._fixtureinfo.name2fixturedefs[NETWORK][-1]
+            if not _shares(nextitem) or _allowed_s(nextitem) > _allowed_s(item) or _has_advanced(network):
+                network.finish(item._request)
+
+
+def _has_advanced(network: pytest.FixtureDef[SharedCluster]) -> bool:
+    """Return whether the shared cluster is running, and its clock is ahead of the machine's."""
+    from consilium.config.simulated_clock import CLOCK_FILE
+
+    cluster = network.cached_result and network.cached_result[0]
+    return cluster is not None and (cluster.folder / CLOCK_FILE).exists()
 
 
 def _shares(item: pytest.Item) -> bool:
