@@ -23,7 +23,7 @@ from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ICD_10, MEDICATIONS, SNOMED, Code, Concept, Fact, References, Truth
 from consilium.formats.terminology.facts import medication_fact
-from consilium.formats.terminology.statuses import is_current
+from consilium.formats.terminology.statuses import is_current, occurred
 
 RESOURCE_TYPES: Final = (
     *("Patient", "AllergyIntolerance", "Condition", "Medication", *MEDICATIONS),
@@ -34,14 +34,25 @@ RESOURCE_TYPES: Final = (
 _NO_KNOWN_ALLERGY_CODES: Final = frozenset(
     Code(SNOMED, code) for code in ("716186003", "409137002", "429625007", "428607008", "160244002")
 )
+_NO_KNOWN_ALLERGY_IPS: Final = re.compile(r"no-known-(?:\w+-)?allergies")
+"""The codes of the International Patient Summary."""
 _NO_KNOWN_ALLERGY: Final = re.compile(
     r"(?:no|no known|keine(?: bekannten?)?) (?:\w+ )?\w*allerg\w+(?: bekannt| \(situation\))?|nkd?a|none",
     re.IGNORECASE,
 )
-_ALLERGY_WORD: Final = re.compile(
-    r"allerg|anaphyla|hypersensitiv|intoleran|adverse (?:drug )?reaction", re.IGNORECASE
+_REACTION_WORD: Final = re.compile(
+    r"anaphyla|adverse (?:drug )?(?:reaction|effect)|allergic reaction|angio-?o?edema|stevens.johnson|drug eruption",
+    re.IGNORECASE,
 )
-_DRUG_ALLERGY_STATUS: Final = Code(ICD_10, "Z88")
+_ALLERGY_WORD: Final = re.compile(rf"allerg|hypersensitiv|intoleran|{_REACTION_WORD.pattern}", re.IGNORECASE)
+_NAMES_ALLERGEN: Final = re.compile(r"allerg(?:y|ie)|\b(?:to|by|of|gegen)\b", re.IGNORECASE)
+"""It tells `allergy to X` and `X allergy` from `allergic rhinitis`."""
+_DRUG_WORD: Final = re.compile(r"drug|medic|arznei|medikament", re.IGNORECASE)
+_DRUG_ALLERGY_DIAGNOSES: Final = (
+    Code(ICD_10, "Z88"),
+    Code(ICD_10, "T886"),
+    Code(SNOMED, "416098002"),
+)
 _OTHER_CATEGORIES: Final = frozenset({"food", "environment"})
 
 
@@ -93,15 +104,18 @@ class Chart:
         """The allergies that are not refuted, resolved or entered in error, also those recorded as a diagnosis."""
         found = []
         for record in self.of_types("AllergyIntolerance", "Condition"):
-            concepts = _allergens(record.resource)
-            if not concepts or (certainty := is_current(record.resource, self.today)) is Truth.NO:
+            resource, concepts = record.resource, _allergens(record.resource)
+            if not concepts:
+                continue
+            certainty = is_current(resource, self.today)
+            if certainty is Truth.NO and not _is_past_reaction(resource):
                 continue
             for concept in concepts:
                 allergen = identify(medication_fact(_as_medication(concept), References(), self.rules.tables))
-                may_be_drug = _may_be_drug(record.resource, allergen)
-                found.append(
-                    Allergy(record, allergen, certainty is Truth.YES and record.is_confirmed, may_be_drug)
-                )
+                may_be_drug = _may_be_drug(resource, allergen)
+                if may_be_drug or resource.get("resourceType") != "Condition":
+                    is_certain = certainty is Truth.YES and record.is_confirmed
+                    found.append(Allergy(record, allergen, is_certain, may_be_drug))
         return found
 
     @cached_property
@@ -152,20 +166,28 @@ def _allergens(resource: Resource) -> list[Concept]:
     main = Concept.of(resource.get("code"))
     if resource.get("resourceType") == "Condition":
         is_named = any(map(_ALLERGY_WORD.search, main.names)) and not _is_none(main)
-        is_coded = _is_drug_allergy_status(main) or identify(Fact(Concept(main.codes))).classes
+        is_coded = _is_drug_allergy_diagnosis(main) or identify(Fact(Concept(main.codes))).classes
         return [main] if is_named or is_coded else []
     reactions = [Concept.of(one.get("substance")) for one in values.parts(resource.get("reaction"))]
     found = [one for one in dict.fromkeys((main, *reactions)) if one.codes or one.names]
     return [one for one in found or [main] if not _is_none(one)]
 
 
-def _is_drug_allergy_status(concept: Concept) -> bool:
-    return any(code.is_a(_DRUG_ALLERGY_STATUS) for code in concept.codes if code.system)
+def _is_drug_allergy_diagnosis(concept: Concept) -> bool:
+    return any(code.is_a(one) for code in concept.codes if code.system for one in _DRUG_ALLERGY_DIAGNOSES)
+
+
+def _is_past_reaction(resource: Resource) -> bool:
+    """Return whether a diagnosis is a reaction, such as anaphylaxis. The allergy outlasts the episode."""
+    is_reaction = any(map(_REACTION_WORD.search, Concept.of(resource.get("code")).names))
+    return resource.get("resourceType") == "Condition" and is_reaction and occurred(resource) is not Truth.NO
 
 
 def _is_none(concept: Concept) -> bool:
     """Return whether a concept says that no allergy is known."""
     if not _NO_KNOWN_ALLERGY_CODES.isdisjoint(concept.codes):
+        return True
+    if any(_NO_KNOWN_ALLERGY_IPS.fullmatch(one.code) for one in concept.codes):
         return True
     return not concept.codes and any(_NO_KNOWN_ALLERGY.fullmatch(name.strip()) for name in concept.names)
 
@@ -174,7 +196,12 @@ def _may_be_drug(resource: Resource, allergen: Identified) -> bool:
     if allergen.substances or allergen.classes:
         return True
     if resource.get("resourceType") == "Condition":
-        return _is_drug_allergy_status(allergen.concept)
+        names = allergen.concept.names
+        if _is_drug_allergy_diagnosis(allergen.concept) or any(map(_DRUG_WORD.search, names)):
+            return True
+        if not (allergen.unknown_names and any(map(_NAMES_ALLERGEN.search, names))):
+            return False
+        return all(vocabulary().other_allergens.isdisjoint(words(name)) for name in names)
     category = resource.get("category")
     categories = {one for one in category if isinstance(one, str)} if isinstance(category, list) else set()
     if categories:

@@ -37,6 +37,8 @@ def compare(allergen: Identified, drug: Identified) -> Comparison:
         return Comparison(Truth.YES, f"belongs to the {_narrowest(classes)}")
     coded = [code for code in allergen.concept.codes if code.system]
     is_named = any(not drug.unknown_names.isdisjoint(words(name)) for name in allergen.concept.names)
+    if not drug.is_complete:
+        is_named |= any(not allergen.unknown_names.isdisjoint(words(name)) for name in drug.concept.names)
     if is_named or match((code for code in drug.concept.codes if code.system), coded) is Truth.YES:
         return Comparison(Truth.YES, "matches the allergy's name or code")
     related = {name for one in allergen.classes for name in one.cross_reacts}

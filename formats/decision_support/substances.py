@@ -12,12 +12,12 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from importlib import resources
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from consilium.formats.decision_support.cards import NAME_CHARS_MAX, one_line
-from consilium.formats.terminology import ATC, Code, Concept, Fact
+from consilium.formats.terminology import ATC, RXNORM, Code, Concept, Fact
 from consilium.formats.text_search import folded
 
 PHRASE_WORDS_MAX: Final = 5
@@ -28,6 +28,9 @@ _WORD_CHARS_MIN: Final = 3
 _ATC_SUBSTANCE_CHARS: Final = 7
 _WORD: Final = re.compile(r"[^\W\d_]+")
 _PART_SEPARATOR: Final = re.compile(r"[/+&;,]|\b(?:and|with|plus|und|mit)\b", re.IGNORECASE)
+_COMBINATION_SUFFIX: Final = re.compile(r"\b(?:ac|dm|hc|pm)\b|-d\b", re.IGNORECASE)
+_NUMBERED_PRODUCT: Final = re.compile(r"#\s*\d|\bno\.? ?\d|\btylenol [1-4]\b(?![.,]| ?g)", re.IGNORECASE)
+"""These mark a product with a further substance, as in `Advil PM` and `Tylenol #3`."""
 _SPELLING: Final = str.maketrans("yzk", "icc")
 
 
@@ -90,6 +93,19 @@ class Identified:
     is_complete: bool
 
 
+class _Part(NamedTuple):
+    """What a part of a name mentions.
+
+    Attributes:
+        unknown_name: If it mentions nothing known, its first word that could be the name of a substance.
+        is_explained: False if it may name a further substance, as `Diovan HCT` does if only `HCT` is known.
+    """
+
+    entries: set[Substance | DrugClass]
+    unknown_name: str
+    is_explained: bool
+
+
 class Vocabulary:
     """The built-in substances and classes, indexed by code and by name."""
 
@@ -97,8 +113,8 @@ class Vocabulary:
         file = msgspec.json.decode(raw, type=_File)
         self.digest = hashlib.sha256(raw).hexdigest()
         self.classes = file.classes
-        self.filler = frozenset(words(" ".join(file.filler_words)))
-        self.other_allergens = frozenset(words(" ".join(file.other_allergens)))
+        self.filler = frozenset(word for line in file.filler_words for word in words(line))
+        self.other_allergens = frozenset(word for line in file.other_allergens for word in words(line))
         self.entries: dict[Code | tuple[str, ...], set[Substance | DrugClass]] = {}
         known: list[Substance | DrugClass] = [*file.substances, *file.classes]
         for one in known:
@@ -125,7 +141,7 @@ def words(text: str) -> tuple[str, ...]:
     """Return a text's words in a spelling that is the same for `Penicillins`, `Penizillin` and `penicilina`."""
     plain = folded(text[:TEXT_CHARS_MAX]).replace("ph", "f").replace("th", "t").translate(_SPELLING)
     return tuple(
-        re.sub(r"(?<=...)[aeo]?s?$", "", re.sub(r"(?<=..)(.)\1", r"\1", word))
+        re.sub(r"(?<=..)(.)\1", r"\1", re.sub(r"(?<=...)[aeo]?s?$", "", word))
         for word in _WORD.findall(plain)
     )
 
@@ -154,16 +170,18 @@ def identify(fact: Fact) -> Identified:
     found = {one for code in concept.codes for one in known.entries.get(code, ())}
     is_complete, unknown = bool(found), set[str]()
     atc = [code.code for code in concept.codes if code.system == ATC]
-    has_atc = any(len(code) == _ATC_SUBSTANCE_CHARS for code in atc)
     for name in concept.names:
         parts = [_read_part(part) for part in name_parts(name)]
-        named = {one for entries, _ in parts for one in entries}
-        missing = {word for entries, word in parts if word and not entries}
-        found, unknown = found | named, unknown | missing
-        is_single = has_atc and len(missing) == 1 and not named
-        is_complete |= len(name) <= TEXT_CHARS_MAX and (is_single or (bool(named) and not missing))
+        named = {one for part in parts for one in part.entries}
+        found |= named
+        unknown.update(part.unknown_name for part in parts if part.unknown_name)
+        is_complete |= len(name) <= TEXT_CHARS_MAX and bool(named) and all(one.is_explained for one in parts)
+    # An unknown ATC code does not say what a product contains: it may be a combination, or a topical form.
     if fact.ingredients:
-        is_complete = has_atc or all(identify(Fact(one)).is_complete for one in fact.ingredients)
+        has_atc = any(len(code) == _ATC_SUBSTANCE_CHARS for code in atc)
+        is_complete = all(
+            (has_atc and _is_comparable(one)) or identify(Fact(one)).is_complete for one in fact.ingredients
+        )
     substances = frozenset(one for one in found if isinstance(one, Substance))
     named_classes = frozenset(one for one in found if isinstance(one, DrugClass))
     added = [Code.parse(code) for one in sorted(substances, key=lambda one: one.name) for code in one.codes]
@@ -199,12 +217,37 @@ def _wider(classes: Iterable[DrugClass]) -> set[DrugClass]:
     }
 
 
-def _read_part(text: str) -> tuple[set[Substance | DrugClass], str]:
-    """Return what a part of a name mentions, and its first word that could be the name of a substance."""
-    known, spelled = vocabulary(), words(text)
-    found = {one for phrase in phrases(spelled) for one in known.entries.get(phrase, ())}
-    for word, written in zip(spelled, _WORD.findall(folded(text)), strict=False):
-        if (word,) not in known.entries and known.classes_of_word(word):
-            found.add(Substance(written))
-    candidates = (word for word in spelled if len(word) >= _WORD_CHARS_MIN and word not in known.filler)
-    return found, next(candidates, "")
+def _is_comparable(ingredient: Concept) -> bool:
+    """Return whether an ingredient has a name or code by which it would be recognised if it were a known substance."""
+    return bool(ingredient.names) or any(code.system in (ATC, RXNORM) for code in ingredient.codes)
+
+
+def _read_part(text: str) -> _Part:
+    known, spelled, plain = vocabulary(), words(text), folded(text)
+    found: set[Substance | DrugClass] = set()
+    recognised: set[str] = set()
+    for phrase in phrases(spelled):
+        if entries := known.entries.get(phrase):
+            found |= entries
+            recognised.update(phrase)
+    written = list(zip(spelled, _WORD.finditer(plain), strict=False))
+    for word, place in written:
+        if (word,) not in known.entries and (classes := known.classes_of_word(word)):
+            found.add(Substance(place[0]))
+            # The stem of a broad class identifies nothing: `Vibramycin` is a brand of doxycycline.
+            if any(one.shares_allergy or one.is_duplicate for one in classes):
+                recognised.add(word)
+    others = [
+        (word, place.start())
+        for word, place in written
+        if len(word) >= _WORD_CHARS_MIN and word not in known.filler and word not in recognised
+    ]
+    if not found:
+        return _Part(found, others[0][0] if others else "", not others)
+    # The name ends at the strength. What follows describes the form and the dosage.
+    first = next((place.end() for word, place in written if word in recognised), len(plain))
+    end = next((at for at in range(first, len(plain)) if plain[at].isdigit()), len(plain))
+    has_more = _COMBINATION_SUFFIX.search(plain[:end]) or _NUMBERED_PRODUCT.search(plain[: end + 3])
+    # Any other words describe the class, as in `penicillin-type drugs`.
+    is_class = all(isinstance(one, DrugClass) for one in found)
+    return _Part(found, "", is_class or not (has_more or any(start < end for _, start in others)))

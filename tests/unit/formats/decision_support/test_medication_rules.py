@@ -17,6 +17,7 @@ from tests.unit.formats.decision_support.examples import (
 )
 
 NO_ALERTS, NOT_CHECKED = ["info no-alerts"], ["warning not-checked"]
+IPS = "http://hl7.org/fhir/uv/ips/CodeSystem/absent-unknown-uv-ips"
 DRUGS = "system,code,name,ingredients,atc\npzn,04492224,Infectomox,,J01CA04\nrxnorm,308191,,amoxicillin,\n"
 
 
@@ -69,10 +70,43 @@ def test_a_penicillin_allergy_applies_to_amoxicillin_in_any_coding(allergen, med
         ("Peanut and Zorblax", "Amoxicillin", NOT_CHECKED),
         ("snomed|716186003", "Amoxicillin", NO_ALERTS),
         ("No known drug allergies", "Amoxicillin", NO_ALERTS),
+        (f"{IPS}|no-known-allergies|No known allergies", "Amoxicillin", NO_ALERTS),
+        (f"{IPS}|no-allergy-info|No information about allergies", "Amoxicillin", NOT_CHECKED),
+        ("Codeine", "Trazodone 50 mg", NOT_CHECKED),
+        ("Cypress pollen", "Ciprofloxacin 500 mg", NO_ALERTS),
+        ("Penicillin, April 2010", "Lisinopril 10 mg", NOT_CHECKED),
+        ("Gentamicin", "Neomycin sulfate", ["critical allergy"]),
+        ("Sulfa", "Erythromycin-sulfisoxazole", ["critical allergy"]),
+        ("Steroids", "Budesonide", ["critical allergy"]),
+        ("ASA", "Ibuprofen", ["critical allergy"]),
+        ("Butalbital", "Acetaminophen-butalbital 325-50 mg", ["critical allergy", *NOT_CHECKED]),
+        ("Penicillin", "24 HR metoprolol succinate 50 MG Extended Release Oral Tablet [Toprol]", NO_ALERTS),
+        ("Penicillin", "Paracetamol 500 mg at 8 pm if needed", NO_ALERTS),
+        ("Penicillin", "Tylenol 325 mg", NO_ALERTS),
     ],
 )
 def test_a_comparison_is_yes_no_or_unknown(allergen, medication, expected):
     assert kinds(check([allergy(allergen)], [medication])) == expected
+
+
+@pytest.mark.parametrize(
+    ("substance", "product"),
+    [
+        ("Valsartan", "Diovan HCT 160/12.5 mg"),
+        ("Codeine", "Tylenol #3"),
+        ("Codeine", "Tylenol No. 3"),
+        ("Codeine", "Tylenol 3"),
+        ("Diphenhydramine", "Advil PM"),
+        ("Paracetamol", "Advil Dual Action"),
+        ("Doxycycline", "Vibramycin 100 mg"),
+        ("Aspirin", "atc|B01AC30|DuoPlavin"),
+        ("Metformin", "atc|A10BD07|Janumet"),
+        ("Ciprofloxacin", "atc|S01AE03|Ciloxan"),
+    ],
+)
+def test_a_product_that_is_only_partly_recognised_never_looks_checked(substance, product):
+    assert kinds(check([allergy(substance)], [product])) == NOT_CHECKED
+    assert kinds(check([allergy(product)], [substance])) == NOT_CHECKED
 
 
 @pytest.mark.parametrize("product", ["http://fhir.de/CodeSystem/ifa/pzn|4492224", "rxnorm|308191"])
@@ -126,12 +160,30 @@ def test_an_unconfirmed_allergy_is_not_stated_as_a_fact(record):
         ("Anaphylaxis due to penicillin", ["critical allergy"]),
         ("snomed|91936005", ["critical allergy"]),
         ("icd|Z88.8", NOT_CHECKED),
+        ("snomed|416098002", NOT_CHECKED),
+        ("Drug allergy", NOT_CHECKED),
+        ("Allergy to Trimox", NOT_CHECKED),
+        ("icd|T36.0X5A|Adverse effect of penicillins, initial encounter", ["critical allergy"]),
         ("Allergic rhinitis", NO_ALERTS),
+        ("Allergic rhinitis due to pollen", NO_ALERTS),
+        ("Peanut allergy", NO_ALERTS),
         ("Penicillin-resistant pneumonia", NO_ALERTS),
     ],
 )
 def test_a_drug_allergy_may_be_recorded_as_a_diagnosis(text, expected):
     assert kinds(check([{"resourceType": "Condition", "code": concept(text)}], ["Amoxicillin"])) == expected
+
+
+def test_a_reaction_counts_after_its_episode_has_ended():
+    def diagnosed(text, **elements):
+        resolved = {"clinicalStatus": concept("resolved"), "abatementDateTime": "2019-03-02"}
+        diagnosis = {"resourceType": "Condition", "code": concept(text), **resolved, **elements}
+        return kinds(check([diagnosis], ["Amoxicillin"]))
+
+    assert diagnosed("Anaphylaxis due to penicillin") == ["warning allergy"]
+    assert diagnosed("Anaphylaxis due to penicillin", verificationStatus=concept("refuted")) == NO_ALERTS
+    assert diagnosed("Allergy to penicillin") == NO_ALERTS
+    assert diagnosed("Acute allergic reaction") == NO_ALERTS
 
 
 def test_a_diagnosis_of_an_allergy_to_an_unknown_substance_matches_by_name():
