@@ -326,7 +326,8 @@ def answer_status(inquiry: Inquiry, said: Said | None, time_ms: int) -> AnswerSt
 # --- handlers ---------------------------------------------------------------------------------------------------------
 
 
-def _open(body: Open, context: OperationContext) -> None:
+def open_table(body: Open, context: OperationContext) -> None:
+    """Handle `questions.open`."""
     state, owner = context.state, context.sender
     require_new_table(body.table, body.until_ms, context)
     if (body.way == NOISY) != (body.budget > 0):
@@ -338,7 +339,8 @@ def _open(body: Open, context: OperationContext) -> None:
     announce_table(body.table, context)
 
 
-def _close(body: Close, context: OperationContext) -> None:
+def close_table(body: Close, context: OperationContext) -> None:
+    """Handle `questions.close`."""
     known = _own(body.table, context)
     if known.until_ms <= context.time_ms:
         raise UNKNOWN(f"table {body.table.hex()} is closed")
@@ -484,8 +486,8 @@ def _tell(what: EventKind, body: Commit | Reveal, context: OperationContext) -> 
 CONTRACT: Final = Contract(
     name="questions",
     operations=(
-        OperationSpec("questions.open", Open, _open),
-        OperationSpec("questions.close", Close, _close, quota=Quota.NEVER_REFUSED),
+        OperationSpec("questions.open", Open, open_table),
+        OperationSpec("questions.close", Close, close_table, quota=Quota.NEVER_REFUSED),
         OperationSpec("questions.ask", Ask, _ask),
         OperationSpec("questions.commit", Commit, _commit),
         OperationSpec("questions.reveal", Reveal, _reveal),

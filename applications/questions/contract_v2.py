@@ -272,7 +272,7 @@ def awaited(aggregation: Aggregation) -> list[bytes]:
 def _open(body: contract.Open, context: OperationContext) -> None:
     if SECURE_TABLES.get(context.state, body.table) is not None:
         raise DONE_ALREADY(f"table {body.table.hex()}")
-    _VERSION_1["questions.open"](body, context)
+    contract.open_table(body, context)
 
 
 def _open_secure(body: OpenSecure, context: OperationContext) -> None:
@@ -288,7 +288,7 @@ def _open_secure(body: OpenSecure, context: OperationContext) -> None:
 
 def _close(body: contract.Close, context: OperationContext) -> None:
     if SECURE_TABLES.get(context.state, body.table) is None:
-        _VERSION_1["questions.close"](body, context)
+        contract.close_table(body, context)
         return
     table = _open_table(context.state, body.table, context.time_ms)
     if table.owner != context.sender:
@@ -436,14 +436,16 @@ def _save(identifier: bytes, aggregation: Aggregation, context: OperationContext
     CHANGED.emit(context, [identifier, context.sender], AggregationChanged(identifier))
 
 
-_VERSION_1: Final = {one.name: one.handler for one in contract.CONTRACT.operations}
-_CHANGED_HANDLERS: Final = _VERSION_1 | {"questions.open": _open, "questions.close": _close}
+_CHANGED_HANDLERS: Final = {"questions.open": _open, "questions.close": _close}
 
 CONTRACT: Final = replace(
     contract.CONTRACT,
     version=2,
     operations=(
-        *(replace(one, handler=_CHANGED_HANDLERS[one.name]) for one in contract.CONTRACT.operations),
+        *(
+            replace(one, handler=_CHANGED_HANDLERS.get(one.name, one.handler))
+            for one in contract.CONTRACT.operations
+        ),
         OperationSpec("questions.open_secure", OpenSecure, _open_secure),
         OperationSpec("questions.aggregate", Aggregate, _aggregate),
         OperationSpec("questions.join", Join, _join),
