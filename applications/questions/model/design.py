@@ -76,6 +76,10 @@ class Column:
             raise ValueError(f"{said[:CHARS_MAX]!r} is not a number") from None
         raise ValueError(f"{said[:CHARS_MAX]!r} is too long")
 
+    def is_rounded(self, text: str) -> bool:
+        """Return whether `number` rounds a text that it accepts."""
+        return Decimal(text.strip().replace(",", ".")).scaleb(self.digits) != self.number(text)
+
     def written(self, number: int) -> str:
         """Format a scaled integer as a decimal number."""
         return str(Decimal(number).scaleb(-self.digits))

@@ -23,6 +23,8 @@ from consilium.formats import csv_reader, csv_writer, strict, terminology
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
 BETWEEN: Final = "|"
 TOLD_CHARS: Final = 200
+MISSING_MARKERS: Final = frozenset({"na", "n/a", "#n/a", "#nv", "null", "\\n", "?", "."})
+"""What R, spreadsheets, databases and statistics packages write for a missing value, after `word`."""
 
 
 def row(design: Design, patient: bytes, said: Mapping[str, Any]) -> Row:
@@ -58,10 +60,14 @@ def read(
                 f"lines {seen[whose]} and {number} are of the same patient: use one row per patient"
             )
         seen[whose] = number
+        said |= {one.name: "" for one in design.columns if _is_marked_missing(one, said[one.name])}
         try:
             found.append(replace(_listed(design, row(design, whose, said)), matcher=matcher))
         except ValueError as error:
             raise BAD_DATA(f"line {number}: {error}") from None
+        for column, value in zip(design.columns, found[-1].values, strict=True):
+            if isinstance(value, int) and column.is_rounded(said[column.name]):
+                strict.note(f"Values of {column.name} were rounded, because its `digits` is {column.digits}.")
     return found
 
 
@@ -99,6 +105,15 @@ def written(design: Design, rows: Sequence[Row]) -> bytes:
     lines = [[_cell(*pair) for pair in zip(design.columns, one.values, strict=True)] for one in rows]
     SystemRandom().shuffle(lines)
     return csv_writer.write([[column.name for column in design.columns], *lines], newline="\n")
+
+
+def _is_marked_missing(column: Column, text: str) -> bool:
+    """Recognise a marker, and report it. In a category without a list of values, the same text may be a value."""
+    is_closed = column.kind == "number" or (column.kind == "word" and bool(column.values))
+    if not is_closed or word(text) not in MISSING_MARKERS or word(text) in column.values:
+        return False
+    strict.note(f"In the column {column.name}, {text.strip()!r} was read as a missing value.")
+    return True
 
 
 def _listed(design: Design, read: Row) -> Row:

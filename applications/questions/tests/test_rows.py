@@ -9,6 +9,7 @@ import pytest
 
 from consilium.applications.questions.model import design, rows
 from consilium.applications.questions.operations import charts
+from consilium.formats import strict
 from consilium.ledger.errors import Refused
 
 HAS = design.design_of(
@@ -65,6 +66,18 @@ def test_a_table_that_is_none_is_refused(raw: bytes, words: str) -> None:
     with pytest.raises(Refused, match=words) as refused:
         rows.read(raw, HAS, patient)
     assert refused.value.code == "questions.bad_data"
+
+
+def test_rounding_and_markers_for_missing_values_are_reported() -> None:
+    raw = b"patient;sex;age;diagnoses;hba1c\nada;female;NA;NA;6,54\nben;female;42,0;;#N/A\n"
+    with strict.collect() as notes:
+        ada, ben = rows.read(raw, HAS, patient)
+    assert (ada.values, ben.values) == (("female", None, ["na"], 65), ("female", 42, [], None))
+    assert notes.lines == [
+        "In the column age, 'NA' was read as a missing value.",
+        "Values of hba1c were rounded, because its `digits` is 1.",
+        "In the column hba1c, '#N/A' was read as a missing value.",
+    ]
 
 
 def test_an_extract_has_no_ids_and_can_be_read_again() -> None:
