@@ -547,8 +547,11 @@ async def join(session: Session, identifier: bytes, shelf: AnswerStore) -> None:
     own = site.own_participant(session, report.about)
     if own.key is None:
         await _dry_run(session, "questions.join", contract_v2.Join(identifier, boxes.new_box_key().public))
+        dissolved = await snapshots.dissolved_partners(session, shelf, own.table, report.about)
         try:
-            await shelf.aggregations(lambda tables: snapshots.check_earlier(tables, own.table, report.about))
+            await shelf.aggregations(
+                lambda tables: snapshots.check_earlier(tables, own.table, report.about, dissolved)
+            )
         except StopAggregation as stop:
             await _submit(
                 session, "questions.decline", contract_v2.Decline(identifier, stop.reason, stop.about)

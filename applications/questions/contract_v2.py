@@ -6,7 +6,7 @@ private data, and the ledger holds only their digests. At the end, every institu
 computed from the totals, and the result counts only if all reports are identical.
 
 Two totals over different sets of institutions would reveal the sums of those in only one set. A table is therefore
-bound to the institutions of its first aggregation, its *partners*.
+bound to the institutions of its first aggregation, its *partners*. The only exception is `may_drop_silent`.
 
 Secure tables have their own state entries, so that clients of version 1 can still read all the entries they know.
 """
@@ -53,6 +53,8 @@ SITES_MIN: Final = 3
 ROUNDS_MAX: Final = 32
 HISTORY_MAX: Final = 160
 """The maximum number of aggregations that one set of institutions can start. Each is compared with all earlier ones."""
+STALLED_MAX: Final = 4
+"""The most aggregations that `may_drop_silent` examines."""
 
 _PARTNERS: Final = Tag("consilium/questions/partners/1")
 
@@ -266,6 +268,24 @@ def awaited(aggregation: Aggregation) -> list[bytes]:
     return absent or [one.owner for one in aggregation.participants if one.rounds == round_of(aggregation)]
 
 
+def may_drop_silent(state: StateReader, partners: bytes, aggregation: Aggregation, time_ms: int) -> bool:
+    """Return whether the patients bound to `partners` may be in an aggregation that leaves out the silent ones.
+
+    They may if every aggregation of these partners has ended in its first round, and if every institution of the new
+    one contributed to it. None of them then knows an earlier total to subtract from a new one.
+    """
+    history, owners = _history(state, partners), set(owners_of(aggregation))
+    if not 0 < len(history) <= STALLED_MAX:
+        return False
+    for identifier in history:
+        earlier = AGGREGATIONS.get(state, identifier)
+        if earlier is None or round_of(earlier) > 0 or status_of(earlier, time_ms) == "running":
+            return False
+        if not owners.isdisjoint(awaited(earlier)) or not owners.issubset(owners_of(earlier)):
+            return False
+    return True
+
+
 # --- handlers ---------------------------------------------------------------------------------------------------------
 
 
@@ -321,7 +341,7 @@ def _aggregate(body: Aggregate, context: OperationContext) -> None:
             raise OTHER_STUDY(f"tables {body.tables[0].hex()} and {identifier.hex()}")
         participants.append(Participant(table.owner, identifier, None, 0))
     aggregation = Aggregation(asker, study, body.document, participants, body.until_ms, None, None)
-    _require_partners(state, aggregation)
+    _require_partners(state, aggregation, context.time_ms)
     if body.document != study:
         contract.keep_questions(body.document, context)
     for key in (asker, *body.tables):
@@ -335,7 +355,7 @@ def _join(body: Join, context: OperationContext) -> None:
     own = _own_participant(aggregation, context)
     if own.key is not None:
         raise DONE_ALREADY("the institution has already joined")
-    _require_partners(state, aggregation)
+    _require_partners(state, aggregation, context.time_ms)
     aggregation = _with(aggregation, msgspec.structs.replace(own, key=body.key))
     if status_of(aggregation, context.time_ms) == "running":
         partners = partners_of(aggregation)
@@ -397,11 +417,12 @@ def _history(state: StateReader, partners: bytes) -> list[bytes]:
     return [] if history is None else history.aggregations
 
 
-def _require_partners(state: StateReader, aggregation: Aggregation) -> None:
+def _require_partners(state: StateReader, aggregation: Aggregation, time_ms: int) -> None:
     """Check that no table is bound to other institutions, and that these may start another aggregation."""
     partners = partners_of(aggregation)
     for one in aggregation.participants:
-        if _table(state, one.table).partners not in (None, partners):
+        bound = _table(state, one.table).partners or partners
+        if bound != partners and not may_drop_silent(state, bound, aggregation, time_ms):
             raise EXPOSES_SITE(
                 f"table {one.table.hex()} has been aggregated with a different set of institutions, and the "
                 "difference between the two results would reveal the sums of those in only one set"

@@ -27,7 +27,7 @@ from consilium.client import CertifiedState, Session, in_parts, published_docume
 
 REASONS: Final[Mapping[Reason, str]] = {
     "declined": "The institution declined.",
-    "too_few_patients": "Too few consenting patients have the values that are needed.",
+    "too_few_patients": "Too few consenting patients have the required values, in all or outside one institution.",
     "too_few_sites": "Fewer than three institutions have usable patients, so the totals would expose one of them.",
     "small_group": "The result would describe a small group of patients, and could expose a person.",
     "too_similar": "The result is too similar to an earlier one: their difference would expose a few patients.",

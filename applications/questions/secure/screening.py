@@ -45,6 +45,9 @@ def check(analysis: Analysis, total: Sequence[int], earlier_count: int) -> Seque
         raise StopAggregation("too_few_patients")
     if sites < SITES_MIN:
         raise StopAggregation("too_few_sites")
+    # A participant can subtract its own sums. It adds at most `smallest` to `persons`, so the others have the rest.
+    if persons < 2 * smallest:
+        raise StopAggregation("too_few_patients")
     end = _HEADER_WORDS + earlier_count * words
     for start in range(_HEADER_WORDS, end, words):
         changed_sites, replaced_sites, *groups = total[start : start + words]

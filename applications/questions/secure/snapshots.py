@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from consilium.applications.questions import contract_v2
@@ -16,7 +17,7 @@ from consilium.applications.questions.secure.analysis import SMALLEST_MAX, Analy
 from consilium.applications.questions.secure.counts import Counts
 from consilium.applications.questions.secure.values import Missing, count_missing, values_of
 from consilium.applications.questions.store import AnswerStore
-from consilium.client import RESEARCH, Disclosure, Session, erased_patients, research
+from consilium.client import RESEARCH, CertifiedState, Disclosure, Session, erased_patients, research
 
 if TYPE_CHECKING:
     from consilium.applications.questions.database.aggregations import AggregationTables
@@ -48,12 +49,27 @@ async def save(
     return await asyncio.to_thread(count_missing, study, numbers, [one.values for one in stored.values()])
 
 
-def check_earlier(tables: AggregationTables, table: bytes, about: contract_v2.Aggregation) -> None:
+async def dissolved_partners(
+    session: Session, store: AnswerStore, table: bytes, about: contract_v2.Aggregation
+) -> set[bytes]:
+    """Return the earlier partners of a table's patients that no longer bind them, because some were silent."""
+    cohorts = await store.aggregations(lambda tables: tables.overlapping(table))
+    state, time_ms = CertifiedState(session.rpc), await session.tip_ms()
+    may_drop = partial(contract_v2.may_drop_silent, aggregation=about, time_ms=time_ms)
+    others = {one.partners for one in cohorts} - {contract_v2.partners_of(about)}
+    return {one for one in others if await state.judge(partial(may_drop, partners=one))}
+
+
+def check_earlier(
+    tables: AggregationTables, table: bytes, about: contract_v2.Aggregation, dissolved: Collection[bytes]
+) -> None:
     """Raise StopAggregation if the table's patients have been aggregated with other institutions or another list.
 
     The ledger binds only a table to its partners. This check also covers a second table of the same patients.
     """
     for earlier in tables.overlapping(table):
+        if earlier.partners in dissolved:
+            continue
         if earlier.partners != contract_v2.partners_of(about):
             raise StopAggregation("other_sites")
         if about.document == about.study and earlier.counted_study not in (None, about.study):
@@ -91,11 +107,11 @@ async def fix_cohort(
         return Cohort(partners, counted, len(used), missing), used
 
     cohort, used = await asyncio.to_thread(select)
+    dissolved = await dissolved_partners(session, store, table, about)
 
     def start(tables: AggregationTables) -> None:
-        check_earlier(
-            tables, table, about
-        )  # Another aggregation may have started since the institution joined.
+        # Another aggregation may have started since the institution joined.
+        check_earlier(tables, table, about, dissolved)
         tables.start(identifier, cohort, used)
 
     await store.aggregations(start, write=True)

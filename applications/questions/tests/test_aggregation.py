@@ -12,6 +12,8 @@ from consilium.applications.questions.secure import masking, site
 from consilium.applications.questions.secure.analysis import SUM_BYTES
 from consilium.applications.questions.tests.consortium import LINEAR, Consortium, generated, raw, simulate
 from consilium.client import letter_digest, private_data
+from consilium.client.operations.network import governance
+from consilium.client.wallet import Wallet
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of, network
@@ -94,6 +96,30 @@ async def test_a_silent_site_is_named_and_no_partial_sum_can_be_read(tmp_path):
             report = await client.aggregation(care.north, identifier)
             assert (report.status, report.findings, report.awaited) == ("expired", None, [care.west.identity])
             assert care.west.identity.hex() in report.explanation()
+
+
+async def test_three_sites_continue_without_one_that_never_contributed(tmp_path):
+    async with network() as care:
+        care.share_writes()
+        east = Wallet.create("east", "institution")
+        await governance.propose(care.north, governance.admission(care.north.chain_id, east, ["author"]))
+        await care.tick()
+        sessions = [care.north, care.south, care.west, care.session(east)]
+        there = await Consortium.of(sessions, tmp_path, [*PEOPLE, generated(1, 3)])
+        everybody, stalled = there.tables, await there.request(LINEAR)
+        await take_turns(there, stalled, [0, 1, 2])
+
+        async def is_refused(tables):
+            return (
+                await code_of(client.aggregate(care.north, tables, raw(LINEAR))) == "questions.exposes_site"
+            )
+
+        assert await is_refused(everybody[:3])  # East could still contribute.
+        await client.decline(care.north, stalled)
+        assert await is_refused(everybody[1:])  # East may know the total of the others.
+        there.sessions, there.stores, there.tables = sessions[:3], there.stores[:3], everybody[:3]
+        assert (await there.run(LINEAR)).findings.persons == 18
+        assert await is_refused(everybody)
 
 
 async def test_a_run_resumes_after_a_failure_and_names_a_false_contribution(tmp_path, monkeypatch):

@@ -120,6 +120,20 @@ def test_a_model_that_would_expose_a_person_or_a_site_is_refused():
     assert refusal(LINEAR, [some[:2] for some in PEOPLE]) == ("too_few_patients",)
 
 
+def test_a_large_site_cannot_subtract_its_sums_to_see_a_few_patients():
+    assert refusal(LINEAR, [PEOPLE[0], PEOPLE[1][:1], PEOPLE[2][:1]]) == ("too_few_patients",)
+    assert refusal(None, [PEOPLE[0], PEOPLE[1][:1], PEOPLE[2][:1]]) == ("too_few_patients",)
+    assert simulate(LINEAR, [PEOPLE[0], PEOPLE[1][:2], PEOPLE[2][:1]]).persons == 43
+
+
+def test_a_site_without_rows_and_a_constant_column():
+    assert simulate(HYPERTENSION, [*PEOPLE, []]) == simulate(HYPERTENSION, PEOPLE)
+    assert refusal(HYPERTENSION, [*PEOPLE[:2], []]) == ("too_few_sites",)
+    assert refusal(HYPERTENSION, changed(lambda *_: {"age": 50})) == ("constant", 1)
+    assert refusal(HYPERTENSION, changed(lambda *_: {"systolic": 120})) == ("constant", 0)
+    assert refusal(HYPERTENSION, changed(lambda *_: {"age": None})) == ("too_few_patients",)
+
+
 def test_a_result_that_differs_by_a_few_patients_is_refused():
     assert simulate(LINEAR, PEOPLE, earlier=PEOPLE) == simulate(LINEAR, PEOPLE)
     one_fewer = [PEOPLE[0][:-1], *PEOPLE[1:]]
