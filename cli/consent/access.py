@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
 
+import msgspec
 import typer
 from rich.console import Console, ConsoleOptions, Group, RenderResult
 from rich.segment import Segment
@@ -372,16 +373,20 @@ def verify_export(
 ) -> None:
     """Verify an auditor's export offline.
 
-    Checks every row of the table against its proof. It needs only the genesis file. Exit status 1 means that
-    verification failed. The export does not prove that no access is missing from it.
+    Checks every row of the table against its proof, and the table against the exporting institution's signature. It
+    needs only the genesis file. Exit status 1 means that verification failed. The export does not prove that the
+    exporter has included every access.
     """
     document = ceremony.read_genesis(genesis)
     with open_package(path) as files:
         manifest = audit_export.verify(files, document)
     unproved = audit_export.UNPROVED_COLUMNS
-    value = {"entries": manifest.entries, "gaps": manifest.gaps, "unproved_columns": unproved}
-    report.answer(Answer(value, f"All {manifest.entries} entries match their proofs."))
-    report.note(f"These columns come from the exporter and are not verified: {', '.join(unproved)}.")
+    text = (
+        f"All {manifest.entries} entries match their proofs. Institution {manifest.institution} signed the export. "
+        f"It states that the period has {manifest.period_entries} entries."
+    )
+    report.answer(Answer({**msgspec.structs.asdict(manifest), "unproved_columns": unproved}, text))
+    report.note(f"Only the exporter's signature covers these columns: {', '.join(unproved)}.")
     if manifest.gaps:
         report.note(f"The workspace had not loaded everything: {', '.join(manifest.gaps)}.")
 

@@ -13,11 +13,13 @@ import structlog
 from consilium.appkit.route_context import Context
 from consilium.appkit.routes import Request, Response, RouteError
 from consilium.client.events import wait_until_visible
+from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.operations.network.history import in_parts
 from consilium.client.session import Keep
 from consilium.contracts.access import accounting, emergency
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
+from consilium.gateway.core import request_facts
 from consilium.gateway.oversight import audit_data, audit_export
 from consilium.gateway.oversight.event_scan import DAY_MS, scan
 from consilium.gateway.oversight.explorer import path_id
@@ -115,13 +117,25 @@ async def export_accesses(context: Context, request: Request) -> Response:
         message = f"{len(wanted) - len(rows)} of the entries were not found in this period; search again"
         raise RouteError(Refused("gateway.bad_request", message), 422, field="entries")
     await wait_until_visible(rpc)  # State is certified one block after its events.
-    keys = list(dict.fromkeys(key for one in rows for key in audit_export.state_keys(one, data.reads)))
+    wallet = context.session.wallet
+    proved = [key for one in rows for key in audit_export.state_keys(one, data.reads)]
+    keys = list(dict.fromkeys([*audit_export.signer_keys(wallet), *proved]))
     receipts = dict(zip(keys, await in_parts(keys, rpc.state_receipt), strict=True))
     manifest = audit_export.Manifest(
-        first_day=str(asked.first_day), last_day=str(asked.last_day), entries=len(rows), gaps=data.gaps
+        auditor=context.caller.person.hex(),
+        exported=instant(status["clock"]["time_ms"]),
+        first_day=str(asked.first_day),
+        last_day=str(asked.last_day),
+        entries=len(rows),
+        period_entries=len(data.accesses),
+        gaps=data.gaps,
     )
-    names = await known_names(context, status)
-    return Response(await asyncio.to_thread(audit_export.write, manifest, rows, data.reads, receipts, names))
+    names, chain_id = await known_names(context, status), context.session.chain_id
+    return Response(
+        await asyncio.to_thread(
+            audit_export.write, wallet, chain_id, manifest, rows, data.reads, receipts, names
+        )
+    )
 
 
 async def name_patients(context: Context, request: Request) -> Response:
@@ -217,4 +231,5 @@ async def _patient(context: Context, given: str) -> str:
             "no single patient has this id or record number; try the number with its system, as SYSTEM|NUMBER"
         )
         raise RouteError(Refused("gateway.bad_request", message), 422, field="patient")
+    request_facts.report(patients=[account])  # The audit log shows whom the auditor has searched for.
     return account.hex()

@@ -1,15 +1,18 @@
 """An auditor's export: a ZIP archive with a table of accesses, and a proof for each row.
 
-    manifest.json           the format, the period, the number of rows, and what the workspace had not loaded
+    manifest.json           the format, the exporter, the period, the table's hash, and what had not been loaded
+    manifest.sig            the exporting institution's signature of the manifest
     accesses.csv            one row for each access
-    receipts/KEY.receipt    a state receipt for each decision, emergency and reader's key
+    receipts/KEY.receipt    a state receipt for each decision, emergency and signing key, and for the exporter
     reads/ENTRY.json        the log entries of a local access, each with the reader's signature
 
-The proofs are receipts for state, which outlasts the pruning of blocks. They do not show that no access is missing.
+The proofs are receipts for state, which outlasts the pruning of blocks. The signature shows that nobody has
+removed or changed a row since the export. Neither shows that the exporter has included every access.
 """
 
 from __future__ import annotations
 
+import hashlib
 import zipfile
 from codecs import BOM_UTF8
 from collections.abc import Mapping, Sequence
@@ -22,9 +25,11 @@ from consilium.client.documents.package_files import PackageFiles
 from consilium.client.format_version import refuse_newer
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.rpc.local_access_log import LINE_BYTES_MAX, OwnReading
+from consilium.client.wallet import Wallet
 from consilium.contracts.access.access import DECISIONS, operation_bytes
 from consilium.contracts.access.emergency import GLASSES
-from consilium.contracts.people.identity import KEYS
+from consilium.contracts.kernel.operation import ID_BYTES, KEY_BYTES
+from consilium.contracts.people.identity import IDENTITIES, INSTITUTION, KEYS
 from consilium.formats import csv_reader, csv_writer
 from consilium.gateway.oversight import accesses
 from consilium.gateway.oversight.accesses import Access
@@ -37,6 +42,7 @@ from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
 FORMAT: Final = "consilium-audit"
 VERSION: Final = 1
 MANIFEST: Final = "manifest.json"
+SIGNATURE: Final = "manifest.sig"
 TABLE: Final = "accesses.csv"
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 PROVED_COLUMNS: Final = (
@@ -44,17 +50,37 @@ PROVED_COLUMNS: Final = (
     *("purpose", "verdict", "basis", "records", "emergency"),
 )
 UNPROVED_COLUMNS: Final = ("released", "reader_name", "institution_name", "flags")
+"""Only the exporter's signature covers these columns."""
+
+_MANIFEST_TAG: Final = crypto.Tag("consilium/audit-export/1")
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    """The exporter's description of an export. It is not proved."""
+    """The exporter's signed description of an export. `write` sets `institution`, `key` and `table_sha256`.
+
+    Attributes:
+        auditor: The id of the person who requested the export.
+        entries: The number of rows.
+        period_entries: The number of accesses in the period, from which the auditor selected the rows.
+    """
 
     format: str = FORMAT
     version: int = VERSION
+    institution: str = ""
+    key: str = ""
+    auditor: str
+    exported: str
     first_day: str
     last_day: str
     entries: int
+    period_entries: int
     gaps: list[str]
+    table_sha256: str = ""
+
+
+def signer_keys(institution: Wallet) -> list[bytes]:
+    """Return the state keys whose receipts prove that a signing key belongs to an institution."""
+    return [KEYS.key(institution.signing.public), IDENTITIES.key(institution.identity)]
 
 
 def state_keys(access: Access, reads: Mapping[str, Sequence[OwnReading]]) -> list[bytes]:
@@ -68,14 +94,16 @@ def state_keys(access: Access, reads: Mapping[str, Sequence[OwnReading]]) -> lis
 
 
 def write(
+    institution: Wallet,
+    chain_id: bytes,
     manifest: Manifest,
     rows: Sequence[Access],
     reads: Mapping[str, Sequence[OwnReading]],
     receipts: Mapping[bytes, bytes],
     names: Mapping[str, str],
 ) -> bytes:
-    """Return the archive. `receipts` has one for each of the rows' `state_keys`."""
-    table = [
+    """Return the archive. `receipts` has one for each of the `signer_keys` and the rows' `state_keys`."""
+    cells = [
         (
             *_proved_cells(one),
             one.released,
@@ -85,10 +113,18 @@ def write(
         )
         for one in rows
     ]
-    content = BytesIO()
+    table = BOM_UTF8 + csv_writer.write([(*PROVED_COLUMNS, *UNPROVED_COLUMNS), *cells])
+    manifest = msgspec.structs.replace(
+        manifest,
+        institution=institution.identity.hex(),
+        key=institution.signing.public.hex(),
+        table_sha256=hashlib.sha256(table).hexdigest(),
+    )
+    raw, content = msgspec.json.format(msgspec.json.encode(manifest)), BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
-        archive.writestr(MANIFEST, msgspec.json.format(msgspec.json.encode(manifest)))
-        archive.writestr(TABLE, BOM_UTF8 + csv_writer.write([(*PROVED_COLUMNS, *UNPROVED_COLUMNS), *table]))
+        archive.writestr(MANIFEST, raw)
+        archive.writestr(SIGNATURE, institution.signing.sign(_MANIFEST_TAG.digest(chain_id, raw)))
+        archive.writestr(TABLE, table)
         for key, receipt in receipts.items():
             archive.writestr(_receipt_file(key), receipt)
         for one in rows:
@@ -99,16 +135,17 @@ def write(
 
 
 def verify(files: PackageFiles, genesis: Genesis) -> Manifest:
-    """Check every row against its proof.
+    """Check every row against its proof, and the whole table against the signed manifest.
 
     Raises Refused `accounting.broken`, `export.invalid`, `receipt.*`, `codec.*`.
     """
     proofs = _Proofs(files, genesis)
     raw = proofs.read(MANIFEST, FILE_BYTES_MAX)
     refuse_newer(raw, "the export", FORMAT, VERSION)
+    table = proofs.read(TABLE, FILE_BYTES_MAX)
     try:
         manifest = msgspec.json.decode(raw, type=Manifest)
-        header, *rows = csv_reader.read_exact(proofs.read(TABLE, FILE_BYTES_MAX).removeprefix(BOM_UTF8))
+        header, *rows = csv_reader.read_exact(table.removeprefix(BOM_UTF8))
     except (msgspec.DecodeError, ValueError) as error:
         raise Refused("export.invalid", f"{MANIFEST} or {TABLE} is malformed: {error}") from None
     if manifest.format != FORMAT or list(header) != [*PROVED_COLUMNS, *UNPROVED_COLUMNS]:
@@ -124,6 +161,10 @@ def verify(files: PackageFiles, genesis: Genesis) -> Manifest:
         for column, expected, found in zip(PROVED_COLUMNS, _proved_cells(proved), row, strict=False):
             if expected != found:
                 raise Refused("accounting.broken", f"row {number}: {column} differs from the proof")
+    if not proofs.is_signed(manifest, raw):
+        raise Refused("accounting.broken", f"{MANIFEST} is not signed by the institution that it names")
+    if hashlib.sha256(table).hexdigest() != manifest.table_sha256:
+        raise Refused("accounting.broken", f"{TABLE} has changed since the export")
     return manifest
 
 
@@ -161,6 +202,21 @@ class _Proofs:
                 raise Refused("accounting.broken", f"{_receipt_file(key)} proves something else")
             self._state[key] = proved.value
         return self._state[key]
+
+    def is_signed(self, manifest: Manifest, raw: bytes) -> bool:
+        """Return whether the institution that a manifest names has signed it with one of its keys."""
+        try:
+            institution, key = bytes.fromhex(manifest.institution), bytes.fromhex(manifest.key)
+        except ValueError:
+            return False
+        if (len(institution), len(key)) != (ID_BYTES, KEY_BYTES):
+            return False
+        entry, owner = KEYS.get(self, key), IDENTITIES.get(self, institution)
+        if entry is None or owner is None or entry.revoked_ms is not None:
+            return False
+        digest = _MANIFEST_TAG.digest(self._genesis.chain_id, raw)
+        is_theirs = (entry.identity, owner.kind) == (institution, INSTITUTION)
+        return is_theirs and crypto.verify(key, digest, self.read(SIGNATURE, FILE_BYTES_MAX))
 
     def access(self, identifier: str) -> Access | None:
         """Return the access that the proofs show for an id, or None."""

@@ -59,7 +59,7 @@ export default {
   "audit.rule.relationship": "Kein Behandlungsverhältnis",
   "audit.rule.denials": "Wiederholt verweigert",
   "audit.ruleText.volume": "Eine Fachkraft öffnet an einem Tag mindestens {charts_min} Akten und mehr als das {charts_factor}-Fache ihrer üblichen Zahl. Üblich ist der Median der Tage, an denen sie in den {baseline_days} Tagen davor Akten geöffnet hat.",
-  "audit.ruleText.relationship": "Eine Fachkraft öffnet eine Akte, ohne dass das Register ein Behandlungsverhältnis kennt, das sie einschließt. Notfälle und gesetzliche Aufträge zählen nicht. Eine Einwilligung ersetzt kein Behandlungsverhältnis.",
+  "audit.ruleText.relationship": "Eine Fachkraft öffnet eine Akte, ohne dass das Register ein Behandlungsverhältnis kennt, das sie einschließt. Notfälle und gesetzliche Aufträge zählen nicht. Eine Einwilligung ersetzt kein Behandlungsverhältnis. Der Abruf eines einzelnen Eintrags Ihrer Einrichtung zählt nicht, weil Listen auf diese Weise Namen nachschlagen.",
   "audit.ruleText.denials": "Das Register verweigert an einem Tag mindestens {denials_min} Anfragen einer Fachkraft.",
   "audit.numbers.volume": "Geöffnete Akten: {count}. Übliche Zahl: {usual}. Verglichene frühere Tage: {days}.",
   "audit.numbers.new": "Geöffnete Akten: {count}. An den Tagen davor hat diese Person keine geöffnet.",

@@ -59,7 +59,7 @@ export default {
   "audit.rule.relationship": "No treatment relationship",
   "audit.rule.denials": "Repeated denials",
   "audit.ruleText.volume": "A staff member opens at least {charts_min} charts in a day, and more than {charts_factor} times their usual number. The usual number is the median of the days on which they opened a chart in the {baseline_days} days before.",
-  "audit.ruleText.relationship": "A staff member opens a chart while the ledger has no treatment relationship that covers them and the patient. Emergencies and legal mandates do not count. A consent does not replace a relationship.",
+  "audit.ruleText.relationship": "A staff member opens a chart while the ledger has no treatment relationship that covers them and the patient. Emergencies and legal mandates do not count. A consent does not replace a relationship. A read of just one of your institution's own records does not count, because lists look up names in that way.",
   "audit.ruleText.denials": "The ledger denies at least {denials_min} of a staff member's requests in a day.",
   "audit.numbers.volume": "Charts opened: {count}. Usual number: {usual}. Earlier days compared: {days}.",
   "audit.numbers.new": "Charts opened: {count}. This person opened none on the earlier days.",
