@@ -18,6 +18,7 @@ from consilium.client.rpc.values import Hex32
 
 PEERS_MAX: Final = 256
 PORTS_FILE: Final = "ports.json"
+HISTORY_FILE: Final = "history.jsonl"
 TABLE_LISTS: Final = frozenset({"peers", "hl7_senders"})
 """The keys that hold a list of tables. Only the file can set them."""
 

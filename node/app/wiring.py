@@ -23,6 +23,7 @@ from consilium.config import gateway_address
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config, with_ports, write_ports
 from consilium.config.reload import ConfigReloader
+from consilium.config.sections import HISTORY_FILE
 from consilium.consensus.generations import attempt
 from consilium.consensus.io import Now
 from consilium.consensus.restart import NEVER
@@ -82,6 +83,7 @@ from consilium.node.recovery.state import RecoveryFile
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.documents import DocumentRoutes
+from consilium.node.rpc.history import HistoryFile
 from consilium.node.rpc.institutions import EncryptedCallHandler
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.released_files import ReleasedFiles
@@ -656,7 +658,9 @@ class _Node:
         beside["backup status"] = self._backups.watch_status
         beside["member names"] = self._read_names
         beside["call forwarding"] = self._calls.run
-        beside["status history"] = self._status.keep_history
+        beside["status history"] = partial(
+            self._status.keep_history, HistoryFile(self._config.data_dir / HISTORY_FILE)
+        )
         beside["event loop monitor"] = self._sample_lag
         if self._reloads is not None:
             beside["configuration reload"] = partial(self._reloads.run, self._reload)

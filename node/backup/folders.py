@@ -18,7 +18,7 @@ import msgspec
 
 from consilium.config import backup_status, gateway_address
 from consilium.config.loader import Config
-from consilium.config.sections import PORTS_FILE, SECTIONS
+from consilium.config.sections import HISTORY_FILE, PORTS_FILE, SECTIONS
 from consilium.database import layout
 from consilium.ledger.errors import Refused
 from consilium.node.backup import workspace
@@ -54,6 +54,7 @@ _NOT_IN_DATA: Final = (
     recovery_requests.FILE,
     gateway_address.FILE,
     PORTS_FILE,
+    HISTORY_FILE,
 )
 
 

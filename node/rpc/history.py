@@ -1,17 +1,26 @@
 """A bounded history of the node's progress, for the RPC method `node.history`.
 
-The samples are kept in memory, so the history begins anew at each start.
+A file has the samples as lines of JSON, so that the minutes before a crash or a restart can still be examined.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import pairwise
+from pathlib import Path
 from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from consilium.runtime.files import write_atomically
 
 SAMPLE_INTERVAL_S: Final = 10
 SAMPLES_MAX: Final = 8_640
 """One day of samples."""
+GAP_MS: Final = 3 * SAMPLE_INTERVAL_S * 1_000
+"""If two samples are further apart than this, the node was not running between them."""
 POINTS_MAX: Final = 360
 """A response merges neighbouring samples until it has at most this many points."""
 
@@ -38,6 +47,10 @@ class StatusHistory:
     def __init__(self) -> None:
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
 
+    def restore(self, samples: Sequence[Sample], now_ms: int) -> None:
+        """Take over an earlier run's samples. One from the future would block `record`, so it is dropped."""
+        self._samples.extend(one for one in samples if one.time_ms <= now_ms)
+
     def record(self, time_ms: int, status: Mapping[str, Any]) -> None:
         """Add a sample from a report of `node.status`."""
         last = self._samples[-1] if self._samples else None
@@ -63,6 +76,52 @@ class StatusHistory:
         return [one for one in self._samples if one.time_ms >= time_ms]
 
 
+class HistoryFile:
+    """The samples on disk. It appends each new one, and rewrites the file once a day. All methods block."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._last: Sample | None = None
+        """The last sample in the file, or None if the next `save` must rewrite it."""
+        self._appended = 0
+
+    def load(self) -> list[Sample]:
+        """Return the samples before the first damaged line. A missing or unreadable file has none."""
+        samples: list[Sample] = []
+        with suppress(OSError, ValueError, msgspec.DecodeError), self._path.open("rb") as file:
+            for line in file:
+                one = msgspec.json.decode(line, type=Sample)
+                one = one._replace(validators=one.validators or (samples[-1].validators if samples else ()))
+                if len(one.lags) != len(one.validators) or (samples and one.time_ms <= samples[-1].time_ms):
+                    break
+                samples.append(one)
+        return samples
+
+    def save(self, samples: Sequence[Sample]) -> None:
+        """Store the samples of a history that are not in the file yet. Raises OSError."""
+        last, self._last = self._last, None
+        if last is None or self._appended >= SAMPLES_MAX:
+            write_atomically(self._path, _lines(samples, ()))
+            self._appended = 0
+        else:
+            new = [one for one in samples if one.time_ms > last.time_ms]
+            with self._path.open("ab") as file:
+                file.write(_lines(new, last.validators))
+            self._appended += len(new)
+        self._last = samples[-1] if samples else None
+
+
+def _lines(samples: Sequence[Sample], validators: tuple[str, ...]) -> bytes:
+    """Encode samples. A line omits the validators if they are those of the line before."""
+    lines = []
+    for one in samples:
+        lines.append(
+            msgspec.json.encode(one._replace(validators=()) if one.validators == validators else one)
+        )
+        validators = one.validators
+    return b"".join(line + b"\n" for line in lines)
+
+
 def _lag(validator: Mapping[str, Any], highest: int) -> int | None:
     """A peer that has just connected has not reported a height yet, so its lag is unknown."""
     is_known = validator["connected"] and (validator["height"] or not highest)
@@ -72,7 +131,12 @@ def _lag(validator: Mapping[str, Any], highest: int) -> int | None:
 def points_of(samples: Sequence[Sample]) -> list[dict[str, Any]]:
     """Merge samples into at most POINTS_MAX points. Each has the worst values, so that a short outage stays visible."""
     size = max(1, -(-len(samples) // POINTS_MAX))
-    return [_merged(samples[start : start + size]) for start in range(0, len(samples), size)]
+    points = []
+    for start in range(0, len(samples), size):
+        times_ms = [one.time_ms for one in samples[max(0, start - 1) : start + size]]
+        follows_gap = any(later - earlier > GAP_MS for earlier, later in pairwise(times_ms))
+        points.append(_merged(samples[start : start + size]) | {"follows_gap": follows_gap})
+    return points
 
 
 def _merged(samples: Sequence[Sample]) -> dict[str, Any]:

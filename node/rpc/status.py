@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -22,7 +23,7 @@ from consilium.node.consensus.membership import (
 from consilium.node.consensus.ports import BlockSynchroniser
 from consilium.node.custody.custody import Custody
 from consilium.node.mempool.pool import Mempool
-from consilium.node.rpc.history import SAMPLE_INTERVAL_S, StatusHistory
+from consilium.node.rpc.history import SAMPLE_INTERVAL_S, HistoryFile, StatusHistory
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.clock import monotonic_s
 
@@ -75,10 +76,16 @@ class NodeStatus:
     started_s: float = field(default_factory=monotonic_s)
     history: StatusHistory = field(default_factory=StatusHistory)
 
-    async def keep_history(self) -> None:
-        """Add a sample to the history at each interval, until cancelled."""
+    async def keep_history(self, file: HistoryFile) -> None:
+        """Add a sample to the history and its file at each interval, until cancelled."""
+        if not self.history.since(0):
+            self.history.restore(await asyncio.to_thread(file.load), self.clock_ms())
         while True:
             self.history.record(self.clock_ms(), self.status())
+            with suppress(
+                OSError
+            ):  # The storage section reports a failing disk, and the next save catches up.
+                await asyncio.to_thread(file.save, self.history.since(0))
             await asyncio.sleep(SAMPLE_INTERVAL_S)
 
     def status(self) -> dict[str, Any]:

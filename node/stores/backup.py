@@ -20,7 +20,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from consilium.appkit import plugins
 from consilium.config.loader import Config
-from consilium.config.sections import PORTS_FILE
+from consilium.config.sections import HISTORY_FILE, PORTS_FILE
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
@@ -165,7 +165,7 @@ def tip_of(chain: KeyValueReader) -> Tip | OldTip:
 
 def _require_vacant(data_dir: Path) -> None:
     if data_dir.exists():
-        found = sorted({*names_in(data_dir)} - {PORTS_FILE, RESTORING_FOLDER, *NAMES_OF_DISKS})
+        found = sorted({*names_in(data_dir)} - {PORTS_FILE, HISTORY_FILE, RESTORING_FOLDER, *NAMES_OF_DISKS})
         if found:
             raise Refused(
                 "store.exists",

@@ -7,7 +7,7 @@ import { plot } from "./plot.ts";
 
 interface Validator { key: string; institution: string; connected: boolean; height: number }
 type Measure = "connected" | "block_age_ms" | "pending" | "under_replicated";
-type Point = Record<Measure | "time_ms", number> & { lags: Record<string, number | null> };
+type Point = Record<Measure | "time_ms", number> & { follows_gap: boolean; lags: Record<string, number | null> };
 interface Monitor {
   healthy: boolean;
   reason: string;
@@ -53,13 +53,14 @@ class MonitorPage extends WorkPage {
 
   #plots(): unknown {
     const { points, validators, names } = this.#monitor;
-    const timesMs = points.map((point) => point.time_ms);
+    const timesMs = points.flatMap((point) => (point.follows_gap ? [point.time_ms - 1, point.time_ms] : [point.time_ms]));
+    const withGaps = (values: (number | null)[]): (number | null)[] => values.flatMap((value, at) => (points[at].follows_gap ? [null, value] : [value]));
     const measure = (name: Measure, divisor = 1): unknown => {
       const values = points.map((point) => Math.round(point[name] / divisor));
       const summary = t("monitor.summary", { last: values.at(-1) ?? 0, least: Math.min(...values), most: Math.max(...values) });
-      return plot({ title: t(`monitor.${name}`), summary, timesMs, series: [{ label: t(`monitor.${name}`), values }] });
+      return plot({ title: t(`monitor.${name}`), summary, timesMs, series: [{ label: t(`monitor.${name}`), values: withGaps(values) }] });
     };
-    const lags = validators.map(({ key, institution }) => ({ label: nameIn(names, institution), values: points.map((point) => point.lags[key] ?? null) }));
+    const lags = validators.map(({ key, institution }) => ({ label: nameIn(names, institution), values: withGaps(points.map((point) => point.lags[key] ?? null)) }));
     const most = Math.max(...validators.map(({ key }) => this.#worstLag(key)));
     return html`<p class="field-hint">${t("monitor.since", { when: formatTime(timesMs[0]) })}</p><div class="history-plots">
       ${plot({ title: t("monitor.lag"), summary: t("monitor.lagSummary", { most }), timesMs, series: lags })}
