@@ -15,7 +15,8 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 HEX_BYTES_MAX: Final = 64
-"""Longer byte strings are ciphertext or content, and only their size is shown."""
+"""A longer byte string is shown as text if it is readable, and otherwise by its size, because it is ciphertext."""
+TEXT_BYTES_MAX: Final = 16 * 1024
 TIMES_MS: Final = range(946_684_800_000, 4_102_444_800_000)
 """The years 2000 to 2100. A field is a time if its name says so and its value is in this range."""
 _TIME_NAMES: Final = ("_ms", "not_before", "not_after", "_until")
@@ -25,7 +26,9 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True):
     """A decoded field. A `group` has `fields`, and its type's name as `value`. The value of `bytes` is their number."""
 
     name: str
-    type: Literal["group", "id", "hex", "bytes", "time", "number", "boolean", "text", "none", "empty"]
+    type: Literal[
+        "group", "id", "hex", "bytes", "time", "duration", "number", "boolean", "text", "none", "empty"
+    ]
     value: str = ""
     fields: list[Field] = []
 
@@ -78,30 +81,42 @@ def _decode(candidates: Sequence[type[codec.Wire]], raw: bytes) -> list[Field] |
     return None
 
 
-def fields_of(value: msgspec.Struct) -> list[Field]:
+def fields_of(value: msgspec.Struct, hex_bytes_max: int = HEX_BYTES_MAX) -> list[Field]:
     """Return the fields of a wire value."""
-    return [_field(name, getattr(value, name)) for name in value.__struct_fields__]
+    return [_field(name, getattr(value, name), hex_bytes_max) for name in value.__struct_fields__]
 
 
-def _field(name: str, value: Any) -> Field:
+def _readable(raw: bytes) -> str:
+    """Return the text of a short, printable UTF-8 string, or else an empty string."""
+    try:
+        text = raw.decode() if len(raw) <= TEXT_BYTES_MAX else ""
+    except UnicodeDecodeError:
+        return ""
+    return text if "".join(text.split()).isprintable() else ""
+
+
+def _field(name: str, value: Any, hex_bytes_max: int) -> Field:
     match value:
         case msgspec.Struct():
-            return Field(name, "group", type(value).__name__, fields_of(value))
+            return Field(name, "group", type(value).__name__, fields_of(value, hex_bytes_max))
         case None:
             return Field(name, "none")
         case []:
             return Field(name, "empty")
         case list() | tuple():
-            return Field(name, "group", "", [_field(str(number), one) for number, one in enumerate(value, 1)])
-        case bytes() if len(value) > HEX_BYTES_MAX:
-            return Field(name, "bytes", str(len(value)))
+            items = [_field(str(number), one, hex_bytes_max) for number, one in enumerate(value, 1)]
+            return Field(name, "group", "", items)
+        case bytes() if len(value) > hex_bytes_max:
+            text = _readable(value)
+            return Field(name, "text", text) if text else Field(name, "bytes", str(len(value)))
         case bytes():
             return Field(name, "id" if len(value) == ID_BYTES else "hex", value.hex())
         case bool():
             return Field(name, "boolean", "true" if value else "false")
         case int():
             # The value is text, because a browser's numbers cannot hold 64 bits.
-            return Field(
-                name, "time" if name.endswith(_TIME_NAMES) and value in TIMES_MS else "number", str(value)
-            )
+            if name.endswith(_TIME_NAMES) and value in TIMES_MS:
+                return Field(name, "time", str(value))
+            is_duration = name.endswith(("_ms", "_ms_max")) and 0 < value < TIMES_MS.start
+            return Field(name, "duration" if is_duration else "number", str(value))
     return Field(name, "text", str(value))

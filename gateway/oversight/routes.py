@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from consilium.appkit.routes import Role, Route, Routes
-from consilium.gateway.oversight import audit, explorer, monitor, votes
+from consilium.gateway.oversight import audit, explorer, monitor, proposals, votes
 from consilium.gateway.oversight.flags import Thresholds
 from consilium.ledger.errors import Refused
 
@@ -15,7 +15,7 @@ EXPORT_TIMEOUT_S: Final = 120.0
 CONSOLE: Final = Routes(
     permissions={
         "read": "Read blocks, transactions, votes and the node's history.",
-        "vote": "Cast the institution's vote.",
+        "vote": "Cast the institution's vote, and make or withdraw its proposals.",
         "review": "Work on the review queue, whose items contain patients' data.",
     },
     roles={
@@ -59,6 +59,17 @@ CONSOLE: Final = Routes(
         ),
         Route("GET", "votes", votes.list_votes, "read", "List proposals, upgrades and document votes."),
         Route("POST", "votes", votes.cast_vote, "vote", "Cast the institution's vote.", body=votes.Choice),
+        Route(
+            "POST",
+            "proposals",
+            proposals.make_proposal,
+            "vote",
+            "Propose a change.",
+            body=proposals.NewProposal,
+        ),
+        Route(
+            "POST", "proposals/{id}/withdrawal", proposals.withdraw_proposal, "vote", "Withdraw a proposal."
+        ),
     ),
 )
 AUDIT: Final = Routes(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Annotated, Any, Final, Literal
@@ -16,8 +17,9 @@ from consilium.client.operations.network import governance
 from consilium.client.operations.network.history import in_parts
 from consilium.client.session import Keep, Session
 from consilium.contracts.kernel import settings
-from consilium.contracts.network import adoption, ballot, documents, quotas, rules
+from consilium.contracts.network import adoption, ballot, documents, quotas, replication, research, rules
 from consilium.contracts.network.governance import needed, next_validators
+from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
 from consilium.gateway.oversight.decoding import Field, fields_of
 from consilium.gateway.oversight.event_scan import DAY_MS, scan
@@ -43,7 +45,7 @@ class Ballot(msgspec.Struct, frozen=True, kw_only=True):
         id: Identifies exactly what is voted on, so that a vote cannot apply to a proposal that has changed.
         subject: A proposal's type, a contract's name, or a document's name.
         outcome: `open`, `accepted`, `rejected`, `withdrawn` or `lapsed`.
-        replaced: The current values that an open proposal for all settings or quotas would change.
+        replaced: The current values that an open proposal would change.
         approving: The number of validators whose institutions approve.
         deadline_ms: When a proposal lapses or an upgrade takes effect.
         ready: The number of validators that support an upgrade.
@@ -112,8 +114,16 @@ async def cast_vote(context: Context, request: Request) -> dict[str, str]:
 
     await context.once("vote", submit)
     after = await current()
-    # The ledger deletes a vote for no document once it has taken effect.
-    return {"outcome": after.outcome if after else "accepted"}
+    return {"outcome": after.outcome if after else await _outcome_without_ballot(session, choice.ballot)}
+
+
+async def _outcome_without_ballot(session: Session, identifier: str) -> str:
+    """Return `accepted` if a vote for no document has taken effect, which deletes it. Otherwise return `unknown`."""
+    if identifier.startswith("document:") and identifier.endswith(":"):
+        adopted = await CertifiedState(session.rpc).judge(adoption.in_force)
+        if all(f"document:{one.name}:" != identifier for one in adopted):
+            return "accepted"
+    return "unknown"
 
 
 def _is_proposal(identifier: str) -> bool:
@@ -177,9 +187,9 @@ def _proposal(
         id=identifier.hex(),
         kind="proposal",
         subject=type(known.change).__name__,
-        fields=fields_of(known.change),
+        fields=fields_of(known.change, sys.maxsize),
         outcome=outcome,
-        replaced=_replaced(known.change, state) if is_open else [],
+        replaced=_replaced(known.change, state, status["tip_time_ms"]) if is_open else [],
         proposer=known.proposer.hex(),
         approvals=[one.hex() for one in known.approvals],
         rejections=[one.hex() for one in known.rejections],
@@ -189,12 +199,22 @@ def _proposal(
     )
 
 
-def _replaced(change: ballot.Votable, state: StateReader) -> list[Field]:
+def _replaced(change: ballot.Votable, state: StateReader, now_ms: int) -> list[Field]:
     match change:
         case ballot.ChangeSettings():
             current, proposed = fields_of(settings.current(state)), fields_of(change.settings)
         case ballot.ChangeQuotas():
             current, proposed = fields_of(quotas.current(state)), fields_of(change.quotas)
+        case ballot.ChangeResearch():
+            current, proposed = fields_of(research.current(state)), fields_of(change)
+        case ballot.ChangeReplication():
+            factor = ballot.ChangeReplication(replication.factor(state, now_ms))
+            current, proposed = fields_of(factor), fields_of(change)
+        case ballot.ChangeRoles() if known := IDENTITIES.get(state, change.institution):
+            current, proposed = (
+                fields_of(ballot.ChangeRoles(change.institution, known.roles)),
+                fields_of(change),
+            )
         case _:
             return []
     return [one for one in current if one not in proposed]

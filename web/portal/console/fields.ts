@@ -2,7 +2,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import { formatTime, number, t } from "../parts/kit.ts";
-import { addTexts, has } from "../parts/language.js";
+import { addTexts, has, locale } from "../parts/language.js";
 import { short } from "../parts/names.js";
 import de from "./texts/de.ts";
 import en from "./texts/en.ts";
@@ -11,7 +11,7 @@ addTexts({ en, de });
 
 export interface Field {
   name: string;
-  type: "group" | "id" | "hex" | "bytes" | "time" | "number" | "boolean" | "text" | "none" | "empty";
+  type: "group" | "id" | "hex" | "bytes" | "time" | "duration" | "number" | "boolean" | "text" | "none" | "empty";
   value?: string;
   fields?: Field[];
 }
@@ -25,6 +25,14 @@ export const nameIn = (names: Names, id: string): string => names[id] ?? short(i
 export const identityLink = (names: Names, id: string): TemplateResult => html`<a href="#/explorer/identity/${id}">${nameIn(names, id)}</a>`;
 export const code = (text: string): TemplateResult => html`<span class="ledger-code" translate="no">${text}</span>`;
 
+const UNITS_MS = [["day", 86_400_000], ["hour", 3_600_000], ["minute", 60_000], ["second", 1000], ["millisecond", 1]] as const;
+
+/** Uses the largest unit that needs no rounding. */
+function duration(ms: number): string {
+  const [unit, size] = UNITS_MS.find(([, one]) => ms % one === 0) ?? UNITS_MS[4];
+  return new Intl.NumberFormat(locale(), { style: "unit", unit, unitDisplay: "long" }).format(ms / size);
+}
+
 function fieldValue({ type, value = "", fields = [] }: Field, names: Names, label: Label): unknown {
   switch (type) {
     case "group": return html`${value ? code(value) : nothing}${fieldList(fields, names, label)}`;
@@ -32,6 +40,7 @@ function fieldValue({ type, value = "", fields = [] }: Field, names: Names, labe
     case "hex": return code(value);
     case "bytes": return t("console.bytes", { count: Number(value) });
     case "time": return formatTime(Number(value));
+    case "duration": return duration(Number(value));
     case "number": return Number.isSafeInteger(Number(value)) ? number(Number(value)) : value;
     case "boolean": return t(`console.${value}`);
     case "none": case "empty": return t(`console.${type}`);

@@ -1,10 +1,12 @@
-// The network's votes: `#/votes` lists them, and `#/votes/ID` shows one with the form for the institution's vote.
+// The network's votes: `#/votes` lists them, `#/votes/ID` shows one with the form for the institution's vote, and
+// `#/votes/new` makes a proposal.
 
 import { html, nothing } from "lit";
-import { backLink, type Field as FormField, form, formatTime, summaryList, t, tag, type Tone, worklist, WorkPage } from "../parts/kit.ts";
+import { actionButton, backLink, type Field as FormField, form, formatTime, summaryList, t, tag, type Tone, worklist, WorkPage } from "../parts/kit.ts";
 import { has, listed } from "../parts/language.js";
 import { short } from "../parts/names.js";
 import { type Field, fieldList, nameIn, type Names, plainLabel } from "./fields.ts";
+import { proposalForm } from "./proposal-form.ts";
 
 interface Ballot {
   id: string;
@@ -42,6 +44,7 @@ const tally = ({ approving, needed }: Ballot): string => (approving === null || 
 class VotesPage extends WorkPage {
   protected readonly application = "console";
   #votes!: Votes;
+  readonly #draft = { kind: "", setting: "", institution: "" };
 
   override async load(): Promise<void> {
     this.#votes = await this.api.get<Votes>("votes");
@@ -49,8 +52,34 @@ class VotesPage extends WorkPage {
 
   override view(): unknown {
     if (!this.path[0]) return this.#list();
+    if (this.path[0] === "new") return html`${backLink("#/votes", t("votes.back"))}<h2>${t("propose.title")}</h2>${this.#obstacle() ?? this.#proposalForm()}`;
     const ballot = this.#votes.ballots.find((one) => one.id === this.path[0]);
     return html`${backLink("#/votes", t("votes.back"))}${ballot ? this.#detail(ballot) : html`<p class="inset-text">${t("votes.gone")}</p>`}`;
+  }
+
+  /** Says why the user cannot vote or propose, or returns null. */
+  #obstacle(): unknown {
+    const { institution, voters } = this.#votes;
+    if (!this.may("console.vote")) return html`<p>${t("votes.readOnly")}</p>`;
+    return voters.includes(institution) ? null : html`<p>${t("votes.noValidator")}</p>`;
+  }
+
+  #proposalForm(): unknown {
+    return proposalForm({
+      ...this.#votes, draft: this.#draft, changed: () => this.requestUpdate(),
+      submit: async (change, key) => {
+        const { ballot } = await this.api.post<{ ballot: string }>("proposals", { change }, key);
+        await this.navigate(`#/votes/${ballot}`, t("propose.done"));
+      },
+    });
+  }
+
+  #withdrawal({ id, kind, proposer, outcome }: Ballot): unknown {
+    if (kind !== "proposal" || outcome !== "open" || proposer !== this.#votes.institution || !this.may("console.vote")) return nothing;
+    return actionButton({ label: t("propose.withdraw"), run: async (key) => {
+      await this.api.post(`proposals/${id}/withdrawal`, {}, key);
+      await this.refresh(t("propose.withdrawn"));
+    } });
   }
 
   #title({ kind, subject, fields, version, digest }: Ballot): string {
@@ -81,7 +110,8 @@ class VotesPage extends WorkPage {
         { label: t("votes.deadline"), type: "time", value: (row) => row.deadline_ms },
       ],
     })}`;
-    return html`${list("open", ballots.filter((one) => one.outcome === "open"))}${list("closed", ballots.filter((one) => one.outcome !== "open"))}
+    return html`${this.#obstacle() ? nothing : html`<div class="buttons"><a class="button second" href="#/votes/new">${t("propose.title")}</a></div>`}
+      ${list("open", ballots.filter((one) => one.outcome === "open"))}${list("closed", ballots.filter((one) => one.outcome !== "open"))}
       <p class=${isComplete ? "field-hint" : "inset-text"}>${t(isComplete ? "votes.history" : "votes.incomplete", { days })}</p>`;
   }
 
@@ -100,14 +130,13 @@ class VotesPage extends WorkPage {
       ${ballot.fields.length ? html`<h3>${t("votes.details")}</h3>${fieldList(ballot.fields, names, plainLabel)}` : nothing}
       ${ballot.replaced.length ? html`<h3>${t("votes.replaced")}</h3>${fieldList(ballot.replaced, names, plainLabel)}` : nothing}
       ${ballot.digest ? html`<p><a href="/documents/${ballot.digest}" download>${t("votes.download")}</a></p>` : nothing}
-      ${ballot.outcome === "open" ? html`<h2>${t("votes.cast")}</h2>${this.#form(ballot)}` : nothing}`;
+      ${ballot.outcome === "open" ? html`<h2>${t("votes.cast")}</h2>${this.#obstacle() ?? this.#form(ballot)}` : nothing}
+      ${this.#withdrawal(ballot)}`;
   }
 
   #form(ballot: Ballot): unknown {
-    const { institution, voters, names } = this.#votes;
+    const { institution, names } = this.#votes;
     const [own, isProposal] = [this.#ownVote(ballot), ballot.kind === "proposal"];
-    if (!this.may("console.vote")) return html`<p>${t("votes.readOnly")}</p>`;
-    if (!voters.includes(institution)) return html`<p>${t("votes.noValidator")}</p>`;
     if (own === "approved" && ballot.kind === "upgrade") return html`<p>${t("votes.approvedAlready")}</p>`;
     const who = nameIn(names, institution);
     const field: FormField = isProposal

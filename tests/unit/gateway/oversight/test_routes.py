@@ -1,6 +1,7 @@
 """The console and the audit workspace on a chain that is pruned, long, or uses applications."""
 
 import io
+import os
 import zipfile
 from datetime import date
 from functools import partial
@@ -18,7 +19,7 @@ from consilium.client.operations.network import governance
 from consilium.client.operations.records import records
 from consilium.contracts.kernel import settings
 from consilium.contracts.network.ballot import ChangeSettings
-from consilium.gateway.oversight import audit, audit_export, decoding, event_scan, explorer, votes
+from consilium.gateway.oversight import audit, audit_export, decoding, event_scan, explorer, proposals, votes
 from consilium.gateway.oversight.flags import Thresholds
 from consilium.gateway.oversight.routes import with_built_in
 from consilium.ledger import codec
@@ -39,7 +40,13 @@ def context_of(care, database):
 
     rpc.status, rpc.call, rpc.transaction_receipt = with_clock, find_block, care.service.transaction_receipt
     return SimpleNamespace(
-        session=care.north, database=database, settings=Thresholds(), institution_name=lambda _: "North"
+        session=care.north,
+        database=database,
+        settings=Thresholds(),
+        institution_name=lambda _: "North",
+        caller=SimpleNamespace(person=bytes(16)),
+        once=lambda _, perform: perform(None),
+        stable_secret=lambda _: os.urandom(32),
     )
 
 
@@ -134,11 +141,69 @@ async def test_a_proposal_for_settings_shows_what_it_replaces():
         change = ChangeSettings(
             msgspec.structs.replace(settings.current(care.node.executor.store.state), review_ms=5)
         )
-        before = votes._replaced(change, care.node.executor.store.state)
+        before = votes._replaced(change, care.node.executor.store.state, 0)
         assert [one.name for one in before] == ["review_ms"]
         proposal, _ = await governance.propose(care.north, change)
         (found,) = await votes.ballots(care.north, await care.rpc.status(), [proposal])
         assert (found.subject, found.outcome, found.replaced) == ("ChangeSettings", "accepted", [])
+
+
+async def test_each_kind_of_proposal_reaches_the_ledger(database):
+    async with network() as care:
+        context, west = context_of(care, database), care.west.identity.hex()
+
+        async def propose(kind, **fields):
+            body = msgspec.convert({"change": {"kind": kind, **fields}}, proposals.NewProposal)
+            made = await proposals.make_proposal(context, Request("POST", value=body))
+            (found,) = await votes.ballots(
+                care.north, await care.rpc.status(), [bytes.fromhex(made["ballot"])]
+            )
+            assert (found.subject, found.outcome) == (kind, "accepted")
+            return found
+
+        await propose("SuspendInstitution", institution=west)
+        await propose("ReinstateInstitution", institution=west)
+        await propose("GrantAllowance", institution=west, bytes=2**30)
+        await propose("ChangeReplication", factor=1)
+        await propose("ChangeResearch", opt_out=True)
+        before = settings.current(care.node.executor.store.state)
+        (changed,) = (await propose("ChangeSettings", settings={"review_ms": 3_600_000})).fields
+        assert decoding.Field("review_ms", "duration", "3600000") in changed.fields
+        after = settings.current(care.node.executor.store.state)
+        assert after == msgspec.structs.replace(before, review_ms=3_600_000)
+        for invalid in ({"review_ms": 0}, {"second_person": "no"}, {"colour": 1}):
+            with pytest.raises(Refused, match=next(iter(invalid))):
+                await propose("ChangeSettings", settings=invalid)
+        with pytest.raises(Refused, match="last_validator"):
+            await propose("RemoveValidator", key=(await care.rpc.status())["validators"][0]["key"])
+
+
+@pytest.mark.parametrize(
+    ("ballot", "outcome"),
+    [
+        ("upgrade:supply:0:1", "unknown"),
+        ("document:formulary:" + "00" * 32, "unknown"),
+        ("document:formulary:", "accepted"),
+    ],
+)
+async def test_a_retried_vote_on_a_vanished_ballot_invents_no_outcome(database, ballot, outcome):
+    async with network() as care:
+        context = context_of(care, database)
+        context.once = mock.AsyncMock()
+        request = Request("POST", value=votes.Choice(ballot, True))
+        assert await votes.cast_vote(context, request) == {"outcome": outcome}
+
+
+def test_long_content_is_shown_if_it_is_readable_or_voted_on():
+    class Content(msgspec.Struct):
+        text: bytes = "Größe\n".encode() * 20
+        ciphertext: bytes = bytes(range(100))
+
+    assert decoding.fields_of(Content()) == [
+        decoding.Field("text", "text", "Größe\n" * 20),
+        decoding.Field("ciphertext", "bytes", "100"),
+    ]
+    assert decoding.fields_of(Content(), 1_000)[1].value == bytes(range(100)).hex()
 
 
 def test_an_applications_operation_is_decoded():
