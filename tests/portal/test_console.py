@@ -6,6 +6,7 @@ import asyncio
 import csv
 import io
 import json
+import re
 import zipfile
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -36,7 +37,6 @@ pytestmark = [
 DAY_MS = 24 * 60 * 60 * 1_000
 FORMULA = '=HYPERLINK("x") <b>Eve</b>'
 ANY_ORIGIN = {"Access-Control-Allow-Origin": "*"}
-WIDTHS = pytest.mark.parametrize("width", [PHONE, LAPTOP])
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -58,28 +58,54 @@ async def downloaded(page: Page, button: str, path: Path) -> Path:
     return path
 
 
-async def look(visitor: Visitor, name: str, width: int) -> None:
-    """`look` covers both widths, so one walk of a story is enough for it."""
-    if width == LAPTOP:
-        await visitor.look(name)
+async def open_page(demo: Demo, visitor: Visitor, name: str) -> None:
+    """Load a page anew, which is much faster than another login."""
+    await demo.wait_level()
+    await visitor.turn_to("proofs")
+    await visitor.turn_to(name)
 
 
-@WIDTHS
-async def test_an_operator_votes(demo: Demo, visitor: Visitor, width: int) -> None:
+async def own_menu(visitor: Visitor) -> list[str]:
+    menu = await visitor.page.locator("#navigation a").all_inner_texts()
+    return [one for one in menu if one in ("Console", "Audit")]
+
+
+async def test_an_operator_at_work(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
+    await demo.log_in(visitor, "operator")
+    assert await own_menu(visitor) == ["Console"]
+    await visitor.look("console-votes")
+    for width in (LAPTOP, PHONE):
+        await vote(demo, visitor, width)
+    await propose_and_withdraw(demo, visitor)
+    await approve_an_upgrade_and_a_document(demo, visitor)
+    await explore_and_monitor(demo, visitor, tmp_path)
+
+
+async def test_an_auditor_at_work(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
+    await demo.log_in(visitor, "auditor")
+    assert await own_menu(visitor) == ["Audit"]
+    await visitor.look("audit-flags")
+    for width in (PHONE, LAPTOP):
+        await follow_a_flag(demo, visitor, tmp_path, width)
+    await review_an_emergency(demo, visitor)
+    await see_what_was_not_loaded(demo, visitor)
+
+
+async def vote(demo: Demo, visitor: Visitor, width: int) -> None:
     page, university = visitor.page, demo.network.session(DemoSite.UNIVERSITY)
     title, choice, outcome = "an allowance for an initial load", "Approve", "accepted"
+    await page.set_viewport_size({"width": width, "height": 900})
     if width == PHONE:
         proposal, _ = await governance.propose_replication(university, 4)
         await governance.vote(demo.network.session(DemoSite.PHARMACY), proposal, approve=False)
         title, choice, outcome = "Set the replication factor to 4", "Reject", "rejected"
-    await page.set_viewport_size({"width": width, "height": 900})
-    await demo.log_in(visitor, "operator")
-    await look(visitor, "console-votes", width)
+        await open_page(demo, visitor, "votes")
     await page.get_by_role("link", name=title).click()
     await page.get_by_role("button", name="Cast the vote").click()
     await page.get_by_role("heading", name="There is a problem").wait_for()
     await page.get_by_label(choice, exact=True).check()
-    await look(visitor, "console-vote", width)
+    if width == LAPTOP:  # `look` covers both widths.
+        await visitor.look("console-vote")
     await page.get_by_role("button", name="Cast the vote").click()
     await page.get_by_text(f"the network has {outcome} the change").wait_for()
     await demo.wait_level()
@@ -90,14 +116,34 @@ async def test_an_operator_votes(demo: Demo, visitor: Visitor, width: int) -> No
     assert own in (decided.approvals if choice == "Approve" else decided.rejections)
 
 
-async def test_an_operator_approves_an_upgrade_and_a_document(demo: Demo, visitor: Visitor) -> None:
+async def propose_and_withdraw(demo: Demo, visitor: Visitor) -> None:
+    page = visitor.page
+    await page.get_by_role("link", name="All votes").click()
+    await page.get_by_role("link", name="Make a proposal").click()
+    await page.get_by_label("Change a network setting").check()
+    await page.get_by_label("Setting", exact=True).select_option("Time to review an emergency")
+    await page.get_by_label("New value in hours").fill("36")
+    await visitor.look("console-proposal")
+    await page.get_by_role("button", name="Send the proposal").click()
+    await page.get_by_text("Your institution has made the proposal.").wait_for()
+    fields = page.locator("h3 + .ledger-fields")
+    await expect(fields.first).to_contain_text(re.compile(r"Time to review an emergency\s*36 hours"))
+    await expect(fields.last).to_contain_text(re.compile(r"Time to review an emergency\s*3 days"))
+    await page.get_by_role("button", name="Withdraw the proposal").click()
+    await page.get_by_text("The proposal is withdrawn.").wait_for()
+    await demo.wait_level()
+    newest = (await governance.proposals(demo.network.session(DemoSite.HOSPITAL).rpc))[-1].value
+    assert (newest.outcome, newest.change.settings.review_ms) == ("withdrawn", 36 * 60 * 60 * 1_000)
+
+
+async def approve_an_upgrade_and_a_document(demo: Demo, visitor: Visitor) -> None:
     page, network = visitor.page, demo.network
     university, pharmacy = network.session(DemoSite.UNIVERSITY), network.session(DemoSite.PHARMACY)
     digest, _ = await documents.publish(university, b"a,b\n", "formulary", 2, "text/csv")
     await rules.switch(university, "supply", 0, await university.tip_ms() + 30 * DAY_MS)
     await demo.wait_level()
     await asyncio.gather(*(documents.adopt(one, "formulary.de", digest) for one in (university, pharmacy)))
-    await demo.log_in(visitor, "operator")
+    await open_page(demo, visitor, "votes")
     for title, notice in (
         ("Turn off the application “supply”", "is recorded."),
         ("Adopt “formulary”", "has accepted"),
@@ -121,13 +167,14 @@ async def test_an_operator_approves_an_upgrade_and_a_document(demo: Demo, visito
             )
 
 
-async def test_an_operator_explores_and_monitors(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
+async def explore_and_monitor(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
     page, hospital, patient = visitor.page, demo.network.session(DemoSite.HOSPITAL), demo.network.patients[1]
     _, done = await treatment.attest(
         hospital, patient.account, await hospital.tip_ms() + DAY_MS, witness=patient.wallet
     )
     block = (await hospital.rpc.block(done.height)).block.header.hash.hex()
-    await demo.log_in(visitor, "operator", "explorer")
+    await demo.wait_level()
+    await visitor.turn_to("explorer")
     await visitor.look("console-explorer")
 
     async def search(text: str) -> None:
@@ -172,12 +219,10 @@ async def test_an_operator_explores_and_monitors(demo: Demo, visitor: Visitor, t
     await page.get_by_role("link", name="Open (0)").wait_for()
 
 
-@WIDTHS
-async def test_an_auditor_follows_a_flag(demo: Demo, visitor: Visitor, tmp_path: Path, width: int) -> None:
+async def follow_a_flag(demo: Demo, visitor: Visitor, tmp_path: Path, width: int) -> None:
     page, patient = visitor.page, demo.network.patients[-1]
     await page.set_viewport_size({"width": width, "height": 900})
-    await demo.log_in(visitor, "auditor")
-    await look(visitor, "audit-flags", width)
+    await visitor.turn_to("flags")
     await page.get_by_role("link", name=demo.network.staff("doctor").name).click()
     await page.get_by_role("heading", name="No treatment relationship").wait_for()
     await page.get_by_text("Charts opened without a relationship: 1 of 1.").wait_for()
@@ -185,7 +230,7 @@ async def test_an_auditor_follows_a_flag(demo: Demo, visitor: Visitor, tmp_path:
     if width == LAPTOP:
         await page.get_by_role("button", name="Show patients' names").click()
         await page.get_by_role("cell", name=patient.name).wait_for()
-    await look(visitor, "audit-flag", width)
+        await visitor.look("audit-flag")
     export = await downloaded(page, "Export 1 entry with its proof", tmp_path / "audit.zip")
     result = await verified(demo, "access", "verify-export", export)
     assert (result.exit_code, json.loads(result.stdout)["entries"]) == (0, 1), result.output
@@ -204,13 +249,18 @@ async def test_an_auditor_follows_a_flag(demo: Demo, visitor: Visitor, tmp_path:
     await page.get_by_role("combobox", name="Basis").select_option("Emergency")
     await expect(page.locator("tbody tr")).to_have_count(1)
     await page.get_by_role("cell", name="in an emergency").wait_for()
-    await look(visitor, "audit-disclosures", width)
+    if width == LAPTOP:
+        await visitor.look("audit-disclosures")
     assert await page.get_by_text("This page has not loaded everything.").count() == 0
+    await page.get_by_role("combobox", name="Basis").select_option("All")
+    await page.get_by_label("Patient (optional)").fill("")
+    await page.get_by_role("button", name="Search").click()
+    await page.get_by_role("cell", name=demo.network.staff("doctor").name).first.wait_for()
 
 
-async def test_an_auditor_reviews_an_emergency(demo: Demo, visitor: Visitor) -> None:
+async def review_an_emergency(demo: Demo, visitor: Visitor) -> None:
     page, hospital = visitor.page, demo.network.session(DemoSite.HOSPITAL)
-    await demo.log_in(visitor, "auditor", "emergencies")
+    await visitor.turn_to("emergencies")
     await visitor.look("audit-emergencies")
     await visitor.turn_to("reviews")
     await page.get_by_role("link", name="Review this emergency").click()
@@ -225,9 +275,8 @@ async def test_an_auditor_reviews_an_emergency(demo: Demo, visitor: Visitor) -> 
     assert (glass.outcome, glass.reviewer) == ("unjustified", hospital.identity)
 
 
-async def test_the_workspace_says_what_it_has_not_loaded(demo: Demo, visitor: Visitor) -> None:
+async def see_what_was_not_loaded(demo: Demo, visitor: Visitor) -> None:
     found = await demo.network.request("auditor", "GET", "/apps/audit/accesses")
-    await demo.log_in(visitor, "auditor")
     partial = found | {"gaps": ["local"], "total": 5_000}
     await visitor.intercept(
         "**/apps/audit/accesses*", lambda route: route.fulfill(json=partial, headers=ANY_ORIGIN)
@@ -275,6 +324,7 @@ async def test_local_reads_are_flagged_and_an_altered_export_fails(demo: Demo, t
         table.replace(patients[1].account.hex(), patients[0].account.hex()),
         table.replace(ledger["time"], "2001-01-01T00:00:00.000Z"),
         table.replace(ledger["entry"], ledger["entry"].replace("-0-", "-1-")),
+        table.replace("relationship", ""),
         "".join(lines[:-1]),
         "".join([*lines[:-1], lines[1]]),
     ):
@@ -315,16 +365,11 @@ async def test_each_role_reaches_only_its_own_routes(demo: Demo) -> None:
         for method, path, permission in routes:
             async with anonymous.request(method, hospital.gateway_url + path) as response:
                 assert response.status == 401, path
-            for role, permissions in allowed.items():
-                assert await is_forbidden(role, method, path) == (permission not in permissions), (role, path)
+            forbidden = await asyncio.gather(*(is_forbidden(role, method, path) for role in allowed))
+            assert forbidden == [permission not in permissions for permissions in allowed.values()], path
 
 
-@pytest.mark.parametrize(
-    ("role", "entries"), [("operator", ["Console"]), ("auditor", ["Audit"]), ("doctor", []), ("patient", [])]
-)
-async def test_each_role_sees_only_its_own_pages(
-    demo: Demo, visitor: Visitor, role: str, entries: list[str]
-) -> None:
-    await demo.log_in(visitor, role)
-    menu = await visitor.page.locator("#navigation a").all_inner_texts()
-    assert [one for one in menu if one in ("Console", "Audit")] == entries
+async def test_a_doctor_and_a_patient_see_neither(demo: Demo, visitor: Visitor) -> None:
+    for role in ("doctor", "patient"):
+        await demo.log_in(visitor, role)
+        assert await own_menu(visitor) == []

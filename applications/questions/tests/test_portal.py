@@ -45,9 +45,30 @@ async def downloaded(page, button):
     return await (await download.value).path()
 
 
-async def test_a_question_is_asked_approved_and_exported(demo, visitor):
-    page = visitor.page
-    await demo.log_in(visitor, "researcher")
+async def switch(demo, visitor, name):
+    """Load a page anew in a role's own window, which is much faster than another login."""
+    await demo.wait_level()
+    await visitor.turn_to("proofs")
+    await visitor.turn_to(name)
+    return visitor, visitor.page
+
+
+async def test_a_researcher_and_a_data_steward_at_work(demo, visitor):
+    steward = await visitor.somebody_else()
+    await asyncio.gather(demo.log_in(visitor, "researcher"), demo.log_in(steward, "data-steward"))
+    for story in (
+        a_question_is_asked_approved_and_exported,
+        a_view_definition_becomes_a_table,
+        a_dataset_is_offered_requested_approved_and_delivered,
+        a_model_is_requested_approved_and_plotted,
+        the_steward_opens_a_table_for_joint_analyses,
+        the_page_says_what_to_install,
+    ):
+        await story(demo, visitor, steward)
+
+
+async def a_question_is_asked_approved_and_exported(demo, researcher, steward):
+    visitor, page = await switch(demo, researcher, "questions")
     await expect(page.get_by_role("row", name="by sex")).to_contain_text("Riverside")
     await visitor.look("research-questions")
     await follow(visitor, "Ask a question")
@@ -57,7 +78,7 @@ async def test_a_question_is_asked_approved_and_exported(demo, visitor):
     await visitor.look("research-ask")
     await press(page, "Send the question", "has been sent")
 
-    await demo.log_in(visitor, "data-steward")
+    visitor, page = await switch(demo, steward, "inquiries")
     await visitor.look("steward-inquiries")
     await follow(visitor, "type 2 diabetes")
     await press(page, "Refuse", "has been refused")
@@ -67,7 +88,7 @@ async def test_a_question_is_asked_approved_and_exported(demo, visitor):
     await visitor.look("steward-inquiry")
     await press(page, "Approve and answer", "has been released")
 
-    await demo.log_in(visitor, "researcher")
+    visitor, page = await switch(demo, researcher, "questions")
     await expect(page.get_by_role("row", name="type 2 diabetes")).to_contain_text("Refused")
     await expect(page.get_by_role("row", name="mean age")).to_contain_text("Answered")
     await follow(visitor, "by sex")
@@ -76,9 +97,8 @@ async def test_a_question_is_asked_approved_and_exported(demo, visitor):
     assert len(re.findall(r"sex (?:fe)?male\"?,-?\d+,", exported)) == 2
 
 
-async def test_a_view_definition_becomes_a_table(demo, visitor):
-    page = visitor.page
-    await demo.log_in(visitor, "researcher", "studies")
+async def a_view_definition_becomes_a_table(demo, researcher, steward):
+    visitor, page = await switch(demo, researcher, "studies")
     await visitor.look("research-studies")
     await follow(visitor, "Propose a study")
     await page.get_by_label("ViewDefinition as JSON").fill(
@@ -91,7 +111,7 @@ async def test_a_view_definition_becomes_a_table(demo, visitor):
     await page.get_by_label("ViewDefinition as JSON").fill(json.dumps(VIEW))
     await press(page, "Publish the study", "is published")
 
-    await demo.log_in(visitor, "data-steward", "cohorts")
+    visitor, page = await switch(demo, steward, "cohorts")
     await visitor.look("steward-tables")
     await follow(visitor, "Sex")
     await page.get_by_text("ViewDefinition of Patient").click()
@@ -100,9 +120,8 @@ async def test_a_view_definition_becomes_a_table(demo, visitor):
     await expect(page.get_by_role("row", name="Sex")).to_contain_text("1,000,000 of 1,000,000 left")
 
 
-async def test_a_dataset_is_offered_requested_approved_and_delivered(demo, visitor):
-    page = visitor.page
-    await demo.log_in(visitor, "data-steward", "offers")
+async def a_dataset_is_offered_requested_approved_and_delivered(demo, researcher, steward):
+    visitor, page = await switch(demo, steward, "offers")
     await follow(visitor, "Offer a dataset")
     await page.get_by_label("Title").fill("=Demographics")
     await page.get_by_label("ViewDefinition as JSON").fill(json.dumps(VIEW))
@@ -112,7 +131,7 @@ async def test_a_dataset_is_offered_requested_approved_and_delivered(demo, visit
     await visitor.look("steward-offers")
     assert "'=Demographics" in (await downloaded(page, "CSV")).read_text("utf-8-sig")
 
-    await demo.log_in(visitor, "researcher", "catalogue")
+    visitor, page = await switch(demo, researcher, "catalogue")
     await visitor.look("research-catalogue")
     await follow(visitor, "Demographics")
     await page.get_by_label("Purpose").select_option("health")
@@ -122,14 +141,14 @@ async def test_a_dataset_is_offered_requested_approved_and_delivered(demo, visit
     await visitor.look("research-request")
     await press(page, "Send the request", "awaits the provider's review")
 
-    await demo.log_in(visitor, "data-steward", "licences")
+    visitor, page = await switch(demo, steward, "licences")
     await visitor.look("steward-licences")
     await follow(visitor, "Demographics")
     await visitor.look("steward-licence")
     await press(page, "Approve", "is approved")
     delivery = (await downloaded(page, "Create the delivery")).read_bytes()
 
-    await demo.log_in(visitor, "researcher", "datasets")
+    visitor, page = await switch(demo, researcher, "datasets")
     await visitor.look("research-datasets")
     await follow(visitor, "Demographics")
     file = {"name": "delivery.sealed", "mimeType": "application/octet-stream", "buffer": delivery}
@@ -140,19 +159,18 @@ async def test_a_dataset_is_offered_requested_approved_and_delivered(demo, visit
     assert (lines[0], len(lines)) == ("person,gender", 16)
 
 
-async def test_the_page_says_what_to_install(demo, visitor):
+async def the_page_says_what_to_install(demo, researcher, steward):
     async def without_the_extra(route):
         await route.fulfill(response=await route.fetch(), json={"is_installed": False})
 
-    await visitor.page.route("**/apps/questions/engine", without_the_extra)
-    await demo.log_in(visitor, "data-steward")
-    await expect(visitor.page.get_by_role("note")).to_contain_text("pip install '.[questions]'")
+    await steward.intercept("**/apps/questions/engine", without_the_extra)
+    visitor, page = await switch(demo, steward, "inquiries")
+    await expect(page.get_by_role("note")).to_contain_text("pip install '.[questions]'")
     await visitor.look("steward-missing-extra")
 
 
-async def test_a_model_is_requested_approved_and_plotted(demo, visitor):
-    page = visitor.page
-    await demo.log_in(visitor, "researcher", "models")
+async def a_model_is_requested_approved_and_plotted(demo, researcher, steward):
+    visitor, page = await switch(demo, researcher, "models")
     await visitor.look("research-models")
     await follow(visitor, "Linear regression: systolic")
     plot = page.get_by_role("figure", name="from 18 patients")
@@ -171,7 +189,7 @@ async def test_a_model_is_requested_approved_and_plotted(demo, visitor):
     await visitor.look("research-model-request")
     await press(page, "Send the request", "has been sent")
 
-    await demo.log_in(visitor, "data-steward", "analyses")
+    visitor, page = await switch(demo, steward, "analyses")
     await follow(visitor, "systolic >= 140")
     await visitor.look("steward-analysis")
     await press(page, "Refuse", "has been refused")
@@ -188,10 +206,10 @@ async def test_a_model_is_requested_approved_and_plotted(demo, visitor):
     await expect(page.get_by_role("figure", name="from 18 patients")).to_be_visible(timeout=SLOW_MS)
 
 
-async def test_the_steward_opens_a_table_for_joint_analyses(demo, visitor):
-    page, study = visitor.page, {"title": "Ages", "columns": {"age": {"from": 0, "to": 120}}}
+async def the_steward_opens_a_table_for_joint_analyses(demo, researcher, steward):
+    study = {"title": "Ages", "columns": {"age": {"from": 0, "to": 120}}}
     await client.publish(demo.network.session(DemoSite.UNIVERSITY), json.dumps(study).encode())
-    await demo.log_in(visitor, "data-steward", "cohorts")
+    visitor, page = await switch(demo, steward, "cohorts")
     await follow(visitor, "Ages")
     await page.get_by_label("Joint analyses with at least two").check()
     await expect(page.get_by_label("Privacy budget")).to_have_count(0)
