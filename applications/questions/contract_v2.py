@@ -13,8 +13,9 @@ Secure tables have their own state entries, so that clients of version 1 can sti
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -457,7 +458,10 @@ def _save(identifier: bytes, aggregation: Aggregation, context: OperationContext
     CHANGED.emit(context, [identifier, context.sender], AggregationChanged(identifier))
 
 
-_CHANGED_HANDLERS: Final = {"questions.open": _open, "questions.close": _close}
+_CHANGED_HANDLERS: Final[dict[str, Callable[[Any, OperationContext], codec.Wire | None]]] = {
+    "questions.open": _open,
+    "questions.close": _close,
+}
 
 CONTRACT: Final = replace(
     contract.CONTRACT,
