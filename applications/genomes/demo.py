@@ -65,7 +65,8 @@ async def tell(stage: Stage) -> None:
 
     teller.heading(f"{DOCTOR} drafts the prescription")
     for card in await _cards(doctor, ada.identity):
-        for paragraph in card.text().splitlines():
+        text = card.text().replace(laboratory.identity.hex(), INSTITUTIONS[LABORATORY])
+        for paragraph in text.splitlines():
             teller.tell(paragraph)
 
     teller.heading(f"{PATIENT} exports her genome for an archive")
