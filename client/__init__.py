@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from consilium.client.operations.charts import charts, files, research
     from consilium.client.operations.charts.patient_data import (
         conditions_of,
+        data_of,
         erased_patients,
         is_erased,
         log_disclosure,
@@ -147,6 +148,7 @@ __all__ = [
     "contract_version",
     "corrections",
     "credentials",
+    "data_of",
     "decode_json",
     "deliver",
     "deposits",
@@ -232,7 +234,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "consent": ("FOREVER", "grant", "grant_provisions", "revoke"),
     "corrections": ("can_correct", "correct", "correction_operations"),
     "credentials": ("issue", "licence_of"),
-    "deposits": ("DELETED", "Deposit", "pointer", "resolve", "store"),
+    "deposits": ("DELETED", "Deposit", "TEXT_CHARS_MAX", "pointer", "resolve", "store"),
     "drafts": (
         "DRAFT_BYTES_MAX",
         "Draft",
@@ -260,7 +262,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "prove_equality",
         "verify_equality",
     ),
-    "handover": ("hand_over", "open_claim"),
+    "handover": ("Claim", "hand_over", "open_claim"),
     "patients": ("Member", "all_members", "member_of", "tag"),
     "private_data": ("LETTER_BYTES_MAX", "fetch", "leave", "letter_digest"),
     "published_documents": ("fetch", "fetch_adopted", "find", "publish", "withdraw"),

@@ -14,6 +14,7 @@ from consilium.client.custody import institutions
 from consilium.client.operations.charts.patient_data import NO_LOG
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.rpc.deposit_calls import (
+    TEXT_CHARS_MAX as TEXT_CHARS_MAX,
     Deposit as Deposit,
     DepositedValue,
     DepositValue,

@@ -138,22 +138,30 @@ async def cancel(session: Session, key: KeyArgument, patient: options.Patient) -
     )
 
 
+@app.command("backup", epilog=example("consilium recovery backup --node demo/node-0 --wallet ada.wallet"))
+@signed(by=person)
+async def backup(session: Session) -> Answer:
+    """Back up the categories of your records at their custodians, so that a recovery can restore them."""
+    custodians = [one.hex() for one in await client.back_up(session)]
+    return Answer({"custodians": custodians}, f"{len(custodians)} custodians store the backup")
+
+
 def _former(
-    former_file: Annotated[Path, argument("FORMER", "A wallet that knows the categories.")],
+    former_file: Annotated[
+        Path | None, argument("[FORMER]", "A wallet that knows the categories. The default is the backup.")
+    ] = None,
     passphrase_file: options.PassphraseFile = None,
-) -> Wallet:
-    return open_wallet(former_file, passphrase_file)
+) -> Wallet | None:
+    return None if former_file is None else open_wallet(former_file, passphrase_file)
 
 
 @app.command(
     "recommit",
-    epilog=example(
-        "consilium recovery recommit old.wallet --node demo/node-0 --wallet fresh.wallet --as 5b0c…"
-    ),
+    epilog=example("consilium recovery recommit --node demo/node-0 --wallet fresh.wallet --as 5b0c…"),
 )
 @signed(by=person)
-async def recommit(session: Session, former: Annotated[Wallet, Made(_former)]) -> Answer:
-    """Transfer the categories of your records from a former wallet to your new one."""
+async def recommit(session: Session, former: Annotated[Wallet | None, Made(_former)]) -> Answer:
+    """Restore the categories of your records to your new wallet, from the backup or from a former wallet."""
     done = await client.recommit(session, former)
     return Answer(committed(done), "your wallet now knows the categories of your records")
 

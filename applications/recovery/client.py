@@ -5,7 +5,7 @@ Each operation is certified before it returns, so the next read sees it.
 
 from __future__ import annotations
 
-from consilium.applications.recovery import contract, contract_v2
+from consilium.applications.recovery import category_backup, contract, contract_v2
 from consilium.client import (
     CertifiedState,
     Committed,
@@ -112,19 +112,35 @@ async def cancel(session: Session, patient: bytes, key: bytes) -> Committed:
     return await session.act("recovery.cancel", contract_v2.CancelRecovery(patient, key), certified=True)
 
 
-async def recommit(session: Session, former: Wallet) -> Committed:
+async def back_up(session: Session) -> list[bytes]:
+    """Back up the categories of the patient's compartments at their custodians, for use after a recovery.
+
+    Returns:
+        The custodians' ids.
+
+    Raises:
+        Refused: `records.class_map_wrong` if the wallet does not know the categories, `recovery.backup_incomplete`.
+    """
+    return await category_backup.store(session, await category_backup.categories_of(session))
+
+
+async def recommit(session: Session, former: Wallet | None = None) -> Committed:
     """Let the session's wallet recognise the categories of the patient's compartments. This needs version 2.
 
     Args:
-        former: A wallet that knows the categories. Its keys may have been revoked.
+        former: A wallet that knows the categories, even with revoked keys. By default, they come from the backup.
 
     Returns:
         The committed transaction.
 
     Raises:
-        Refused: `records.class_map_wrong` if `former` does not know the categories.
+        Refused: `records.class_map_wrong` if `former` does not know the categories, `recovery.no_backup`.
     """
-    known = await class_map_from(session, former.speaking_for(session.identity))
+    known = (
+        await category_backup.fetch(session)
+        if former is None
+        else await class_map_from(session, former.speaking_for(session.identity))
+    )
     commitments = recommit_classes(session.chain_id, session.wallet.speaking_for(session.identity), known)
     return await session.act("recovery.recommit", contract_v2.Recommit(commitments), certified=True)
 

@@ -1,4 +1,4 @@
-"""The errors of the reception desk's routes."""
+"""The errors of the reception desk's routes, and of the backup of the categories."""
 
 from __future__ import annotations
 
@@ -6,6 +6,11 @@ from typing import Final
 
 from consilium.contracts.api import Refusal, declared
 
+BACKUP_INCOMPLETE: Final = Refusal(
+    "recovery.backup_incomplete",
+    "A custodian did not store its part of the backup of the categories.",
+    "Repeat the backup when every custodian is available.",
+)
 BAD_REQUEST_FILE: Final = Refusal(
     "recovery.bad_request_file",
     "The file is not a valid request to appoint a guardian.",
@@ -20,6 +25,11 @@ HAS_OWN_KEY: Final = Refusal(
     "recovery.has_own_key",
     "The patient already holds the key to this account, or another institution manages it.",
     "Start a recovery if the patient has lost their devices.",
+)
+NO_BACKUP: Final = Refusal(
+    "recovery.no_backup",
+    "The custodians have no backup of the patient's categories.",
+    "Give `consilium recovery recommit` a former wallet. The records still open without their categories.",
 )
 NO_NUMBER_SYSTEM: Final = Refusal(
     "recovery.no_number_system",
@@ -48,9 +58,11 @@ WRONG_NUMBER: Final = Refusal(
 )
 
 REFUSALS: Final = declared(
+    BACKUP_INCOMPLETE,
     BAD_REQUEST_FILE,
     HAS_GUARDIAN,
     HAS_OWN_KEY,
+    NO_BACKUP,
     NO_NUMBER_SYSTEM,
     NO_PATIENT,
     NOT_ENROLLED,

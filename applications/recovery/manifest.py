@@ -12,5 +12,5 @@ APPLICATION = Application(
     routes="reception.routes",
     demo_data="reception.demo_data",
     portal="portal",
-    urgent_events=("recovery.proposed", "recovery.completed"),
+    urgent_events=("recovery.proposed", "recovery.approved", "recovery.completed"),
 )

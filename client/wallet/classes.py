@@ -97,13 +97,15 @@ def class_map_of(
     return ClassMap(CLASS_MAP_VERSION, chain_id, wallet.identity, tuple(entries))
 
 
-def recommit_classes(chain_id: bytes, wallet: Wallet, known: ClassMap) -> list[bytes]:
+def recommit_classes(chain_id: bytes, wallet: Wallet, known: ClassMap | Mapping[bytes, int]) -> list[bytes]:
     """Recompute the category commitments with a new wallet's blinding values, ordered by compartment id.
 
-    Once they are on the chain, the new wallet's recovery phrase can recover the class map.
+    `known` is a class map, or each compartment's category. Once the commitments are on the chain, the new wallet's
+    recovery phrase can recover the class map.
     """
-    entries = sorted(known.entries, key=lambda one: one.compartment)
-    return [committed(chain_id, wallet, one.compartment, one.class_code) for one in entries]
+    if isinstance(known, ClassMap):
+        known = {one.compartment: one.class_code for one in known.entries}
+    return [committed(chain_id, wallet, compartment, code) for compartment, code in sorted(known.items())]
 
 
 def verify_class_map(

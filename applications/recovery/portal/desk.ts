@@ -7,6 +7,8 @@ export interface Patient {
   account: string;
   name: string;
   is_managed: boolean;
+  /** Whether reception can enrol the patient without a second hospital. */
+  is_new: boolean;
   generation: number;
   compartments: string[];
   guardians: { account: string; name: string; until_ms: number }[];

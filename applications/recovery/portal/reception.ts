@@ -99,7 +99,8 @@ class ReceptionPage extends WorkPage {
 
   #newDevice(patient: Patient, kind: AccountOffer["kind"]): unknown {
     if (!this.isChecked) {
-      return html`<p>${t(`reception.${kind}.why`, { count: Math.ceil(patient.recovery_wait_ms / HOUR_MS) })}</p>${form({
+      return html`<p>${t(`reception.${kind}.why`, { count: Math.ceil(patient.recovery_wait_ms / HOUR_MS) })}</p>
+      ${kind === "claim" && !patient.is_new ? html`<p>${t("reception.claim.second")}</p>` : nothing}${form({
         button: t("reception.showCode"),
         fields: [{ name: "checked", type: "checkbox", label: t("reception.checked") }],
         submit: async () => (this.isChecked = true),
@@ -109,8 +110,8 @@ class ReceptionPage extends WorkPage {
       const { account, name, generation, compartments } = patient;
       await channel.send({ kind, institution: this.#institution, account, name, generation, compartments } satisfies AccountOffer);
       const answer = await channel.receive<object>();
-      await this.api.post(kind === "claim" ? "handovers" : "recoveries", { ...answer, patient: account }, crypto.randomUUID());
-      await this.#finish(t(`reception.${kind}.done`, { name }));
+      const enrolment = await this.api.post<{ is_complete: boolean }>(kind === "claim" ? "handovers" : "recoveries", { ...answer, patient: account }, crypto.randomUUID());
+      await this.#finish(t(kind === "claim" && !enrolment.is_complete ? "reception.claim.pending" : `reception.${kind}.done`, { name }));
     });
   }
 

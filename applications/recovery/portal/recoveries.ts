@@ -61,6 +61,7 @@ class RecoveriesPage extends WorkPage {
     return html`${backLink("#/recoveries", t("shell.back"))}<h2>${t("recoveries.approve.title")}</h2>
       ${summaryList([[t("reception.patient"), patientOf(row)], [t("recoveries.proposer"), proposerOf(row)], [t("recoveries.started"), formatTime(row.proposed_ms)]])}
       <p>${t(row.name ? "recoveries.check" : "recoveries.check.stranger")}</p>
+      <p>${t("recoveries.effect")}</p>
       ${form({
         button: t("recoveries.approve"),
         fields: [

@@ -1,4 +1,4 @@
-"""Find and register patients, and hand a managed account to the patient's device."""
+"""Find and register patients."""
 
 from __future__ import annotations
 
@@ -9,18 +9,19 @@ import msgspec
 
 from consilium.appkit import Context, Request, Response, Retry, RouteError, managed_session
 from consilium.applications.recovery.errors import (
-    HAS_GUARDIAN,
-    HAS_OWN_KEY,
     NO_NUMBER_SYSTEM,
     NO_PATIENT,
     NUMBER_TAKEN,
 )
-from consilium.client import CertifiedState, Session, events_of, handover
+from consilium.client import CertifiedState, Session, events_of
 from consilium.contracts.api import compartments_of, representation, settings
 from consilium.ledger.api import Refused
 
 RECORDING_POLL: Final = Retry(first_s=0.1, max_s=0.5, within_s=45)
 RECORDED_EVENTS: Final = ("writing.recorded", "writing.unfounded")
+OPENED_EVENT: Final = "records.compartments_opened"
+ANCHORED_EVENT: Final = "records.anchored"
+NEW_ACCOUNT_MS: Final = 24 * 60 * 60 * 1000
 MEDICAL_RECORD: Final = {
     "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]
 }
@@ -43,13 +44,6 @@ class Registration(Search, frozen=True, forbid_unknown_fields=True):
     family: Text
 
 
-class Handover(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The claim that the patient's device has encrypted for the institution."""
-
-    patient: Id
-    sealed: bytes
-
-
 class Guardian(msgspec.Struct, frozen=True):
     """A current guardian. The name is empty if they are not this institution's patient."""
 
@@ -64,6 +58,7 @@ class Patient(msgspec.Struct, frozen=True):
     account: str
     name: str
     is_managed: bool
+    is_new: bool
     generation: int
     compartments: list[str]
     guardians: list[Guardian]
@@ -95,6 +90,7 @@ async def _describe(context: Context, patient: bytes) -> Response:
         account=patient.hex(),
         name=names.get(patient, ""),
         is_managed=await managed_session(context, patient) is not None,
+        is_new=await is_new(session, patient),
         generation=account.generation,
         compartments=[one.hex() for one in compartments],
         guardians=[
@@ -153,18 +149,14 @@ async def _is_recorded(context: Context, patient: bytes) -> bool:
     return bool(await CertifiedState(rpc).judge(lambda state: compartments_of(state, patient)))
 
 
-async def hand_over(context: Context, request: Request) -> Response:
-    """Replace the managed wallet's keys with those of the patient's device. This works once for each account."""
-    patient = await require_own_patient(context, request.value.patient)
-    session = context.session
-    claim = handover.open_claim(session, request.value.sealed)
-    if bytes(claim.patient) != patient:
-        raise Refused("identity.bad_proof", "the claim is for another patient")
-    if claim.key not in (await session.identity_of(patient)).keys:
-        if (managed := await managed_session(context, patient)) is None:
-            raise HAS_OWN_KEY()
-        account = await account_of(session, patient)
-        if representation.current(account, representation.GUARDIAN, await session.tip_ms()):
-            raise HAS_GUARDIAN()
-        await handover.hand_over(managed, claim)
-    return Response(patients=[patient])
+async def is_new(session: Session, patient: bytes) -> bool:
+    """Return whether an account was opened within NEW_ACCOUNT_MS, and has no record except the patient's details."""
+    is_recent, record_count = False, 0
+    async for one in events_of(session.rpc, (OPENED_EVENT, ANCHORED_EVENT), patient):
+        if one.event.kind == OPENED_EVENT:
+            is_recent = await session.tip_ms() < one.event.time_ms + NEW_ACCOUNT_MS
+        else:
+            record_count += 1
+        if record_count > 1 or not is_recent:
+            return False
+    return is_recent

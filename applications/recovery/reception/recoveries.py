@@ -35,7 +35,7 @@ class Proposal(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The recovery number that the patient reads from their new device. It may contain spaces."""
+    """The approval number that the patient reads from their new device. It may contain spaces."""
 
     patient: Id
     number: Annotated[str, msgspec.Meta(max_length=4 * NUMBER_DIGITS)]
@@ -74,7 +74,8 @@ def recovery_number(key: bytes) -> str:
     return f"{int.from_bytes(key[:8], 'big') % 10**NUMBER_DIGITS:0{NUMBER_DIGITS}d}"
 
 
-async def _open_recoveries(context: JobContext) -> list[tuple[bytes, contract.Recovery]]:
+async def open_recoveries(context: JobContext) -> list[tuple[bytes, contract.Recovery]]:
+    """Return the network's open proposals, each with its patient."""
     watch: _Watch = context.state.setdefault("recoveries", _Watch())
     session, found = context.session, []
     async with watch.lock:
@@ -90,7 +91,7 @@ async def _open_recoveries(context: JobContext) -> list[tuple[bytes, contract.Re
 
 async def worklist(context: Context, request: Request) -> Response:
     """List the network's open recoveries."""
-    found, own = await _open_recoveries(context), context.session.identity
+    found, own = await open_recoveries(context), context.session.identity
     shown = await context.visible({patient for patient, _ in found})
     names = await context.names(shown)
     rows = [
@@ -148,7 +149,7 @@ async def complete_due(context: JobContext) -> None:
     session = context.session
     refused: dict[bytes, int] = context.state.get("refused", {})
     refused = context.state["refused"] = {key: ms for key, ms in refused.items() if session.clock_ms < ms}
-    for patient, one in await _open_recoveries(context):
+    for patient, one in await open_recoveries(context):
         if one.ready_ms is None or session.identity not in one.approved_by or one.key in refused:
             continue
         if one.ready_ms <= await session.tip_ms():

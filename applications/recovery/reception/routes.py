@@ -8,7 +8,7 @@ import msgspec
 
 from consilium.appkit import Job, Role, Route, Routes
 from consilium.applications.recovery.errors import HAS_GUARDIAN, HAS_OWN_KEY, NO_PATIENT
-from consilium.applications.recovery.reception import guardians, patients, recoveries
+from consilium.applications.recovery.reception import enrolment, guardians, patients, recoveries
 from consilium.client import drafts
 
 COMPLETION_INTERVAL_S: Final = 2.0
@@ -32,7 +32,10 @@ ROUTES: Final = Routes(
     roles={"receptionist": Role("Receptionist", ("enrol", "appoint", "recover"))},
     settings=Settings,
     statuses={NO_PATIENT.code: 404, HAS_OWN_KEY.code: 409, HAS_GUARDIAN.code: 409},
-    jobs=(Job("complete", COMPLETION_INTERVAL_S, recoveries.complete_due),),
+    jobs=(
+        Job("complete", COMPLETION_INTERVAL_S, recoveries.complete_due),
+        Job("enrol", COMPLETION_INTERVAL_S, enrolment.advance),
+    ),
     routes=(
         Route(
             "POST",
@@ -57,11 +60,11 @@ ROUTES: Final = Routes(
         Route(
             "POST",
             "handovers",
-            patients.hand_over,
+            enrolment.hand_over,
             "enrol",
-            "Hand a managed account to the patient's device.",
-            body=patients.Handover,
-            status=204,
+            "Hand a new account to the patient's device, or ask a second institution to approve that for an older one.",
+            body=enrolment.Handover,
+            returns=enrolment.Enrolment,
             bytes_max=CLAIM_BYTES_MAX,
         ),
         Route(

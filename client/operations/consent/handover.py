@@ -23,9 +23,11 @@ CUSTODIANS_MAX: Final = 16
 
 
 class ClaimedCompartment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A compartment's next epoch. `parcels` are its encrypted key shares, in the order of the current custodians."""
+    """A compartment's next epoch. `parcels` are its encrypted key shares, in the order of `custodians`."""
 
     compartment: Hex16
+    epoch: int
+    custodians: Annotated[list[Hex16], msgspec.Meta(max_length=CUSTODIANS_MAX)]
     blinding: Hex32
     commitments: Annotated[list[Hex32], msgspec.Meta(max_length=CUSTODIANS_MAX)]
     parcels: Annotated[list[bytes], msgspec.Meta(max_length=CUSTODIANS_MAX)]
@@ -65,7 +67,9 @@ async def hand_over(managed: Session, claim: Claim) -> None:
         compartment = bytes(one.compartment)
         if (code := class_map.class_of(compartment)) is None:
             raise Refused("records.unknown_compartment", compartment.hex())
-        _, epoch = await current_epoch(managed, compartment)
+        number, epoch = await current_epoch(managed, compartment)
+        if (one.epoch, one.custodians) != (number + 1, epoch.custodians):
+            raise Refused("records.bad_sharing", "the epoch or the custodians have changed since the claim")
         if (len(one.commitments), len(one.parcels)) != (epoch.threshold, len(epoch.custodians)):
             raise Refused("records.bad_sharing", "the new key must keep the threshold and the custodians")
         epochs.append(records.BeginEpoch(compartment, list(map(bytes, one.commitments)), epoch.custodians))

@@ -79,7 +79,7 @@ async function claim(session: Session, offer: AccountOffer, wallet: Wallet, keys
     const [epoch, secret] = [current + 1, makeSecret(former.length, custodians.length)];
     const commitments = commitmentsOf(secret);
     const parcels = sealParcels(secret, { chain_id: session.chainId, compartment, epoch, commitments }, await Promise.all(custodians.map(encryptionKeyOf)));
-    return { kept: { compartment, epoch, secret }, claimed: { compartment, blinding: wallet.classBlinding(compartment), commitments, parcels: parcels.map(toBase64) } };
+    return { kept: { compartment, epoch, secret }, claimed: { compartment, epoch, custodians, blinding: wallet.classBlinding(compartment), commitments, parcels: parcels.map(toBase64) } };
   }));
   const plain = new TextEncoder().encode(JSON.stringify({ ...keys, compartments: made.map((one) => one.claimed) }));
   const sealed = toBase64(sealTo(fromHex(await encryptionKeyOf(offer.institution)), plain));

@@ -14,8 +14,8 @@ export async function readinessOf(session: Session, home: Home): Promise<Readine
   if (!key) return "unknown";
   if (key.revoked_ms !== null) return "revoked";
   if (!(await session.state("patient", session.identity))) return "unopened";
-  // A wallet with compartment secrets has made the commitments itself.
-  if (session.wallet.compartments.length || !home.isKept) return "ready";
+  // A wallet with compartment secrets has made the commitments itself, unless a recovery completed in place of its claim.
+  if ((session.wallet.compartments.length && !home.kept.owes) || !home.isKept) return "ready";
   try {
     await classesOf(session);
     return "ready";

@@ -25,7 +25,8 @@ export const recoveryNumber = (key: string): string => String(BigInt(`0x${key.sl
 
 export async function openRecoveries(session: Session, patient: string): Promise<Recovery[]> {
   const { value, timeMs } = await session.stateAt("recovery.recoveries", patient);
-  return (value?.proposals ?? []).filter((one: Recovery) => timeMs < (one.ready_ms ?? one.proposed_ms) + PROPOSAL_LIFETIME_MS);
+  // The proposal of an enrolment stays open for a moment after its key has become the patient's.
+  return (value?.proposals ?? []).filter((one: Recovery) => one.key !== session.wallet.signingKey && timeMs < (one.ready_ms ?? one.proposed_ms) + PROPOSAL_LIFETIME_MS);
 }
 
 export const describeRecovery = (session: Session, one: Recovery): TemplateResult => html`

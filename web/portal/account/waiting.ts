@@ -49,8 +49,10 @@ class Waiting extends Part {
     this.error = null;
     try {
       this.#hospital ??= await session.rpc.call("node.status");
+      // An enrolment's proposal is cancelled after the key has become valid, so the key must be read last.
+      const progress = home.kept.awaits ? await this.#recoveryProgress() : undefined;
       const readiness = await readinessOf(session, home);
-      if (readiness === "unknown" && home.kept.awaits === "recovery") this.progress = await this.#recoveryProgress();
+      if (readiness === "unknown") this.progress = progress;
       this.readiness = readiness;
       if (readiness === "revoked") return;
       if (readiness === "unknown") return this.#poll();
@@ -119,9 +121,14 @@ class Waiting extends Part {
     if (readiness !== "unknown") return page("waiting.preparing", this.error ? nothing : html`<p class="busy" role="status">${t("shell.loading")}</p>`);
     if (!awaits) return this.#signUpCode();
     if (!progress) return page("waiting.reception");
+    const number = html`<h2>${t("recovery.number")}</h2>${spokenNumber(recoveryNumber(this.session.wallet.signingKey), 4)}`;
+    if (awaits === "claim") {
+      if (progress.hasEnded) return page("waiting.claim.ended", remove);
+      return progress.readyMs === null ? page("waiting.claim", number) : page("waiting.preparing");
+    }
     if (progress.hasEnded) return page("waiting.ended", remove);
     if (progress.readyMs !== null) return page("waiting.approved", html`<p class="told" role="status">${t("waiting.ready", { when: moment(progress.readyMs) })}</p>`);
-    return page("waiting.started", html`<h2>${t("recovery.number")}</h2>${spokenNumber(recoveryNumber(this.session.wallet.signingKey), 4)}`);
+    return page("waiting.started", number);
   }
 
   #signUpCode(): TemplateResult {
