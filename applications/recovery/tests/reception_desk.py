@@ -10,6 +10,7 @@ from playwright.async_api import Locator
 
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import Caller, Gateway
+from tests.notification_servers import Servers
 from tests.portal import at_work
 from tests.portal.visitor import PASSPHRASE, PHONE, Visitor
 
@@ -34,6 +35,7 @@ class Hospitals:
 
     cluster: LocalCluster
     gateways: list[Gateway]
+    notifications: Servers
     registrar: Caller = field(init=False)
     clerks: list[Caller] = field(init=False)
 

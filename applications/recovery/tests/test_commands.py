@@ -73,3 +73,14 @@ def test_a_proposal_is_approved_listed_and_vetoed() -> None:
     assert early["error"]["code"].startswith("recovery.")
     assert node.run(app, "veto", key, "--wallet", "petra.wallet")["key"] == key
     assert node.run(app, "list", "--patient", "00" * 16, status=1)["error"]["code"] == "identity.unknown"
+
+
+def test_the_backup_commands_report_a_custodian_that_takes_no_deposits() -> None:
+    node = MemoryNode(guarded)
+    assert (
+        node.run(app, "recommit", "--wallet", "petra.wallet", status=1)["error"]["code"]
+        == "rpc.unknown_method"
+    )
+    refused = node.run(app, "backup", "--wallet", "petra.wallet", status=1)
+    assert refused["error"]["code"] == "recovery.backup_incomplete"
+    assert "transaction" in node.run(app, "recommit", "petra.wallet", "--wallet", "petra.wallet")

@@ -12,7 +12,7 @@ import pytest_asyncio
 from playwright.async_api import expect
 
 from consilium import sdk
-from consilium.applications.recovery import client
+from consilium.applications.recovery import category_backup, client
 from consilium.applications.recovery.reception.recoveries import recovery_number
 from consilium.applications.recovery.tests.reception_desk import (
     BORN,
@@ -31,8 +31,10 @@ from consilium.applications.recovery.tests.reception_desk import (
     saved_file,
     show_code,
 )
+from consilium.client import data_of, deposits, notifications
 from consilium.client.crypto import boxes
 from consilium.client.operations.identity import attestation
+from consilium.client.rpc.patient_requests import AddPush
 from consilium.client.wallet import Wallet, recovery_words
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
@@ -43,13 +45,15 @@ from consilium.database import open_database
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.memory.network import code_of
 from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, gateway_of
+from tests.notification_servers import notification_servers
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.visitor import LAPTOP, PASSPHRASE, PHONE
+from tests.portal.visitor import LAPTOP, PASSPHRASE
 
 pytestmark = [
     pytest.mark.cluster,
@@ -59,6 +63,7 @@ pytestmark = [
 ]
 
 SETTINGS = {"recovery": {"record_number_system": RECORD_NUMBERS}}
+DEPRESSION, ALCOHOL = ("Depression", "mental health"), ("Alcohol dependence", "alcohol")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -70,22 +75,25 @@ async def hospitals(portal_is_built):
             change_config(cluster.nodes[FIRST].path / CONFIG_FILE, {"rpc.portal_port": str(port)}, {})
 
         decided = {"recovery_wait_ms": WAIT_MINUTES * 60_000}
-        cluster = await stack.enter_async_context(LocalCluster(3, decided=decided, prepare=listen))
+        servers = await stack.enter_async_context(notification_servers())
+        cluster = await stack.enter_async_context(
+            LocalCluster(3, decided=decided, prepare=listen, settings={"notifications": servers.settings})
+        )
         gateways = [
             await stack.enter_async_context(gateway_of(cluster, one, SETTINGS)) for one in (FIRST, SECOND)
         ]
         for gateway, name in zip(gateways, CLERKS, strict=True):
             await gateway.person(name, ROLE)
-        both = Hospitals(cluster, gateways)
+        both = Hospitals(cluster, gateways, servers)
         await both.log_in()
         yield both
 
 
-async def expect_categories(device):
-    """Both sensitive records open, each in its own category."""
+async def expect_categories(device, *records):
+    """Expect each sensitive record to open in its own category. The default is both records."""
     await device.loaded()
     await device.turn_to("records")
-    for record, category in (("Depression", "mental health"), ("Alcohol dependence", "alcohol")):
+    for record, category in records or (DEPRESSION, ALCOHOL):
         entry = device.page.locator("cs-entry").filter(has_text=record).first
         await expect(entry).to_contain_text(f"Sensitive: {category}")
 
@@ -97,52 +105,68 @@ async def expect_backup(device):
 
 
 async def approve(story, desk, device, *, look=False):
-    await device.page.get_by_role("heading", name="Your recovery has started").wait_for()
+    number = await number_on(device)
     await desk.turn_to("reception")
     await desk.turn_to("recoveries")
     await desk.page.get_by_role("link", name="Review: ").click()
-    await desk.page.get_by_label("Recovery number").fill(await number_on(device))
+    await desk.page.get_by_label("Approval number").fill(number)
     await desk.page.get_by_label("I have checked").check()
     if look:
         await story.look(desk, "recovery-approval")
     await button(desk, "Approve").click()
-    await desk.page.get_by_text("You have approved the recovery.").wait_for()
-    await device.page.get_by_role("heading", name="Your recovery is approved").wait_for()
+    await desk.page.get_by_text("You have approved the new device.").wait_for()
 
 
-@pytest.mark.parametrize(
-    ("width", "has_prf"), [(PHONE, True), (LAPTOP, False)], ids=["phone", "desktop without PRF"]
-)
-async def test_a_patient_joins_adds_a_device_and_loses_the_phone(hospitals, visitor, width, has_prf):
-    story, cluster = Story(hospitals, visitor, width, has_prf), hospitals.cluster
+def heading(device, name):
+    return device.page.get_by_role("heading", name=name).wait_for()
+
+
+async def wallet_on(device, patient):
+    await device.turn_to("wallet")
+    await button(device, "Show my 24 words").click()
+    return recovery_words.wallet_of(await device.page.locator("ol.words").inner_text()).speaking_for(patient)
+
+
+async def test_a_patient_with_a_chart_joins_adds_a_device_and_loses_the_phone(hospitals, visitor):
+    story, cluster = Story(hospitals, visitor), hospitals.cluster
+    ward = cluster.session(FIRST)
     ada, number = await hospitals.patient("Ada")
-    await hospitals.diagnose(ada, "35489007", "Depression")
-    desk, phone = await story.desk(FIRST), await story.device()
+    desk, second_desk, phone, _ = await asyncio.gather(
+        story.desk(FIRST),
+        story.desk(SECOND),
+        story.device(),
+        hospitals.diagnose(ada, "35489007", "Depression"),
+    )
+    managed_keys = (await ward.identity_of(ada)).keys
     await find(desk, number)
     await show_code(desk, "Enrol in the portal")
     link = await link_of(desk)
-    await story.look(desk, "reception-code")
-    await phone.page.goto(link)
+    await asyncio.gather(story.look(desk, "reception-code"), phone.page.goto(link))
     await confirm(desk, await number_on(phone))
-    await phone.page.get_by_role("heading", name="Hello, Ada Lovelace").wait_for()
+    await heading(phone, "Hello, Ada Lovelace")
     await story.look(phone, "create-passkey")
     await story.protect(phone)
-    await desk.page.get_by_text("Ada Lovelace is enrolled.").wait_for()
-    await story.look(desk, "reception-patient")
+    await desk.page.get_by_text("as soon as a second hospital approves").wait_for()
+    await asyncio.gather(story.look(desk, "reception-patient"), heading(phone, "One more step"))
+    await story.look(phone, "enrolment-approval")
+    assert (await ward.identity_of(ada)).keys == managed_keys
+    await approve(story, second_desk, phone, look=True)
     await phone.loaded()
     await phone.turn_to("notices")
     await phone.page.get_by_text("new record").first.wait_for()
     await expect(phone.page.get_by_text("may act for")).to_have_count(0)
+    await expect(phone.page.locator(".recovery-alert")).to_have_count(0)
     await expect_backup(phone)
     await story.look(phone, "lost-phone-advice")
-    account = await sdk.representation.account_of(cluster.session(FIRST), ada)
+    account = await sdk.representation.account_of(ward, ada)
     assert (account.manager, account.generation) == (None, 1)
+    assert await LOCAL_POLL.poll(lambda: client.proposals(ward, ada), lambda found: not found) == []
 
     # This record is encrypted under a key that the phone has made.
-    await phone.turn_to("wallet")
-    await button(phone, "Show my 24 words").click()
-    wallet = recovery_words.wallet_of(await phone.page.locator("ol.words").inner_text()).speaking_for(ada)
+    wallet = await wallet_on(phone, ada)
     await write_diagnosis(cluster, wallet)
+    own = cluster.session(FIRST, wallet)
+    assert await category_backup.fetch(own) == await category_backup.categories_of(own)
 
     await phone.turn_to("device")
     await button(phone, "Show the code").click()
@@ -157,64 +181,99 @@ async def test_a_patient_joins_adds_a_device_and_loses_the_phone(hospitals, visi
     for one in (phone, tablet):
         await one.turn_to("wallet")
 
-    second_desk = await story.desk(SECOND)
-    if width == PHONE:
-        await stop_an_impostor(story, desk, second_desk, tablet)
+    await button(desk, "Find another patient").click()
+    await find(desk, number)
+    await stop_an_impostor(story, desk, second_desk, tablet)
     await tablet.page.goto("about:blank")
 
+    new_phone = await start_recovery(story, desk)
+    await approve(story, second_desk, new_phone)
+    await heading(new_phone, "Your recovery is approved")
+    assert (await ward.identity_of(ada)).keys == [wallet.signing.public]
+    await end_waiting_period(hospitals, desk, second_desk)
+    await expect_categories(new_phone)
+    await story.return_to(phone)
+    await heading(phone, "can no longer open your records")
+
+
+async def start_recovery(story, desk):
+    """Start a recovery for the patient whom the desk shows, and return the new phone."""
     new_phone = await story.device()
-    await new_phone.go(cluster)
+    await new_phone.go(story.hospitals.cluster)
     await new_phone.page.get_by_role("button", name="I lost my phone").click()
-    await story.look(new_phone, "lost-phone")
-    await show_code(desk, "Start a recovery")
+    await asyncio.gather(story.look(new_phone, "lost-phone"), show_code(desk, "Start a recovery"))
     await new_phone.page.get_by_label("Paste the link").fill(await link_of(desk))
     await button(new_phone, "Continue").click()
     await confirm(desk, await number_on(new_phone))
     await story.protect(new_phone)
-    await new_phone.page.get_by_role("heading", name="Your recovery has started").wait_for()
+    await heading(new_phone, "Your recovery has started")
     await story.look(new_phone, "recovery-started")
-    await approve(story, second_desk, new_phone)
-    assert (await cluster.session(FIRST).identity_of(ada)).keys == [wallet.signing.public]
-    for one in (desk, second_desk):
+    return new_phone
+
+
+async def end_waiting_period(hospitals, *desks):
+    for one in desks:
         await one.page.goto("about:blank")
-    await cluster.pass_time(minutes=WAIT_MINUTES + 1)
+    await hospitals.cluster.pass_time(minutes=WAIT_MINUTES + 1)
     await hospitals.log_in()
-    await expect_categories(new_phone)
-    await story.return_to(phone)
-    await phone.page.get_by_role("heading", name="can no longer open your records").wait_for()
-    await phone.page.goto("about:blank")
-    if width == LAPTOP:
-        await restore_from_words(story, new_phone, ada)
+
+
+async def test_a_new_patient_joins_and_recovers_on_a_desktop_without_prf(hospitals, visitor):
+    story, cluster = Story(hospitals, visitor, LAPTOP, has_prf=False), hospitals.cluster
+    (bea, number), desk, laptop = await asyncio.gather(
+        hospitals.patient("Bea"), story.desk(FIRST), story.device()
+    )
+    await find(desk, number)
+    await show_code(desk, "Enrol in the portal")
+    await a_photographed_code_gives_away_nothing(story, desk, laptop)
+    await button(desk, "Show a new code").click()
+    await laptop.page.goto(await link_of(desk))
+    await confirm(desk, await number_on(laptop))
+    await story.protect(laptop)
+    await desk.page.get_by_text("Bea Lovelace is enrolled.").wait_for()
+    await expect_backup(laptop)
+    await write_diagnosis(cluster, await wallet_on(laptop, bea))
+    await laptop.page.goto("about:blank")
+
+    new_laptop = await start_recovery(story, desk)
+    approval = {"patient": bea.hex(), "number": await number_on(new_laptop)}
+    await cluster.wait_level()
+    assert (await hospitals.clerks[SECOND].post("/apps/recovery/approvals", approval)).status == 204
+    await end_waiting_period(hospitals, desk)
+    await expect_categories(new_laptop, ALCOHOL)
+    # The new wallet's words restore the categories without the backup.
+    await sdk.records.class_map_from(cluster.session(FIRST), await wallet_on(new_laptop, bea))
+
+
+async def a_photographed_code_gives_away_nothing(story, desk, device):
+    link, bystander = await link_of(desk), await story.browser()
+    await bystander.page.goto(link)
+    wrong = f"{(int((await number_on(bystander)).replace(' ', '')) + 1) % 10**6:06d}"
+    await device.page.goto(link)
+    await device.page.get_by_text("The code has already been used.").wait_for()
+    for _ in range(3):
+        await confirm(desk, wrong)
+    await desk.page.get_by_text("The number was wrong three times.").wait_for()
+    assert "Bea" not in await bystander.page.locator("main").inner_text()
+    await bystander.page.goto("about:blank")
+    await device.page.goto(link[:-10])
+    await device.page.get_by_text("This link is incomplete").wait_for()
 
 
 async def stop_an_impostor(story, desk, second_desk, tablet):
     """An impostor convinces both hospitals, and the patient vetoes the recovery."""
     impostor = await story.device()
     await story.hand_over(desk, "Start a recovery", impostor)
-    await approve(story, second_desk, impostor, look=True)
+    await heading(impostor, "Your recovery has started")
+    await approve(story, second_desk, impostor)
     await story.return_to(tablet)
     await tablet.page.get_by_text("The old devices stop working on").wait_for()
     await story.look(tablet, "recovery-alert")
     await button(tablet, "Stop this recovery").click()
     await button(tablet, "Yes, stop it").click()
     await tablet.page.get_by_text("You have stopped the recovery.").wait_for()
-    await impostor.page.get_by_role("heading", name="This recovery has ended").wait_for()
-
-
-async def restore_from_words(story, new_phone, ada):
-    """The new wallet's words restore the categories without the backup."""
-    cluster = story.hospitals.cluster
-    await new_phone.turn_to("wallet")
-    await button(new_phone, "Show my 24 words").click()
-    words = await new_phone.page.locator("ol.words").inner_text()
-    await sdk.records.class_map_from(
-        cluster.session(FIRST), recovery_words.wallet_of(words).speaking_for(ada)
-    )
-    restored = await story.browser()
-    await restored.go(cluster)
-    await restored.page.get_by_role("button", name="I have my 24 words").click()
-    await enter_words(restored, words)
-    await expect_categories(restored)
+    await heading(impostor, "This recovery has ended")
+    await impostor.page.goto("about:blank")
 
 
 async def enter_words(device, words):
@@ -238,25 +297,6 @@ async def write_diagnosis(cluster, wallet):
     await cluster.wait_level()
 
 
-async def test_a_photographed_code_gives_away_nothing(hospitals, visitor):
-    story = Story(hospitals, visitor, LAPTOP)
-    _, number = await hospitals.patient("Bea")
-    desk, bystander, phone = await story.desk(FIRST), await story.browser(), await story.browser()
-    await find(desk, number)
-    await show_code(desk, "Enrol in the portal")
-    link = await link_of(desk)
-    await bystander.page.goto(link)
-    wrong = f"{(int((await number_on(bystander)).replace(' ', '')) + 1) % 10**6:06d}"
-    await phone.page.goto(link)
-    await phone.page.get_by_text("The code has already been used.").wait_for()
-    for _ in range(3):
-        await confirm(desk, wrong)
-    await desk.page.get_by_text("The number was wrong three times.").wait_for()
-    assert "Bea" not in await bystander.page.locator("main").inner_text()
-    await phone.page.goto(link[:-10])
-    await phone.page.get_by_text("This link is incomplete").wait_for()
-
-
 async def choose_guardian(desk, number):
     await button(desk, "Appoint a guardian").click()
     await desk.page.get_by_label("Guardian's record number").fill(number)
@@ -273,7 +313,14 @@ async def open_request(desk, file):
 
 async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hospitals, visitor):
     story, ward = Story(hospitals, visitor), hospitals.cluster.session(FIRST)
-    desk, mothers_phone, mothers_number = await story.desk(FIRST), await story.device(), secrets.token_hex(4)
+    desk, second_desk, mothers_phone, (child, childs_number), (grandfather, number) = await asyncio.gather(
+        story.desk(FIRST),
+        story.desk(SECOND),
+        story.device(),
+        hospitals.patient("Dee"),
+        hospitals.patient("Eli"),
+    )
+    mothers_number = secrets.token_hex(4)
     await button(desk, "Register a new patient").click()
     details = {
         "First name": "Cleo",
@@ -287,7 +334,6 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
     await story.hand_over(desk, "Enrol in the portal", mothers_phone)
     await desk.page.get_by_text("Cleo O'Hara is enrolled.").wait_for()
 
-    child, childs_number = await hospitals.patient("Dee")
     await button(desk, "Find another patient").click()
     await find(desk, childs_number)
     await choose_guardian(desk, mothers_number)
@@ -300,7 +346,6 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
         assert (
             await hospitals.clerks[FIRST].post(f"/apps/recovery/{route}", request.read_bytes())
         ).code == code
-    second_desk = await story.desk(SECOND)
     await open_request(second_desk, request)
     await second_desk.page.get_by_label("I have checked the evidence").check()
     await story.look(second_desk, "countersign")
@@ -316,7 +361,6 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
         await hospitals.clerks[FIRST].post("/apps/recovery/handovers", claim)
     ).code == "recovery.has_guardian"
 
-    grandfather, number = await hospitals.patient("Eli")
     phone = await story.device()
     await button(desk, "Find another patient").click()
     await find(desk, number)
@@ -342,7 +386,7 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
 
 
 async def recover_through_the_guardian(story, child, guardians_phone):
-    """The child has never used the portal, so the categories have no backup. The records still open."""
+    """The child has never used the portal, so the hospital backs up the categories when the recovery starts."""
     cluster, ward = story.hospitals.cluster, story.hospitals.cluster.session(FIRST)
     await story.hospitals.diagnose(child, "35489007", "Depression")
     wallet = Wallet.create("Dee", "patient").speaking_for(child)
@@ -350,12 +394,21 @@ async def recover_through_the_guardian(story, child, guardians_phone):
     await story.return_to(guardians_phone)
     await expect_backup(guardians_phone)
     await guardians_phone.page.get_by_label("Whose records?").select_option(index=1)
-    await guardians_phone.page.get_by_label("Recovery number").fill(recovery_number(wallet.signing.public))
+    await guardians_phone.page.get_by_label("Approval number").fill(recovery_number(wallet.signing.public))
     await button(guardians_phone, "Approve the recovery").click()
     await guardians_phone.page.get_by_text("You have approved this recovery.").wait_for()
-    await cluster.pass_time(minutes=WAIT_MINUTES + 1)
-    await story.hospitals.log_in()
+    managed = cluster.session(FIRST, await asyncio.to_thread(managed_wallet, cluster.nodes[FIRST], child))
+    custodians = await LOCAL_POLL.poll(lambda: backup_holders(managed), lambda found: len(found) == 3)
+    await end_waiting_period(story.hospitals, guardians_phone)
     assert await LOCAL_POLL.poll(lambda: ward.state(KEYS, wallet.signing.public))
+    await cluster.wait_level()
+    own = cluster.session(FIRST, wallet)
+    categories = await category_backup.fetch(own)
+
+    # Without the backup, the records still open.
+    for custodian in custodians[1:]:
+        await deposits.store(own, custodian, deposits.Deposit(child, "recovery", bytes(16), bytes(16), "", 0))
+    assert await code_of(client.recommit(own)) == "recovery.no_backup"
     device = await story.browser()
     await device.go(cluster)
     await device.page.get_by_role("button", name="I have my 24 words").click()
@@ -367,6 +420,17 @@ async def recover_through_the_guardian(story, child, guardians_phone):
     await expect(device.page.locator("cs-entry").filter(has_text="Depression").first).to_contain_text(
         "Sensitive"
     )
+    await category_backup.store(own, categories)
+    await device.page.reload()
+    await device.page.get_by_label("Passphrase").fill(PASSPHRASE)
+    await button(device, "Unlock").click()
+    await expect_categories(device, DEPRESSION)
+    assert await category_backup.categories_of(own) == categories
+
+
+async def backup_holders(session):
+    found = (await data_of(session)).items
+    return [one for one, items in found.items() if any(item.application == "recovery" for item in items)]
 
 
 def sealed_claim(institution, patient, offer):
@@ -395,10 +459,30 @@ async def test_the_routes_give_reception_no_power_of_its_own(hospitals):
     assert await post("handovers", sealed_claim(ward, fay, offer)) == "takeover.epochs_incomplete"
     assert await post("handovers", {"patient": fay.hex(), "sealed": b"junk"}) == "sealing.wrong_key"
 
+    # A chart needs a second hospital. If the claim then fails, the gateway cancels it and the key stays.
+    await hospitals.diagnose(fay, "35489007", "Depression")
     managed = await asyncio.to_thread(managed_wallet, hospitals.cluster.nodes[FIRST], fay)
-    own = Wallet.create("Fay")
-    await sdk.representation.take_over(hospitals.cluster.session(FIRST, managed), own, lambda wallet: None)
+    replaced = await client.offer(ward, fay, Wallet.create("clerk"))
+    for one in (replaced, offer, offer):
+        reply = await clerk.post("/apps/recovery/handovers", sealed_claim(ward, fay, one))
+        assert reply.json == {"is_complete": False}
+    approval = {"patient": fay.hex(), "number": recovery_number(offer.key)}
+    assert await post("approvals", approval) == "ok"
+    assert [(one.key, one.ready_ms) for one in await client.proposals(ward, fay)] == [(offer.key, None)]
     await hospitals.cluster.wait_level()
+    assert await post("approvals", approval, second_clerk) == "ok"
+    assert await LOCAL_POLL.poll(lambda: client.proposals(ward, fay), lambda found: not found) == []
+    assert (await ward.identity_of(fay)).keys == [managed.signing.public]
+
+    claimed = await sdk.representation.take_over(
+        hospitals.cluster.session(FIRST, managed), Wallet.create("Fay"), lambda wallet: None
+    )
+    await hospitals.cluster.wait_level()
+    own, phone = hospitals.cluster.session(FIRST, claimed.wallet), hospitals.notifications.device()
+    assert len(await client.back_up(own)) == 3
+    await client.recommit(own)
+    await category_backup.categories_of(own)
+    await notifications.configure(own, AddPush(phone.endpoint, phone.p256dh, phone.auth))
     offer = await client.offer(ward, fay, Wallet.create("clerk"))
     proposal = {name: getattr(offer, name).hex() for name in offer.__struct_fields__}
     assert await post("handovers", sealed_claim(ward, fay, offer)) == "recovery.has_own_key"
@@ -407,6 +491,9 @@ async def test_the_routes_give_reception_no_power_of_its_own(hospitals):
     for route, body in (("recoveries", proposal), ("recoveries", proposal), ("approvals", approval)):
         assert await post(route, body) == "ok"
     await hospitals.cluster.wait_level()
+    while (push := await hospitals.notifications.next_push())[0].headers["Urgency"] != "high":
+        pass
+    assert (await asyncio.to_thread(phone.show, push[1]))["title"] == "Please check your patient portal today"
     (started,) = await client.proposals(ward, fay)
     assert (started.approved_by, started.ready_ms) == ([ward.identity], None)
     assert await post("approvals", {**approval, "number": "1"}, second_clerk) == "recovery.wrong_number"
