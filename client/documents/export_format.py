@@ -13,7 +13,8 @@ import msgspec
 from consilium.client.crypto.envelope import SignedHeader
 from consilium.client.documents import bag, part2_notice
 from consilium.client.documents.package_files import PackageFiles
-from consilium.contracts.people import preferences, representation
+from consilium.contracts.access import death
+from consilium.contracts.people import preferences, representation, vital_status
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections, writing
 from consilium.formats.fhir.strict_json import BYTE_ORDER_MARK, read_json
@@ -27,6 +28,7 @@ PAGE_FILE: Final = "data/index.html"
 GENESIS_FILE: Final = "data/genesis.json"
 CONSENTS_FILE: Final = "data/consents.json"
 ACCOUNT_FILE: Final = "data/account.json"
+DEATH_FILE: Final = "data/death.json"
 APPLICATIONS_FILE: Final = "data/applications.json"
 KEYS_FILE: Final = "data/evidence/keys.json"
 RECEIPTS_FILE: Final = "data/evidence/receipts.json"
@@ -177,6 +179,20 @@ def account_of(state: StateReader, patient: bytes) -> dict[str, object]:
             {"identity": one.identity.hex(), "capacity": one.capacity, "not_after_ms": one.not_after}
             for one in account.representatives
         ],
+    }
+
+
+def death_of(state: StateReader, patient: bytes) -> dict[str, object]:
+    """Return the content of DEATH_FILE: the patient's executor, and the institutions that attest their death."""
+    choice, status = death.executor_of(state, patient), vital_status.status_of(state, patient)
+    executor = None
+    if choice is not None:
+        compartments = None if choice.compartments is None else [one.hex() for one in choice.compartments]
+        executor = {"identity": choice.executor.hex(), "compartments": compartments, "days": choice.days}
+    return {
+        "executor": executor,
+        "attestations": [{"institution": one.hex()} for one in status.attesters],
+        "effective_ms": status.effective_ms,
     }
 
 

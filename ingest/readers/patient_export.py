@@ -98,6 +98,8 @@ def not_imported(files: PackageFiles, index: Index) -> Iterator[Problem]:
         parts += [f"the preference {name}" for name, is_set in account["preferences"].items() if is_set]
         if account["representatives"]:
             parts.append(f"representatives ({len(account['representatives'])})")
+    if layout.DEATH_FILE in names:
+        parts.append("the executor and any reports of death")
     if layout.ACCOUNTING_PROOF_FILE in names:
         parts.append("the accounting of requests")
     yield from (Problem("export.not_imported", "", f"not imported: {one}") for one in parts)

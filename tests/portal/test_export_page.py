@@ -124,6 +124,7 @@ async def test_the_portals_export_verifies_and_says_what_it_lacks(cluster, visit
     rule = Provision(0, "permit", [clinic.identity], ["TREAT"], None, 0, sdk.consent.FOREVER, True)
     await sdk.consent.grant_provisions(ada, [rule], conditions=[Condition(0, resource_types=["Condition"])])
     await sdk.preferences.set_preferences(ada, opt_out=True)
+    await sdk.death.name_executor(ada, other.identity, days=30)
     await cluster.wait_level()
     await cluster.kill(INSURER)
     expected = await sdk.export.create(ada, tmp_path / "second")
@@ -138,6 +139,7 @@ async def test_the_portals_export_verifies_and_says_what_it_lacks(cluster, visit
     assert ours == theirs
     assert ours[0]["resource_types"] == ["Condition"]
     assert read(folder, layout.ACCOUNT_FILE)["preferences"]["opt_out"]
+    assert read(folder, layout.DEATH_FILE)["executor"]["identity"] == other.identity.hex()
     index = await asyncio.to_thread(sdk.export_verification.verify, tmp_path / "partial.zip", ada.genesis)
     lacking = {one.part for one in index.omissions if one.code != layout.ERASED}
     assert set(index.records) == set(expected.records)

@@ -165,10 +165,11 @@ class _Exporter:
         if not self._is_own and not await state.judge(is_guardian):
             raise Refused("consent.not_the_patient", "only the patient and a guardian can create an export")
         account = await state.judge(partial(layout.account_of, patient=patient)) if only is None else None
+        death = await state.judge(partial(layout.death_of, patient=patient)) if only is None else {}
         facts = await self._facts(state, only)
         await self._fetch([one for one, known in facts.items() if known.is_readable], progress)
         entries = await asyncio.to_thread(self._entries, facts)
-        sections = {} if account is None else await self._sections(account)
+        sections = {} if account is None else await self._sections(account, death)
         scope: layout.Scope = "selection" if only is not None else "whole" if self._is_own else "general"
         index = Index(
             layout.FORMAT,
@@ -187,13 +188,15 @@ class _Exporter:
         await asyncio.to_thread(self._finish, index, sections, names)
         return index
 
-    async def _sections(self, account: object) -> dict[str, object]:
+    async def _sections(self, account: object, death: Mapping[str, object]) -> dict[str, object]:
         """Save everything but the records. The accounting follows them, so that it shows this export's requests."""
         sections = {
             "Preferences and representatives": await self._save(layout.ACCOUNT_FILE, account),
             "Consents": await self._save(layout.CONSENTS_FILE, await self._consents()),
             "Requests for your records": await self._accounting(),
         }
+        if any(death.values()):
+            sections["Executor and reports of death"] = await self._save(layout.DEATH_FILE, death)
         if self._is_own:  # Members answer these requests only for the patient.
             for heading, name, collect in (
                 ("Data in applications", layout.APPLICATIONS_FILE, self._applications),

@@ -173,6 +173,8 @@ class _Verifier:
                 yield f"{name!r} is outside the signed payload"
         if index.scope != "selection" or layout.ACCOUNT_FILE in self._digests:
             yield from _fault(layout.ACCOUNT_FILE, self._check_account)
+        if layout.DEATH_FILE in self._digests:
+            yield from _fault(layout.DEATH_FILE, self._check_death)
         is_promised = index.scope != "selection" and all(one.part != "accounting" for one in index.omissions)
         if is_promised or layout.ACCOUNTING_PROOF_FILE in self._digests:
             yield from _fault("the accounting", self._check_accounting)
@@ -221,6 +223,10 @@ class _Verifier:
 
     def _check_account(self) -> None:
         if self._json(layout.ACCOUNT_FILE, dict[str, object]) != layout.account_of(self, self._patient):
+            raise Refused("export.invalid", "it differs from the ledger")
+
+    def _check_death(self) -> None:
+        if self._json(layout.DEATH_FILE, dict[str, object]) != layout.death_of(self, self._patient):
             raise Refused("export.invalid", "it differs from the ledger")
 
     def _check_accounting(self) -> None:

@@ -37,10 +37,13 @@ export async function createExport(source: ChartSource, folder: string, progress
   const isGuardian = account.representatives.some((one) => one.identity === session.identity && one.capacity === "guardian" && timeMs < one.not_after_ms);
   if (!isOwn && !isGuardian) throw new Refused("consent.not_the_patient", "only the patient and a guardian can create an export");
   await draft.addJson("data/account.json", account);
+  const death = await deathOf(receipts, patient);
+  if (death) await draft.addJson("data/death.json", death);
   const records = await addRecords(draft, receipts, progress);
   // The accounting follows the records, so that it shows this export's own requests.
   const sections = {
     account: [account],
+    ...(death ? { death: [death] } : {}),
     consents: await addConsents(draft),
     accounting: await addAccounting(draft, genesis),
     // Members answer these requests only for the patient.
@@ -70,6 +73,18 @@ async function accountOf(receipts: Receipts, patient: string) {
     manager,
     representatives: representatives.map(({ identity, capacity, not_after }) => ({ identity, capacity, not_after_ms: Number(not_after) })),
   };
+}
+
+/** Returns the same value as `death_of` in client/documents/export_format.py, or null if there is nothing to report. */
+async function deathOf(receipts: Receipts, patient: string): Promise<object | null> {
+  const [choice, status, account] = await Promise.all([
+    receipts.state<{ executor: string; compartments: string[] | null; days: number; generation: number }>("executor", patient),
+    receipts.state<{ attesters: string[]; effective_ms: number | null }>("death", patient),
+    receipts.state<{ generation: number }>("account", patient),
+  ]);
+  const executor = choice && choice.generation === (account?.generation ?? 0) ? { identity: choice.executor, compartments: choice.compartments, days: choice.days } : null;
+  const attestations = (status?.attesters ?? []).map((institution) => ({ institution }));
+  return executor || attestations.length ? { executor, attestations, effective_ms: status?.effective_ms ?? null } : null;
 }
 
 async function addConsents(draft: Draft): Promise<object[]> {

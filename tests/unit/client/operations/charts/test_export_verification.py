@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from consilium import sdk
 from consilium.cli.records import import_report
 from consilium.client.continuations import counterpart
 from consilium.client.crypto import stream
@@ -366,7 +367,14 @@ async def test_preferences_and_representatives_are_exported_proved_and_reported_
     await consent.grant(
         care.patient, care.south.identity, ["TREAT"], not_after_ms=consent.FOREVER, effect="deny"
     )
+    await sdk.death.name_executor(care.patient, delegate.identity, days=30, compartments="everything")
+    await sdk.death.attest(care.north, care.petra.identity)
     package = await exported(care, tmp_path / "petra")
+    assert package.load(layout.DEATH_FILE) == {
+        "executor": {"identity": delegate.identity.hex(), "compartments": None, "days": 30},
+        "attestations": [{"institution": care.north.identity.hex()}],
+        "effective_ms": None,
+    }
     account = package.load(layout.ACCOUNT_FILE)
     assert account["preferences"] == {"emergency_deny": True, "opt_out": False, "summary_opt_out": False}
     assert [one["identity"] for one in account["representatives"]] == [delegate.identity.hex()]
@@ -378,13 +386,17 @@ async def test_preferences_and_representatives_are_exported_proved_and_reported_
         "consents and denials, which have no effect on this network (1)",
         "the preference emergency_deny",
         "representatives (1)",
+        "the executor and any reports of death",
         "the accounting of requests",
     ]
     warning = lost_restrictions(Folder(package.folder)).reason
     assert "DO NOT APPLY on this network: denials (1), the preference emergency_deny." in warning
     package.edit(layout.ACCOUNT_FILE, lambda value: value.update(representatives=[]))
+    package.edit(layout.DEATH_FILE, lambda value: value.update(attestations=[]))
     package.repair(care.petra)
-    assert package.faults() == "data/account.json: it differs from the ledger"
+    assert package.faults() == "; ".join(
+        f"{name}: it differs from the ledger" for name in (layout.ACCOUNT_FILE, layout.DEATH_FILE)
+    )
 
     refused = export.create(delegate, tmp_path / "delegate", patient=care.petra.identity)
     assert await code_of(refused) == "consent.not_the_patient"
