@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -12,6 +13,8 @@ import pytest
 from playwright.async_api import Page, expect
 
 from consilium import sdk
+from consilium.applications.visit import client as visits
+from consilium.client.operations.network import documents
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.testkit.shared_cluster import SharedCluster
@@ -78,9 +81,12 @@ async def test_a_parent_acts_for_a_child(consilium_cluster: Any, visitor: Visito
     await page.get_by_text("Opened once").wait_for()
     await visitor.look("family-child-links")
 
+    await visitor.turn_to("earnings")
+    await page.get_by_text(f"what you have added for {PATIENT}").wait_for()
+    await page.locator("cs-earnings .buttons button").first.click()
+    await page.locator("cs-earnings .handing").wait_for()
     for name, explanation in (
         ("executor", f"Only {PATIENT} can choose"),
-        ("bills", "encrypted for the holder of the insurance card"),
         ("apps", "an app logs in as the patient"),
     ):
         await visitor.turn_to(name)
@@ -90,6 +96,8 @@ async def test_a_parent_acts_for_a_child(consilium_cluster: Any, visitor: Visito
     await page.get_by_role("button", name="Switch to my own account").click()
     await visitor.turn_to("links")
     await page.get_by_text("No one at the moment.").wait_for()
+    await visitor.turn_to("earnings")
+    await expect(page.locator("cs-earnings .handing")).to_have_count(0)
 
     await visitor.turn_to("family")
     await page.get_by_role("button", name="Give up this role").click()
@@ -214,16 +222,54 @@ def own_cluster(tmp_path: Path) -> Iterator[Any]:
         yield cluster
 
 
+async def offer_visits(cluster: Any) -> None:
+    clinic, board, doctor = cluster.session(1), cluster.session(3), Wallet.create("Dr Lee", "practitioner")
+    await sdk.records.enrol(clinic, "practitioner", doctor)
+    form, _ = await documents.publish(clinic, b"I agree.", "visit.form", 1, "text/plain")
+    await cluster.wait_level()
+    begins_ms = (await board.tip_ms() + DAY_MS) // 60_000 * 60_000
+    licence, _ = await sdk.credentials.issue(
+        board, doctor.identity, "licence", begins_ms + DAY_MS, holder=doctor
+    )
+    await asyncio.gather(
+        visits.permit(board, doctor.identity, "DE", begins_ms + DAY_MS), visits.form(clinic, form)
+    )
+    await cluster.wait_level()
+    await visits.offer(clinic, doctor, licence, begins_ms, minutes=20, places=1)
+
+
+async def book_for_the_patient(cluster: Any, guardian: Visitor) -> None:
+    """The booking names the patient's chart, and only the patient's list shows it."""
+    page, clinic = guardian.page, cluster.session(1)
+    await switch_to(guardian, PATIENT)
+    await page.get_by_text("as their guardian").wait_for()
+    await guardian.turn_to("booking")
+    await page.get_by_label("Where will you be").select_option("DE")
+    await page.get_by_role("button", name=re.compile(r"\d\d:\d\d")).click()
+    await page.get_by_label("The patient's name").fill(PATIENT)
+    await page.get_by_label("Your telephone number").fill("+49 30 1234")
+    await page.get_by_role("button", name="Book this time").click()
+    await page.get_by_text("Booked:").wait_for()
+    await guardian.turn_to("visits")
+    await expect(page.locator(".visits li")).to_have_count(1)
+    now_ms = await clinic.tip_ms()
+    (booked,) = await visits.visits(clinic, clinic.identity, now_ms, now_ms + 2 * DAY_MS)
+    assert (await visits.read_letter(clinic, booked)).patient == cluster.patient.identity
+    await page.get_by_label("Whose records?").select_option(index=0)
+    await page.get_by_text("You have no visit yet.").wait_for()
+
+
 async def test_an_executor_reads_after_the_death_until_it_is_reversed(
     own_cluster: Any, visitor: Visitor
 ) -> None:
     cluster, page, ada = own_cluster, visitor.page, own_cluster.patient
     brother = await cluster.new_patient("Ben")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
-    await appoint(ada, brother)
+    await asyncio.gather(appoint(ada, brother), offer_visits(cluster))
     ben = await visitor.somebody_else()
-    await ben.log_in(cluster, brother.wallet)
+    await ben.log_in(cluster, brother.wallet, "booking")
     await visitor.log_in(cluster, ada.wallet, "executor/choose")
+    await book_for_the_patient(cluster, ben)
     await page.get_by_label("Their code").fill((await code_of(ben)).lower())
     await page.get_by_label("Their name").fill("Ben")
     await page.get_by_label("Restricted letters and notes").check()

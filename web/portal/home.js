@@ -30,6 +30,7 @@ const NOTHING = new Uint8Array(0);
  * @typedef {{identity: string, label: string, chainId: string, network: string, genesis: string, file: Uint8Array,
  *   locks: Lock[], signed?: Signed[], owes?: boolean, awaits?: "claim" | "recovery", backup?: string,
  *   things?: Record<string, {nonce: Uint8Array, sealed: Uint8Array}>}} Kept
+ * @typedef {Pick<Home, "things" | "keepThings">} Things
  * @typedef {{id: string, bytes: Uint8Array, timeMs: number}} Signed
  */
 
@@ -151,6 +152,15 @@ export class Home {
       const plain = new TextEncoder().encode(JSON.stringify(change(this.#things(now, application))));
       return { things: { ...now.things, [application]: sealed(plain, this.#thingsKey) } };
     });
+  }
+
+  /** Returns the applications' storage for one person, so that a child's cards never mix with a parent's. @param {string} patient @returns {Things} */
+  thingsOf(patient) {
+    if (patient === this.kept.identity) return this;
+    return {
+      things: (application) => this.things(`${application}/${patient}`),
+      keepThings: (application, change) => this.keepThings(`${application}/${patient}`, change),
+    };
   }
 
   /** @param {Kept} kept @param {string} application */

@@ -226,6 +226,18 @@ async def test_a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
         ["Follow-up", "MRI", "Physiotherapy", "Office visit"]
     )
 
+    # A parent adds a card for their child, and it stays out of their own account.
+    await demo.log_in(visitor, "parent", "insurance")
+    await page.get_by_label("Whose records?").select_option(index=1)
+    await page.get_by_text("You have not added a card").wait_for()
+    await page.get_by_label("Private code").fill(private_code)
+    await press(page, "Add card")
+    await page.locator(".member-card").wait_for()
+    await visitor.turn_to("bills")
+    await expect(page.locator(".bills > li")).to_have_count(4)
+    await page.get_by_label("Whose records?").select_option(index=0)
+    await expect(page.get_by_text("Follow-up")).to_have_count(0)
+
 
 async def test_each_role_is_limited_to_its_own_work(demo: Demo) -> None:
     request = demo.network.request

@@ -1,10 +1,10 @@
 // The portal's medication list, and the form that adds a prescription to it. `#/medicines/<address>` is one, with the code that a pharmacy is
 // shown; `#/medicines/<code>` keeps one that a practice gave as a link.
 
-import { html, nothing } from "lit";
+import { html } from "lit";
 import { require } from "consilium-web/client/refused.js";
 import "consilium-web/portal/chart/patient-pages.ts";
-import { t } from "consilium-web/portal/parts/language.js";
+import { about } from "consilium-web/portal/parts/language.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import "./adding.js";
 import { show } from "./finding.js";
@@ -27,7 +27,7 @@ class Medicines extends Page {
   async load() {
     const [first = ""] = this.path;
     if (first.length >= CODE_CHARS_MIN) return this.add(first);
-    this.all = await lookUpAll(this.session, this.home, kept(this.home).filter((one) => addressOf(one.code) === first));
+    this.all = await lookUpAll(this.session, this.storage, kept(this.storage).filter((one) => addressOf(one.code) === first));
   }
 
   /** Keep the slip of a code, and show it. @param {string} text */
@@ -35,17 +35,17 @@ class Medicines extends Page {
     const slip = readSlip(text);
     require(!slip.isView, "prescription.look_only");
     const found = await show(this.session, slip);
-    await keep(this.home, { code: slip.code, seen: found.number, medicine: found.text?.prescription.medicine ?? "" });
+    await keep(this.storage, { code: slip.code, seen: found.number, medicine: found.text?.prescription.medicine ?? "" });
     location.replace(`#/medicines/${addressOf(slip.code)}`);
   }
 
   view() {
     const [one] = this.all;
     if (this.path[0] && one) {
-      return html`<cs-medicine .session=${this.session} .home=${this.home} .medicine=${one} @changed=${() => this.reload()}></cs-medicine>`;
+      return html`<cs-medicine .session=${this.session} .home=${this.storage} .medicine=${one} @changed=${() => this.reload()}></cs-medicine>`;
     }
     return html`<cs-medications .session=${this.session} .home=${this.home} .patient=${this.patient}></cs-medications>
-      ${this.isOwn ? html`<cs-slip-adding .add=${(text) => this.add(text)}></cs-slip-adding><p class="soft">${t("medicines.kept")}</p>` : nothing}`;
+      <cs-slip-adding .add=${(text) => this.add(text)}></cs-slip-adding><p class="soft">${about(this.isOwn, "medicines.kept")}</p>`;
   }
 }
 customElements.define("cs-medicines", Medicines);

@@ -40,7 +40,7 @@ class Earnings extends Page {
 
   async load() {
     await loadSodium();
-    const code = this.member?.code ?? this.path[0] ?? this.home?.things(APPLICATION)?.code;
+    const code = this.member?.code ?? this.path[0] ?? this.storage?.things(APPLICATION)?.code;
     this.member = code ? readMember(decodeURIComponent(code)) : null;
     this.programme = this.member && (await programmeOf(this.session, this.member));
     if (!this.programme) return;
@@ -64,7 +64,7 @@ class Earnings extends Page {
   /** @param {import("./codes.js").Member} member */
   async #take(member) {
     this.member = member;
-    if (this.home) await this.home.keepThings(APPLICATION, () => ({ code: member.code }));
+    if (this.home) await this.storage.keepThings(APPLICATION, () => ({ code: member.code }));
     else history.replaceState(null, "", `#/earnings/${member.code}`);
     await this.reload();
   }

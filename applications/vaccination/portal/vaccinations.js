@@ -40,7 +40,7 @@ class Vaccinations extends Page {
     await loadSodium();
     const [address = ""] = this.path;
     /** @type {Kept[]} */
-    const kept = this.home.things(APPLICATION) ?? [];
+    const kept = this.storage.things(APPLICATION) ?? [];
     this.all = await Promise.all(kept.filter(({ key }) => key.startsWith(address)).map(async ({ key, file }) => {
       const certificate = await read(fromBase64(file));
       return { key, certificate, texts: Object.fromEntries(certificate.shown.filter(({ place }) => NAMES[place]).map(({ place, text }) => [NAMES[place], text])) };
@@ -52,7 +52,7 @@ class Vaccinations extends Page {
   async #add(certificate) {
     const { key } = await check(certificate, await readGenesis(await genesisText()));
     const one = { key, file: toBase64(written(certificate)) };
-    await this.home.keepThings(APPLICATION, (before) => [one, ...(before ?? []).filter((known) => known.key !== key)]);
+    await this.storage.keepThings(APPLICATION, (before) => [one, ...(before ?? []).filter((known) => known.key !== key)]);
     await this.reload();
   }
 
@@ -96,7 +96,7 @@ class Vaccinations extends Page {
   async #forget(key) {
     const done = await sign({ title: t("vaccinations.forget"), button: t("vaccinations.forget"), danger: true,
       shows: html`<p>${t("vaccinations.forget.means")}</p>`,
-      act: () => this.home.keepThings(APPLICATION, (before) => (before ?? []).filter((known) => known.key !== key)) });
+      act: () => this.storage.keepThings(APPLICATION, (before) => (before ?? []).filter((known) => known.key !== key)) });
     if (done) location.hash = "#/vaccinations";
   }
 }

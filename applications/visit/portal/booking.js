@@ -2,7 +2,7 @@
 
 import { html, nothing } from "lit";
 import { loadSodium } from "consilium-web/client/sodium.js";
-import { number, t } from "consilium-web/portal/parts/language.js";
+import { about, number, t } from "consilium-web/portal/parts/language.js";
 import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
@@ -128,7 +128,7 @@ class Booking extends Page {
 
   /** Without a wallet the address keeps the slip: whoever loads the page anew, or finds it in the history, is at the visit. */
   #keeper(hour) {
-    const { home } = this;
+    const home = this.storage;
     if (home) return { keep: (slip, sealed) => keep(home, slip, hour, sealed), drop: (slip) => forget(home, slip.code) };
     const before = location.href;
     return { keep: (slip) => history.replaceState(null, "", `#/visit/${slip.code}`), drop: () => history.replaceState(null, "", before) };
@@ -136,23 +136,27 @@ class Booking extends Page {
 
   #form({ hour, price, form }) {
     const freeUntilMs = hour.fromMs - hour.offered.notice_ms;
-    const line = (name, complete, isNeeded = true) => html`<label>${t(`booking.${name}`)}<input name=${name} ?required=${isNeeded} maxlength=${LINE_CHARS_MAX} autocomplete=${complete}></label>`;
+    const line = (name, complete, isNeeded = true) => html`<label>${about(this.#isOwn, `booking.${name}`)}<input name=${name} ?required=${isNeeded} maxlength=${LINE_CHARS_MAX} autocomplete=${complete}></label>`;
     return html`<h2 class="first" tabindex="-1">${dayAndTime(hour.fromMs)}</h2>
       <p>${t("booking.at", { clinic: this.#clinicName, count: hour.offered.minutes })} <span class="soft">${zone(hour.fromMs)}</span></p>
       <form @submit=${(event) => this.#book(event)}>
-        ${line("name", "name")}
+        ${line("name", this.#isOwn ? "name" : "off")}
         ${line("contact", "tel")}<p class="hint">${t("booking.contact.why")}</p>
         <label>${t("booking.reason")}<textarea name="reason" rows="3" maxlength=${REASON_CHARS_MAX}></textarea></label>
         ${price ? html`<label>${t("booking.voucher")}<input name="voucher" class="slip" required autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
           <p class="hint">${t("booking.voucher.why", { price: number(price.amount, { style: "currency", currency: price.code }) })}</p>
           <p>${freeUntilMs > Date.now() ? t("booking.notice", { until: dayAndTime(freeUntilMs) }) : t("booking.notice.over")}</p>` : nothing}
         <details><summary>${t("booking.form")}</summary>${form.text ? html`<pre tabindex="0">${form.text}</pre>` : html`<p><a href=${form.address} download>${t("booking.form.file")}</a></p>`}</details>
-        ${this.home ? html`<label class="check"><input type="checkbox" name="chart" checked> ${t("booking.chart")}</label>` : nothing}
+        ${this.home ? html`<label class="check"><input type="checkbox" name="chart" checked> ${about(this.#isOwn, "booking.chart")}</label>` : nothing}
         <p class="soft">${t("booking.shows")}</p>
         <cs-refusal .error=${this.problem}></cs-refusal>
         <div class="buttons"><button ?disabled=${this.isBusy}>${t(this.isBusy ? "shell.working" : "booking.book")}</button>
           <button type="button" class="second" ?disabled=${this.isBusy} @click=${() => this.#back()}>${t("booking.back")}</button></div>
       </form>`;
+  }
+
+  get #isOwn() {
+    return !this.home || this.isOwn;
   }
 
   get #clinicName() {
@@ -170,7 +174,7 @@ class Booking extends Page {
     const given = new FormData(/** @type {HTMLFormElement} */ (event.target));
     const said = (name) => String(given.get(name) ?? "").trim();
     const { book, form } = this.chosen;
-    const letter = { name: said("name"), born: "", contact: said("contact"), reason: said("reason"), patient: given.get("chart") ? this.session.identity : "" };
+    const letter = { name: said("name"), born: "", contact: said("contact"), reason: said("reason"), patient: given.get("chart") ? this.patient : "" };
     return this.#try(async () => {
       this.slip = await book({ region: this.#region, form: form.document, letter, voucher: said("voucher") });
       await this.updateComplete;

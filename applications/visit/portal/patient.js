@@ -7,7 +7,7 @@ export const texts = { en, de };
 
 /** @type {import("consilium-web/portal/areas.js").Listed[]} */
 export const pages = [
-  { name: "visits", element: "cs-visits", load: () => import("./visits.js"), isOwn: true },
-  { name: "booking", element: "cs-booking", load: () => import("./booking.js"), isOwn: true, isHidden: true },
-  { name: "visit", element: "cs-visit-page", load: () => import("./visit.js"), isOwn: true, isHidden: true },
+  { name: "visits", element: "cs-visits", load: () => import("./visits.js") },
+  { name: "booking", element: "cs-booking", load: () => import("./booking.js"), isHidden: true },
+  { name: "visit", element: "cs-visit-page", load: () => import("./visit.js"), isHidden: true },
 ];

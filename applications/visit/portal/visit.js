@@ -16,13 +16,13 @@ class VisitPage extends Page {
   }
 
   view() {
-    const isNew = this.home && this.found && !kept(this.home).some(({ code }) => code === this.slip.code);
+    const isNew = this.home && this.found && !kept(this.storage).some(({ code }) => code === this.slip.code);
     return html`<cs-visit .session=${this.session} .slip=${this.slip}></cs-visit>
       ${isNew ? html`<p class="after"><button class="link" @click=${() => this.#keep()}>${t("visit.keep")}</button></p>` : nothing}`;
   }
 
   async #keep() {
-    await add(this.home, this.slip, this.found);
+    await add(this.storage, this.slip, this.found);
     location.hash = "#/visits";
   }
 }

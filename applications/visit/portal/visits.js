@@ -11,11 +11,11 @@ import { DAY_MS, dayAndTime } from "./times.js";
 
 class Visits extends Page {
   async load() {
-    sendLetters(this.session, this.home).catch(() => {}); // the next time
+    sendLetters(this.session, this.storage).catch(() => {}); // the next time
   }
 
   view() {
-    const all = kept(this.home);
+    const all = kept(this.storage);
     const one = this.path[0] && all.find(({ code }) => addressOf(readSlip(code)) === this.path[0]);
     if (one) {
       return html`<cs-visit .session=${this.session} .slip=${readSlip(one.code)}></cs-visit>
@@ -36,7 +36,7 @@ class Visits extends Page {
   }
 
   async #forget(code) {
-    await forget(this.home, code);
+    await forget(this.storage, code);
     location.hash = "#/visits";
   }
 }

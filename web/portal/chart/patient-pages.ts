@@ -42,8 +42,7 @@ abstract class PatientPage extends Part {
   override connectedCallback(): void {
     super.connectedCallback();
     this.prescriptions = NO_PRESCRIPTIONS;
-    // Prescriptions are kept with the wallet, so they belong to the person who logged in.
-    if (this.isOwn) void this.#loadPrescriptions();
+    void this.#loadPrescriptions();
   }
 
   override updated(): void {
@@ -53,7 +52,7 @@ abstract class PatientPage extends Part {
   async #loadPrescriptions(): Promise<void> {
     this.prescriptions = { ...NO_PRESCRIPTIONS, unavailable: () => html`<p class="busy hidden" role="status">${t("shell.loading")}</p>` };
     try {
-      const found = await loadPrescriptions(this.session, this.home);
+      const found = await loadPrescriptions(this.session, this.home.thingsOf(this.patient));
       this.prescriptions = found.records.length ? found : { ...found, records: NO_PRESCRIPTIONS.records };
     } catch (error) {
       this.prescriptions = { ...NO_PRESCRIPTIONS, unavailable: () => html`<p>${t("chart.prescriptions.failed")}</p>

@@ -11,6 +11,8 @@ import { t } from "./texts.ts";
 
 /** The pages that only read the chart. */
 const READING_PAGES = new Set(["home", "records", "medicines", "download", "measured", "healthcards"]);
+/** The pages whose cards and codes are stored on this device, separately for each person. */
+const STORING_PAGES = new Set(["bills", "insurance", "earnings", "vaccinations", "visits"]);
 const GUARDIAN_PAGES = new Set(["family", "links", "erase", "offline", "recovery"]);
 
 /** Returns whether a page is about the login itself, such as its keys. It is the same whoever is selected. */
@@ -36,6 +38,6 @@ export function restrictionView(session: Session, patient: string, key: string):
 /** Renders what a page lacks for someone other than the patient, if it lacks anything. */
 export function limitView(session: Session, patient: string, page: Listed): TemplateResult | typeof nothing {
   const roles = rolesFor(session, patient);
-  const key = [`family.limit.${page.name}.${roles[0]}`, `family.limit.${page.name}`].find(has);
+  const key = STORING_PAGES.has(page.name) ? "family.limit.stored" : [`family.limit.${page.name}.${roles[0]}`, `family.limit.${page.name}`].find(has);
   return key ? html`<p class="inset soft">${t(key, { name: calledHere(session, patient) })}</p>` : nothing;
 }

@@ -21,7 +21,7 @@ export async function buildSummary(source: ChartSource, home: Home, includesSens
   if (source.access !== "open") return null;
   const isOwn = patient === session.identity;
   // Prescriptions have no sensitivity category, so a card without sensitive records must not list them.
-  const prescriptions = isOwn ? (await loadPrescriptions(session, home)).records : [];
+  const prescriptions = (await loadPrescriptions(session, home.thingsOf(patient))).records;
   const { chart } = contextOf(source, [...source.records, ...(includesSensitive ? prescriptions : [])], !includesSensitive);
   const { banner, allergies, medications, problems } = chart;
   const representatives: { identity: string; not_after: number }[] = isOwn ? [] : (await session.state("account", patient))?.representatives ?? [];

@@ -48,6 +48,11 @@ export class Page extends Part {
     return this.patient === this.session.identity;
   }
 
+  /** What applications store on this device for the selected person. It is undefined without a wallet. */
+  get storage() {
+    return this.home?.thingsOf(this.patient);
+  }
+
   connectedCallback() {
     super.connectedCallback();
     this.reload();

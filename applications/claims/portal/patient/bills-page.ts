@@ -33,7 +33,7 @@ class BillsPage extends Page {
   #names = new Map<string, string>();
 
   override async load(): Promise<void> {
-    const insurances = await loadSavedCards(this.session, this.home);
+    const insurances = await loadSavedCards(this.session, this.storage);
     this.#hasCards = insurances.length > 0;
     this.#hasLostCard = insurances.some(({ coverage }) => coverage.isReplaced);
     this.#bills = toBills(await loadClaims(this.session, insurances.flatMap(({ card, earlier }) => [card, ...earlier])));

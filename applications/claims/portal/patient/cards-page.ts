@@ -17,7 +17,7 @@ class CardsPage extends Page {
   #insurances: NamedInsurance[] = [];
 
   override async load(): Promise<void> {
-    const insurances = await loadSavedCards(this.session, this.home);
+    const insurances = await loadSavedCards(this.session, this.storage);
     this.#insurances = await Promise.all(insurances.map(async (one) => ({ ...one, payerName: calledText(await nameOf(this.session, one.payer)) })));
   }
 
@@ -28,7 +28,7 @@ class CardsPage extends Page {
         fields: [{ name: "code", type: "scan", label: t("insurance.code"), hint: t("insurance.code.hint") }],
         button: t("insurance.save"),
         submit: async (values) => {
-          await saveCard(this.session, this.home, values.text("code"));
+          await saveCard(this.session, this.storage, values.text("code"));
           await this.reload(".member-card h2");
         },
       })}`;
@@ -46,7 +46,7 @@ class CardsPage extends Page {
 
   async #remove(privateCode: string): Promise<void> {
     const [title, shows] = [t("insurance.remove"), html`<p>${t("insurance.remove.effect")}</p>`];
-    if (await sign({ title, shows, button: t("insurance.remove.confirm"), danger: true, act: () => removeCard(this.home, privateCode) })) await this.reload();
+    if (await sign({ title, shows, button: t("insurance.remove.confirm"), danger: true, act: () => removeCard(this.storage, privateCode) })) await this.reload();
   }
 }
 customElements.define("cs-insurance", CardsPage);

@@ -34,7 +34,7 @@ class NewThread extends Page {
     const [{ buildChart }, { walletSource }, { loadPrescriptions }] = await Promise.all([import("consilium-web/clinical/index.ts"),
       import("consilium-web/portal/records/wallet-source.ts"), import("consilium-web/portal/chart/prescriptions.ts")]);
     const source = walletSource(this);
-    const [prescriptions] = await Promise.all([this.isOwn ? loadPrescriptions(this.session, this.home).catch(() => null) : { records: [] }, source.whenLoaded()]);
+    const [prescriptions] = await Promise.all([loadPrescriptions(this.session, this.storage).catch(() => null), source.whenLoaded()]);
     const { current } = buildChart([...source.records, ...(prescriptions?.records ?? [])], { locale: locale(), audience: "patient" }).medications;
     this.#medications = [...new Map(current.map(({ title, value }) => [title, { value: title, label: title, hint: value }])).values()];
     this.#isListIncomplete = Boolean(source.failure) || !prescriptions;

@@ -8,6 +8,7 @@ export default {
   "medicines.camera": "Fotografieren",
   "medicines.blurred": "Auf dem Bild ist kein Code zu erkennen.",
   "medicines.kept": "Ihre Rezepte sind nur in diesem Browser gespeichert. Behalten Sie das Papier: Auf einem anderen Gerät fügen Sie sie damit wieder hinzu.",
+  "medicines.kept.theirs": "Rezepte sind nur in diesem Browser gespeichert. Behalten Sie das Papier: Auf einem anderen Gerät fügen Sie sie damit wieder hinzu.",
   "medicines.past": { one: "Eines, das erledigt ist", other: "{count}, die erledigt sind" },
   "medicines.one": "Rezept",
   "medicines.gone": "Es ist nicht mehr im Netz: Rezepte werden einige Zeit nach ihrem Ende entfernt.",

@@ -8,6 +8,7 @@ export default {
   "medicines.camera": "Take a picture of it",
   "medicines.blurred": "There is no code in the picture.",
   "medicines.kept": "Your prescriptions are kept in this browser only. Keep the paper: on another device, add them again.",
+  "medicines.kept.theirs": "Prescriptions are kept in this browser only. Keep the paper: on another device, add them again.",
   "medicines.past": { one: "One that is over", other: "{count} that are over" },
   "medicines.one": "Prescription",
   "medicines.gone": "It is no longer in the network: prescriptions are removed some time after their end.",

@@ -1,7 +1,9 @@
 export default {
   "vaccinations.nav": "Meine Impfungen",
   "vaccinations.title": "Meine Impfungen",
+  "vaccinations.title.theirs": "Impfungen",
   "vaccinations.lead": "Ihre Nachweise. Zeigen Sie von jedem nur, was jemand wissen muss.",
+  "vaccinations.lead.theirs": "Zeigen Sie von jedem Nachweis nur, was jemand wissen muss.",
   "vaccinations.none": "Hier ist noch kein Nachweis.",
   "vaccinations.add": "Nachweis hinzufügen",
   "vaccinations.file": "Die Datei des Nachweises",

@@ -1,7 +1,9 @@
 export default {
   "vaccinations.nav": "My vaccinations",
   "vaccinations.title": "My vaccinations",
+  "vaccinations.title.theirs": "Vaccinations",
   "vaccinations.lead": "These are your certificates. You choose which details to show.",
+  "vaccinations.lead.theirs": "You choose which details of each certificate to show.",
   "vaccinations.none": "No certificate is here yet.",
   "vaccinations.add": "Add a certificate",
   "vaccinations.file": "The certificate's file",
