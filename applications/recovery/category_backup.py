@@ -72,7 +72,10 @@ async def fetch(session: Session) -> dict[bytes, int]:
     for key_holder, map_holder in pairs:
         with suppress(Refused, KeyError, ValueError, msgspec.DecodeError):
             return _combine(session.identity, parts[key_holder], parts[map_holder])
-    raise next((collected.errors[one] for one in custodians if one in collected.errors), NO_BACKUP())
+    for custodian in custodians:
+        if custodian in collected.errors:
+            raise collected.errors[custodian]
+    raise NO_BACKUP()
 
 
 def _combine(patient: bytes, key_part: str, map_part: str) -> dict[bytes, int]:

@@ -30,7 +30,7 @@ const NOTHING = new Uint8Array(0);
  * @typedef {{identity: string, label: string, chainId: string, network: string, genesis: string, file: Uint8Array,
  *   locks: Lock[], signed?: Signed[], owes?: boolean, awaits?: "claim" | "recovery", backup?: string,
  *   things?: Record<string, {nonce: Uint8Array, sealed: Uint8Array}>}} Kept
- * @typedef {Pick<Home, "things" | "keepThings">} Things
+ * @typedef {Pick<Home, "things" | "keepThings">} PersonStorage
  * @typedef {{id: string, bytes: Uint8Array, timeMs: number}} Signed
  */
 
@@ -154,7 +154,7 @@ export class Home {
     });
   }
 
-  /** Returns the applications' storage for one person, so that a child's cards never mix with a parent's. @param {string} patient @returns {Things} */
+  /** Returns the applications' storage for one person, so that a child's cards never mix with a parent's. @param {string} patient @returns {PersonStorage} */
   thingsOf(patient) {
     if (patient === this.kept.identity) return this;
     return {

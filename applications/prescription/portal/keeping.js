@@ -7,7 +7,7 @@ const APPLICATION = "prescription";
 /**
  * `seen` is the number of the name under which it stood last, `medicine` what it said then.
  * @typedef {{code: string, seen: number, medicine: string}} Kept
- * @typedef {import("consilium-web/portal/home.js").Things} Home
+ * @typedef {import("consilium-web/portal/home.js").PersonStorage} Home
  */
 
 /** Newest first. @param {Home} home @returns {Kept[]} */

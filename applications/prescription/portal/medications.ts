@@ -6,7 +6,7 @@ import type { Session } from "consilium-web/client/session.js";
 import { parseFhir } from "consilium-web/clinical/index.ts";
 import type { PortalRecord } from "consilium-web/portal/chart/context.ts";
 import type { Prescriptions } from "consilium-web/portal/chart/prescriptions.ts";
-import type { Things } from "consilium-web/portal/home.js";
+import type { PersonStorage } from "consilium-web/portal/home.js";
 import { t } from "consilium-web/portal/parts/language.js";
 import { show, type Found } from "./finding.js";
 import { addressOf, keep, kept, type Kept } from "./keeping.js";
@@ -38,7 +38,7 @@ async function lookUp(session: Session, { code, seen, medicine }: Kept): Promise
 }
 
 /** Looks up kept prescriptions on the ledger, and remembers where it found them. */
-export async function lookUpAll(session: Session, home: Things, wanted: Kept[]): Promise<Medicine[]> {
+export async function lookUpAll(session: Session, home: PersonStorage, wanted: Kept[]): Promise<Medicine[]> {
   const all = await Promise.all(wanted.map((one) => lookUp(session, one)));
   await keep(home, ...all.map(({ code, seen, medicine }) => ({ code, seen, medicine })));
   return all;
@@ -90,7 +90,7 @@ function unavailableRow(session: Session, { code, medicine, found, isSilent, ref
       : html`<p class="soft">${found ? became(session, found) : t(isSilent ? "medicines.away" : "medicines.gone")}</p>`}</li>`;
 }
 
-export async function loadPrescriptions(session: Session, home: Things): Promise<Prescriptions> {
+export async function loadPrescriptions(session: Session, home: PersonStorage): Promise<Prescriptions> {
   const all = await lookUpAll(session, home, kept(home));
   const records = all.map((one) => recordOf(session, one));
   const { open = [], over = [] } = Object.groupBy(all.filter((_, index) => !records[index]),

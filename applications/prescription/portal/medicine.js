@@ -24,7 +24,7 @@ class Medicine extends Part {
     super();
     /** @type {import("consilium-web/client/session.js").Session} */
     this.session = null;
-    /** @type {import("consilium-web/portal/home.js").Things} */
+    /** @type {import("consilium-web/portal/home.js").PersonStorage} */
     this.home = null;
     /** @type {import("./medicines.js").Medicine} */
     this.medicine = null;

@@ -10,7 +10,7 @@ const APPLICATION = "visit";
 /**
  * `letter` is there for as long as the clinic does not have it.
  * @typedef {{code: string, clinic: string, fromMs: number, letter: string}} Kept
- * @typedef {import("consilium-web/portal/home.js").Things} Home
+ * @typedef {import("consilium-web/portal/home.js").PersonStorage} Home
  */
 
 /** The next one first. @param {Home} home @returns {Kept[]} */

@@ -5,7 +5,7 @@
 import applications from "consilium:applications";
 import type { Session } from "../../client/session.js";
 import { running } from "../areas.js";
-import type { Things } from "../home.js";
+import type { PersonStorage } from "../home.js";
 import type { PortalRecord } from "./context.ts";
 
 export interface Prescriptions {
@@ -16,11 +16,11 @@ export interface Prescriptions {
 
 /** What an application's `medications` module exports. */
 export interface MedicationsModule {
-  loadPrescriptions(session: Session, home: Things): Promise<Prescriptions>;
+  loadPrescriptions(session: Session, home: PersonStorage): Promise<Prescriptions>;
 }
 
 /** Loads the prescriptions that this device stores for one person, from every application that the network runs. */
-export async function loadPrescriptions(session: Session, home: Things): Promise<Prescriptions> {
+export async function loadPrescriptions(session: Session, home: PersonStorage): Promise<Prescriptions> {
   const providers = applications.filter(({ name, areas }) => areas.medications && home.things(name));
   const names = providers.length ? await running(session) : new Set();
   const found = await Promise.all(providers.filter(({ name }) => names.has(name)).map(async ({ areas }) =>

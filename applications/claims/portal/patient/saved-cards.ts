@@ -2,7 +2,7 @@
 
 import { Refused } from "consilium-web/client/refused.js";
 import type { Session } from "consilium-web/client/session.js";
-import type { Things } from "consilium-web/portal/home.js";
+import type { PersonStorage } from "consilium-web/portal/home.js";
 import { readCard } from "./card.ts";
 import { findPayer, type Insurance, loadInsurance } from "./lookup.ts";
 
@@ -13,17 +13,17 @@ interface SavedCard {
   payer: string;
 }
 
-const savedCards = (home: Things): SavedCard[] => home.things(APPLICATION) ?? [];
+const savedCards = (home: PersonStorage): SavedCard[] => home.things(APPLICATION) ?? [];
 
 /** Loads each saved card's coverage. A lost card is omitted if its replacement is saved too. */
-export async function loadSavedCards(session: Session, home: Things): Promise<Insurance[]> {
+export async function loadSavedCards(session: Session, home: PersonStorage): Promise<Insurance[]> {
   const all = await Promise.all(savedCards(home).map(({ code, payer }) => loadInsurance(session, readCard(code), payer)));
   const replaced = new Set(all.flatMap(({ earlier }) => earlier.map((card) => card.privateCode)));
   return all.filter(({ card }) => !replaced.has(card.privateCode));
 }
 
 /** Saves a card, and removes the lost cards that it replaces. */
-export async function saveCard(session: Session, home: Things, typed: string): Promise<void> {
+export async function saveCard(session: Session, home: PersonStorage, typed: string): Promise<void> {
   const card = readCard(typed);
   const { payer, coverage, earlier } = await loadInsurance(session, card, await findPayer(session, card));
   if (coverage.isReplaced) throw new Refused("claims.card_replaced");
@@ -31,6 +31,6 @@ export async function saveCard(session: Session, home: Things, typed: string): P
   await home.keepThings(APPLICATION, (before: SavedCard[] | null) => [{ code: card.privateCode, payer }, ...(before ?? []).filter(({ code }) => !codes.has(code))]);
 }
 
-export async function removeCard(home: Things, privateCode: string): Promise<void> {
+export async function removeCard(home: PersonStorage, privateCode: string): Promise<void> {
   await home.keepThings(APPLICATION, (before: SavedCard[] | null) => (before ?? []).filter(({ code }) => code !== privateCode));
 }
