@@ -120,9 +120,7 @@ async def test_a_relative_reads_in_their_own_portal(consilium_cluster: Any, visi
     ben = await visitor.somebody_else()
     await ben.log_in(cluster, brother.wallet)
     code = await code_of(ben)
-    await ben.look("family-code")
-
-    await visitor.log_in(cluster, ada.wallet, "family/add")
+    await asyncio.gather(ben.look("family-code"), visitor.log_in(cluster, ada.wallet, "family/add"))
     await page.get_by_label("Their code").fill(code[:-1] + ("0" if code[-1] != "0" else "1"))
     await page.get_by_label("Their name").fill("Ben")
     await page.get_by_role("button", name="Give access").click()
@@ -136,16 +134,13 @@ async def test_a_relative_reads_in_their_own_portal(consilium_cluster: Any, visi
     await expect(page.locator(".family-people li")).to_contain_text(
         "Ben <b> can read your general records and restricted"
     )
-    await visitor.look("family")
-
-    await ben.turn_to("records/documents")
+    await asyncio.gather(visitor.look("family"), ben.turn_to("records/documents"))
     await switch_to(ben, PATIENT)
     await ben.page.get_by_text("Discharge letter").first.wait_for()
     await ben.look("family-relative-records")
     await ben.turn_to("sharing")
     await ben.page.get_by_text("lets you read their records, but not manage them").wait_for()
-    await ben.turn_to("records")
-    await visitor.turn_to("access")
+    await asyncio.gather(ben.turn_to("records"), visitor.turn_to("access"))
     await (
         page.locator("cs-access li")
         .filter(has_text="Ben <b>")
@@ -268,8 +263,9 @@ async def test_an_executor_reads_after_the_death_until_it_is_reversed(
     await asyncio.gather(appoint(ada, brother), offer_visits(cluster))
     ben = await visitor.somebody_else()
     await ben.log_in(cluster, brother.wallet, "booking")
-    await visitor.log_in(cluster, ada.wallet, "executor/choose")
-    await book_for_the_patient(cluster, ben)
+    await asyncio.gather(
+        visitor.log_in(cluster, ada.wallet, "executor/choose"), book_for_the_patient(cluster, ben)
+    )
     await page.get_by_label("Their code").fill((await code_of(ben)).lower())
     await page.get_by_label("Their name").fill("Ben")
     await page.get_by_label("Restricted letters and notes").check()
