@@ -9,8 +9,9 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from consilium.appkit.demo_network import DemoNetwork, DemoRole
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.records.contributions import contribute
-from consilium.client.operations.records.records import HeaderFields, Payload
+from consilium.client.operations.records.records import Payload
 
 ROLES: Final[tuple[DemoRole, ...]] = ()
 TITLE: Final = "Headaches in the morning"

@@ -61,12 +61,16 @@ def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict
 def _concerns_representatives(event: Event, state: StateReader) -> bool:
     """Return False for news of a sensitive record, because a notification would reveal that the record exists.
 
-    `records.completed` names no record, so representatives hear of a new record through `records.anchored`.
+    `records.completed` names no record, so representatives are notified of a new record by `records.anchored`.
     """
-    if event.kind not in (ANCHORED.name, CORRECTED.name):
-        return event.kind != COMPLETED.name
-    kind = Anchored if event.kind == ANCHORED.name else Corrected
-    data: Anchored | Corrected = codec.decode_trusted(event.data, kind)
-    record = RECORDS.get(state, data.record)
+    if event.kind == ANCHORED.name:
+        return _is_general(state, codec.decode_trusted(event.data, Anchored).record)
+    if event.kind == CORRECTED.name:
+        return _is_general(state, codec.decode_trusted(event.data, Corrected).record)
+    return event.kind != COMPLETED.name
+
+
+def _is_general(state: StateReader, identifier: bytes) -> bool:
+    record = RECORDS.get(state, identifier)
     place = None if record is None or record.also else COMPARTMENTS.get(state, record.compartment)
     return place is not None and place.general
