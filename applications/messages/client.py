@@ -1,6 +1,6 @@
 """Read and write secure messages, as a patient or representative. Nothing here submits a transaction.
 
-Every function raises Refused `messages.*`, `representation.not_appointed`, `identity.*` or `rpc.*`.
+Every function raises Refused `messages.*`, `representation.not_appointed`, `erasure.erased`, `identity.*` or `rpc.*`.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ async def download(channel: PatientChannel, thread: str, attachment: Attachment)
     return b"".join(pieces)
 
 
-async def subscribe(channel: PatientChannel, *, is_on: bool) -> Subscription:
+async def choose_tips(channel: PatientChannel, *, is_on: bool) -> Subscription:
     """Opt in to the institution's health tips, or out of them.
 
     Args:

@@ -6,15 +6,16 @@ private data, and the ledger holds only their digests. At the end, every institu
 computed from the totals, and the result counts only if all reports are identical.
 
 Two totals over different sets of institutions would reveal the sums of those in only one set. A table is therefore
-bound to the institutions of its first aggregation, its *partners*.
+bound to the institutions of its first aggregation, its *partners*. The only exception is `may_drop_silent`.
 
 Secure tables have their own state entries, so that clients of version 1 can still read all the entries they know.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -53,6 +54,8 @@ SITES_MIN: Final = 3
 ROUNDS_MAX: Final = 32
 HISTORY_MAX: Final = 160
 """The maximum number of aggregations that one set of institutions can start. Each is compared with all earlier ones."""
+STALLED_MAX: Final = 4
+"""The most aggregations that `may_drop_silent` examines."""
 
 _PARTNERS: Final = Tag("consilium/questions/partners/1")
 
@@ -266,13 +269,31 @@ def awaited(aggregation: Aggregation) -> list[bytes]:
     return absent or [one.owner for one in aggregation.participants if one.rounds == round_of(aggregation)]
 
 
+def may_drop_silent(state: StateReader, partners: bytes, aggregation: Aggregation, time_ms: int) -> bool:
+    """Return whether the patients bound to `partners` may be in an aggregation that leaves out the silent ones.
+
+    They may if every aggregation of these partners has ended in its first round, and if every institution of the new
+    one contributed to it. None of them then knows an earlier total to subtract from a new one.
+    """
+    history, owners = _history(state, partners), set(owners_of(aggregation))
+    if not 0 < len(history) <= STALLED_MAX:
+        return False
+    for identifier in history:
+        earlier = AGGREGATIONS.get(state, identifier)
+        if earlier is None or round_of(earlier) > 0 or status_of(earlier, time_ms) == "running":
+            return False
+        if not owners.isdisjoint(awaited(earlier)) or not owners.issubset(owners_of(earlier)):
+            return False
+    return True
+
+
 # --- handlers ---------------------------------------------------------------------------------------------------------
 
 
 def _open(body: contract.Open, context: OperationContext) -> None:
     if SECURE_TABLES.get(context.state, body.table) is not None:
         raise DONE_ALREADY(f"table {body.table.hex()}")
-    _VERSION_1["questions.open"](body, context)
+    contract.open_table(body, context)
 
 
 def _open_secure(body: OpenSecure, context: OperationContext) -> None:
@@ -288,7 +309,7 @@ def _open_secure(body: OpenSecure, context: OperationContext) -> None:
 
 def _close(body: contract.Close, context: OperationContext) -> None:
     if SECURE_TABLES.get(context.state, body.table) is None:
-        _VERSION_1["questions.close"](body, context)
+        contract.close_table(body, context)
         return
     table = _open_table(context.state, body.table, context.time_ms)
     if table.owner != context.sender:
@@ -321,7 +342,7 @@ def _aggregate(body: Aggregate, context: OperationContext) -> None:
             raise OTHER_STUDY(f"tables {body.tables[0].hex()} and {identifier.hex()}")
         participants.append(Participant(table.owner, identifier, None, 0))
     aggregation = Aggregation(asker, study, body.document, participants, body.until_ms, None, None)
-    _require_partners(state, aggregation)
+    _require_partners(state, aggregation, context.time_ms)
     if body.document != study:
         contract.keep_questions(body.document, context)
     for key in (asker, *body.tables):
@@ -335,7 +356,7 @@ def _join(body: Join, context: OperationContext) -> None:
     own = _own_participant(aggregation, context)
     if own.key is not None:
         raise DONE_ALREADY("the institution has already joined")
-    _require_partners(state, aggregation)
+    _require_partners(state, aggregation, context.time_ms)
     aggregation = _with(aggregation, msgspec.structs.replace(own, key=body.key))
     if status_of(aggregation, context.time_ms) == "running":
         partners = partners_of(aggregation)
@@ -397,11 +418,12 @@ def _history(state: StateReader, partners: bytes) -> list[bytes]:
     return [] if history is None else history.aggregations
 
 
-def _require_partners(state: StateReader, aggregation: Aggregation) -> None:
+def _require_partners(state: StateReader, aggregation: Aggregation, time_ms: int) -> None:
     """Check that no table is bound to other institutions, and that these may start another aggregation."""
     partners = partners_of(aggregation)
     for one in aggregation.participants:
-        if _table(state, one.table).partners not in (None, partners):
+        bound = _table(state, one.table).partners or partners
+        if bound != partners and not may_drop_silent(state, bound, aggregation, time_ms):
             raise EXPOSES_SITE(
                 f"table {one.table.hex()} has been aggregated with a different set of institutions, and the "
                 "difference between the two results would reveal the sums of those in only one set"
@@ -436,14 +458,19 @@ def _save(identifier: bytes, aggregation: Aggregation, context: OperationContext
     CHANGED.emit(context, [identifier, context.sender], AggregationChanged(identifier))
 
 
-_VERSION_1: Final = {one.name: one.handler for one in contract.CONTRACT.operations}
-_CHANGED_HANDLERS: Final = _VERSION_1 | {"questions.open": _open, "questions.close": _close}
+_CHANGED_HANDLERS: Final[dict[str, Callable[[Any, OperationContext], codec.Wire | None]]] = {
+    "questions.open": _open,
+    "questions.close": _close,
+}
 
 CONTRACT: Final = replace(
     contract.CONTRACT,
     version=2,
     operations=(
-        *(replace(one, handler=_CHANGED_HANDLERS[one.name]) for one in contract.CONTRACT.operations),
+        *(
+            replace(one, handler=_CHANGED_HANDLERS.get(one.name, one.handler))
+            for one in contract.CONTRACT.operations
+        ),
         OperationSpec("questions.open_secure", OpenSecure, _open_secure),
         OperationSpec("questions.aggregate", Aggregate, _aggregate),
         OperationSpec("questions.join", Join, _join),
