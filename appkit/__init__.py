@@ -85,7 +85,7 @@ if TYPE_CHECKING:
     from consilium.appkit.decision_support import advise
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
-    from consilium.appkit.demo_output import DemoWitness, Stage, Teller
+    from consilium.appkit.demo_output import DemoWitness, SecondNetwork, Stage, Teller
     from consilium.appkit.hooks import (
         Bind,
         Budget,
@@ -97,6 +97,7 @@ if TYPE_CHECKING:
         FindCurrency,
         FindFunds,
         FindPrice,
+        ForeignName,
         Funds,
         Issue,
         MakeEarned,
@@ -109,6 +110,7 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.managed_sessions import managed_session
     from consilium.appkit.manifest import Application, Store
+    from consilium.appkit.node_jobs import NodeContext
     from consilium.appkit.patient_calls import PatientCall, PatientRequest
     from consilium.appkit.privacy import PrivacyHooks
     from consilium.appkit.route_context import Caller, Context, JobContext
@@ -176,6 +178,7 @@ __all__ = [
     "FindFunds",
     "FindNode",
     "FindPrice",
+    "ForeignName",
     "Funds",
     "Issue",
     "Job",
@@ -185,6 +188,7 @@ __all__ = [
     "Made",
     "MakeEarned",
     "Node",
+    "NodeContext",
     "Once",
     "Packs",
     "PatientCall",
@@ -203,6 +207,7 @@ __all__ = [
     "RouteError",
     "Routes",
     "Sale",
+    "SecondNetwork",
     "Signer",
     "StaffTask",
     "Stage",

@@ -1,7 +1,8 @@
 """Narration for demos: short paragraphs under numbered headings, in a terminal or a file.
 
 An application's demo module defines `INSTITUTIONS`, the names of the participating institutions, and `async def
-tell(stage: Stage) -> None`, which describes each step after performing it. `demo_actors` provides the people.
+tell(stage: Stage) -> None`, which describes each step after performing it. `demo_actors` provides the people. A demo
+that needs two networks also defines `SECOND_NETWORK`, the names of the other network's institutions.
 """
 
 from __future__ import annotations
@@ -86,6 +87,20 @@ class DemoWitness(Protocol):
         """Ask the witness to cosign a history that contains a forged receipt. Raises Refused `witness.*`."""
 
 
+class SecondNetwork(Protocol):
+    """A demo's second network, which has no key in common with the first."""
+
+    @property
+    def sessions(self) -> Sequence[Session]:
+        """One session for each institution, in the order of `SECOND_NETWORK`."""
+
+    async def replace_validator(self, place: int) -> None:
+        """Replace the key of one institution's validator."""
+
+    async def fork(self) -> tuple[bytes, bytes]:
+        """Return two receipts with different headers of the same height, both signed with the validators' keys."""
+
+
 @dataclass(frozen=True, slots=True)
 class Stage:
     """The environment of an application's demo: a new local network and a narrator.
@@ -97,6 +112,7 @@ class Stage:
     sessions: Sequence[Session]
     teller: Teller
     witness: DemoWitness | None = None
+    second: SecondNetwork | None = None
 
     def __post_init__(self) -> None:
         for one in self.sessions[1:]:

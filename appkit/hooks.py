@@ -326,3 +326,35 @@ class StartProgramme(Protocol):
 
     async def __call__(self, session: Session, name: str, until_ms: int) -> None:
         """Create the programme, running until `until_ms`. Call again to change the end."""
+
+
+class ForeignReaders(Protocol):
+    """Hook `foreign_readers(institution)`: the sessions in which an institution's practitioners read in other
+    networks.
+    """
+
+    async def session(self, network: bytes, practitioner: bytes) -> Session:
+        """Return a practitioner's session in the network whose chain id begins with `network`, or raise `Refused`."""
+
+    async def introduce(self, reader: Session, patient: bytes, name: str) -> None:
+        """Tell a patient, who has consented, the name of the reader."""
+
+    async def close(self) -> None:
+        """Close all connections."""
+
+
+class ForeignName(NamedTuple):
+    """The names of a party of another network. `person` is empty for an institution, or if the name is withheld."""
+
+    person: str
+    institution: str
+    network: str
+
+
+class ForeignNames(Protocol):
+    """Hook `foreign_names`: name the parties of other networks for a patient's access log."""
+
+    async def __call__(
+        self, session: Session, patient: bytes, parties: Sequence[bytes]
+    ) -> dict[bytes, ForeignName]:
+        """Return the names of the foreign ones among `parties`. Only the patient's session learns people's names."""

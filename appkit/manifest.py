@@ -54,6 +54,7 @@ class Application:
         patient_calls: The module whose `CALLS` holds the calls that patients make to one institution
             (`appkit.patient_calls`).
         routes: The module whose `ROUTES` declares the HTTP routes, permissions and staff roles (`appkit.routes`).
+        node_job: The module whose `run` every node repeats in the background (`appkit.node_jobs`).
         converter: The module whose `convert(path)` returns what the application reads from a file, as JSON values, or
             None if the file is in none of its formats. `consilium convert` calls it.
         portal: The folder with the application's portal pages.
@@ -77,6 +78,7 @@ class Application:
     staff_actions: str | None = None
     patient_calls: str | None = None
     routes: str | None = None
+    node_job: str | None = None
     converter: str | None = None
     portal: str | None = None
     public_events: tuple[str, ...] = ()
@@ -106,6 +108,7 @@ class Application:
             self.staff_actions,
             self.patient_calls,
             self.routes,
+            self.node_job,
             self.converter,
             self.demo,
             self.demo_data,

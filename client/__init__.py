@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     )
     from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, EventAt, RpcClient
     from consilium.client.rpc.disclosure_log import Disclosure
+    from consilium.client.rpc.portal_client import PortalClient
     from consilium.client.rpc.private_data_calls import check_of
     from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
     from consilium.client.session import RefusedByLedger, Session, new_id, require_at_most, slices
@@ -128,6 +129,7 @@ __all__ = [
     "Outcome",
     "PatientChannel",
     "Payload",
+    "PortalClient",
     "RecordLine",
     "RefusedByLedger",
     "Registry",

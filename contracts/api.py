@@ -6,6 +6,7 @@ The names in `__all__` are part of the application API (docs/reference/applicati
 from typing import Final
 
 from consilium.contracts.access.consent import Provision
+from consilium.contracts.access.relatives import is_permitted
 from consilium.contracts.kernel import classes, facts, fields, settings, weights
 from consilium.contracts.kernel.calendar import DAY_MS, day_of, is_quarter_day
 from consilium.contracts.kernel.classes import GENERAL, ClassCode
@@ -41,7 +42,16 @@ from consilium.contracts.network.documents import (
     Supply,
     document_digest,
 )
-from consilium.contracts.people import attestation, carried, credentials, identity, representation, teams
+from consilium.contracts.network.switches import protocol_version
+from consilium.contracts.people import (
+    attestation,
+    carried,
+    credentials,
+    foreign,
+    identity,
+    representation,
+    teams,
+)
 from consilium.contracts.people.attestation import (
     Attestation,
     attestation_digest,
@@ -50,6 +60,7 @@ from consilium.contracts.people.attestation import (
 )
 from consilium.contracts.people.carried import CarriedAct
 from consilium.contracts.people.identity import IDENTITIES
+from consilium.contracts.people.licences import LICENCES
 from consilium.contracts.people.vital_status import has_died
 from consilium.contracts.records.reassignment import compartments_of, custody_of, replace_class_commitments
 from consilium.contracts.records.takeover import check_new_key, replace_keys
@@ -62,6 +73,7 @@ __all__ = [
     "IDENTITIES",
     "ID_BYTES",
     "KEY_BYTES",
+    "LICENCES",
     "NAME_CHARS_MAX",
     "PAID",
     "PLEDGED",
@@ -105,15 +117,18 @@ __all__ = [
     "documents",
     "facts",
     "fields",
+    "foreign",
     "grant",
     "has_died",
     "identity",
     "institution_of",
+    "is_permitted",
     "is_quarter_day",
     "meant_for",
     "payment",
     "pledge",
     "programme_of",
+    "protocol_version",
     "replace_class_commitments",
     "replace_keys",
     "representation",
@@ -127,7 +142,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "attestation": ("institution_of",),
     "carried": ("CarriedAct", "require"),
     "classes": ("CLASSES_MAX", "GENERAL", "GENETICS", "NAMES"),
-    "credentials": ("LICENCE", "problem_of", "require_held"),
+    "credentials": ("CREDENTIALS", "LICENCE", "problem_of", "require_held"),
     "documents": (
         "DOCUMENTS",
         "PIECES",
@@ -176,5 +191,6 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "settings": ("veto_period_ms",),
     "teams": ("teams_of",),
     "weights": ("FACT",),
+    "foreign": ("activate", "add_key", "employer", "lineage", "local_id", "suspend"),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

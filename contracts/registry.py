@@ -139,7 +139,7 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
 )
 _FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
 _CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = (
-    relatives.CONSENT,  # consents that name a relative, or the share link of a guardian
+    relatives.CONSENT,  # consents that name a relative, the share link of a guardian or a foreign party
     patient_authors.ERASURE,  # a patient who supplied records is not one of their holders
 )
 """The contracts that replace version 5's contracts of the same name."""

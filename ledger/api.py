@@ -5,7 +5,7 @@ The names in `__all__` are part of the application API (docs/reference/applicati
 
 from typing import Final
 
-from consilium.ledger import codec, merkle
+from consilium.ledger import codec, light_client, merkle
 from consilium.ledger.codec import UINT_MAX
 from consilium.ledger.crypto import (
     DIGEST_BYTES,
@@ -19,7 +19,7 @@ from consilium.ledger.crypto import (
 )
 from consilium.ledger.errors import InvariantBroken, Refused, refused_by_others
 from consilium.ledger.execution import EVENT_BYTES_MAX, OK, RESULT_BYTES_MAX, Event, OperationContext
-from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
+from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json, genesis_to_json
 from consilium.ledger.merkle import (
     InclusionProof,
     inclusion_proof_of_hashes,
@@ -29,7 +29,7 @@ from consilium.ledger.merkle import (
     verify_inclusion,
 )
 from consilium.ledger.receipt import Proved, decode_receipt, verify_receipt
-from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
+from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX, StateStatement
 from consilium.ledger.state import Change, StateReader
 from consilium.ledger.transaction import (
     OPERATION_BODY_BYTES_MAX,
@@ -40,6 +40,7 @@ from consilium.ledger.transaction import (
     Verified,
     open_transaction,
 )
+from consilium.ledger.validators import VALIDATORS_MAX, Validator, ValidatorSet
 
 __all__ = [
     "DIGEST_BYTES",
@@ -52,6 +53,7 @@ __all__ = [
     "RESULT_BYTES_MAX",
     "TRANSACTION_BYTES_MAX",
     "UINT_MAX",
+    "VALIDATORS_MAX",
     "VALIDITY_MAX_MS",
     "Change",
     "Digest",
@@ -65,15 +67,20 @@ __all__ = [
     "Refused",
     "SigningKey",
     "StateReader",
+    "StateStatement",
     "Tag",
     "Transaction",
+    "Validator",
+    "ValidatorSet",
     "Verified",
     "add_points",
     "codec",
     "decode_receipt",
     "genesis_from_json",
+    "genesis_to_json",
     "inclusion_proof_of_hashes",
     "leaf_hash",
+    "light_client",
     "merkle",
     "merkle_root",
     "merkle_root_of_hashes",
@@ -111,5 +118,6 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "node_hash",
         "verify_inclusion",
     ),
+    "light_client": ("BoundedReads", "ChainProof", "evaluate", "proof_of", "split", "verify_header"),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

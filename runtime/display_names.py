@@ -71,7 +71,7 @@ class KnownName:
     """A locally known id with its name.
 
     `voucher` is the source that vouches for the name, or empty if it is self-declared. `is_own` is true if the user
-    chose the name. `at` is the employer's name, which is shown with it.
+    chose the name. `at` is the employer's name, which is shown with it, as is the `network` of a foreign party.
     """
 
     id: bytes
@@ -79,6 +79,7 @@ class KnownName:
     voucher: str = ""
     is_own: bool = False
     at: str = ""
+    network: str = ""
 
 
 class UnresolvedName(Exception):
@@ -110,7 +111,7 @@ def sanitise_name(name: str) -> str:
 
 def full_name(one: KnownName) -> str:
     """Format a name with its institution, if any: `Dr. Ada Miller, West Hospital`."""
-    return ", ".join(part for part in (sanitise_name(one.name), sanitise_name(one.at)) if part)
+    return ", ".join(part for part in map(sanitise_name, (one.name, one.at, one.network)) if part)
 
 
 def visual_skeleton(name: str) -> str:

@@ -364,6 +364,7 @@ if TYPE_CHECKING:
     from consilium.applications.claims import client as claims
     from consilium.applications.datasets import client as datasets
     from consilium.applications.devices import client as devices
+    from consilium.applications.federation import client as federation
     from consilium.applications.genomes import client as genomes
     from consilium.applications.messages import client as messages
     from consilium.applications.prescription import client as prescription
@@ -382,6 +383,7 @@ if TYPE_CHECKING:
         "claims",
         "datasets",
         "devices",
+        "federation",
         "genomes",
         "messages",
         "prescription",

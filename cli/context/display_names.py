@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from consilium.appkit import plugins
 from consilium.appkit.cli import naming
 from consilium.client.address_book import YOU
 from consilium.client.operations.charts import guests
@@ -18,9 +19,14 @@ from consilium.runtime.display_names import KnownName
 
 async def load_display_names(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
     """Load the names of people who accessed a patient's records, as far as the session's identity may see them."""
+    called, people = naming.current(), list(people)
+    for foreign_names in plugins.all_offered("foreign_names"):
+        called.know(
+            KnownName(who, one.person or "Someone", one.institution, at=one.institution, network=one.network)
+            for who, one in (await foreign_names(session, patient, people)).items()
+        )
     if await session.state(identity.IDENTITIES, session.identity) is None:
         return  # the caller has no registered identity
-    called = naming.current()
     if session.identity == patient:
         for link in await guests.links(session):
             if link.own is not None:

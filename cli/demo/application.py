@@ -9,6 +9,7 @@ from types import ModuleType
 from consilium.appkit import plugins
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.cli.demo.interruption import Interruption
+from consilium.cli.demo.second_network import LocalSecondNetwork
 from consilium.cli.demo.witness import WitnessedCluster
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.witness import LocalWitness
@@ -39,6 +40,13 @@ async def _show(demo: ModuleType, teller: Teller) -> None:
             witnessed = WitnessedCluster(await stack.enter_async_context(LocalWitness()))
         prepare = (lambda cluster: None) if witnessed is None else witnessed.prepare
         cluster = await stack.enter_async_context(LocalCluster(len(names), names=names, prepare=prepare))
-        await demo.tell(Stage([cluster.session(place) for place in range(len(names))], teller, witnessed))
+        second = None
+        if others := getattr(demo, "SECOND_NETWORK", ()):
+            teller.say(f"{' and '.join(others)} start a second network.")
+            other = await stack.enter_async_context(LocalCluster(len(others), names=others))
+            second = LocalSecondNetwork(other, cluster)
+        await demo.tell(
+            Stage([cluster.session(place) for place in range(len(names))], teller, witnessed, second)
+        )
     teller.say("")
     teller.say("The demo network has been removed.")

@@ -8,6 +8,7 @@ from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, secrets
+from consilium.cli.error_catalogue import load_all
 from consilium.config import backup_status
 from consilium.config.layout import wallet_path
 from consilium.runtime.clock import wall_ms
@@ -67,3 +68,11 @@ def witnesses(node: Examined) -> Iterator[Finding]:
     """If the node publishes checkpoints, the last one was cosigned and any timestamp that was due was obtained."""
     if warning := (node.status or {}).get("witnesses", {}).get("warning"):
         yield Finding("witness.overdue", warning)
+
+
+@check(after=(configuration, secrets))
+def applications(node: Examined) -> Iterator[Finding]:
+    """No application reports a problem, such as trust in another network that is about to lapse."""
+    for problem in (node.status or {}).get("applications", {}).get("problems", ()):
+        if problem["code"] in load_all():
+            yield Finding(problem["code"], problem["detail"])

@@ -64,6 +64,7 @@ from consilium.contracts.kernel.purposes import (
     require_purpose,
 )
 from consilium.contracts.people import (
+    foreign,
     identity,
     representation,
     vital_status,
@@ -212,6 +213,8 @@ def _request(body: AccessRequest, context: OperationContext) -> Decision:
     if (body.records is None) == (body.compartments is None):
         raise Refused("access.nothing_named")
     institution = reader.sponsor if reader.kind == identity.PRACTITIONER else None
+    if reader.kind == identity.GUEST:
+        institution = foreign.employer(context.state, context.sender)
     _check_application(body, reader, institution or context.sender, context)
     named = _by_compartment(body, context.state)
     if len(named) > COMPARTMENTS_PER_REQUEST_MAX:

@@ -25,6 +25,7 @@ from consilium.contracts.access.mandates import Mandate
 from consilium.contracts.access.treatment import Relationship
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import (
+    foreign,
     identity,
     licences,
     preferences,
@@ -111,13 +112,17 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         )
     if known.kind == identity.GUEST:
         # Only consents that name the guest can permit, and a denial to everyone still applies.
-        named = relatives.guest_consents(state, reader, patient, time_ms)
+        if actors := foreign.actors(state, reader):
+            applicable = relatives.consents_for(state, reader, patient, time_ms)
+        else:
+            named = relatives.guest_consents(state, reader, patient, time_ms)
+            applicable = named + _consents(state, patient, (EVERYBODY,), is_opened=False)
         return Facts(
             patient,
             reader,
             standing,
-            parties=(reader, EVERYBODY),
-            consents=named + _consents(state, patient, (EVERYBODY,), is_opened=False),
+            parties=(*(actors or (reader,)), EVERYBODY),
+            consents=applicable,
             death_ms=death_ms,
             emergency_deny=chosen.emergency_deny,
             erased=tombstones.patient_erased(state, patient),

@@ -1,4 +1,4 @@
-"""The consent rules of protocol version 6, which let a consent name a relative or a guardian's guest.
+"""The consent rules of protocol version 6, which let a consent name a relative, a guardian's guest or a foreign party.
 
 Earlier versions refuse such consents, so the queries here find none in their state, and their blocks replay unchanged.
 """
@@ -13,7 +13,7 @@ import msgspec
 
 from consilium.contracts.access import consent
 from consilium.contracts.access.consent import DENY, EVERYBODY, PERMIT, Consent, GrantConsent, RevokeConsent
-from consilium.contracts.people import identity, representation, teams, vital_status
+from consilium.contracts.people import foreign, identity, representation, teams, vital_status
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
@@ -30,20 +30,24 @@ def names(value: Consent, reader: bytes) -> bool:
 
 
 def consents_for(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> Consents:
-    """Return the consents in force for another patient. Only the permits that name this reader stay valid."""
+    """Return the consents in force for another patient or a foreign practitioner.
+
+    Only the permits that name this reader, or a foreign reader's institution, stay valid.
+    """
     # A team may have taken the id before the reader enrolled. Its consents must not pass to the reader.
     is_eligible = teams.TEAMS.get(state, reader) is None
-    found = []
-    for party in (reader, EVERYBODY) if is_eligible else (EVERYBODY,):
+    parties = foreign.actors(state, reader) or (reader,)
+    found = {}
+    for party in (*parties, EVERYBODY) if is_eligible else (EVERYBODY,):
         for identifier, value in consent.consents_between(state, patient, party):
             if not consent.stands(state, value):
                 continue
-            is_named = is_eligible and names(value, reader)
+            is_named = is_eligible and any(names(value, one) for one in parties)
             is_valid = is_named and consent.opens(state, value) and _grantor_remains(state, value, time_ms)
-            found.append(
-                (identifier, _permitting_only(value, reader) if is_valid else consent.without_permits(value))
+            found[identifier] = (
+                _permitting_only(value, parties) if is_valid else consent.without_permits(value)
             )
-    return tuple(found)
+    return tuple(found.items())
 
 
 def guest_consents(state: StateReader, guest: bytes, patient: bytes, time_ms: int) -> Consents:
@@ -78,11 +82,11 @@ def _grantor_remains(state: StateReader, value: Consent, time_ms: int) -> bool:
     return not _is_blocked(state, value.granted_by, value.patient, time_ms)
 
 
-def _permitting_only(value: Consent, reader: bytes) -> Consent:
-    """Return a copy of a consent in which the permits that do not name the reader have expired."""
+def _permitting_only(value: Consent, parties: tuple[bytes, ...]) -> Consent:
+    """Return a copy of a consent in which the permits that name none of the parties have expired."""
     expired = consent.without_permits(value).provisions
     provisions = [
-        one if reader in (one.actors or ()) else other
+        one if any(party in (one.actors or ()) for party in parties) else other
         for one, other in zip(value.provisions, expired, strict=True)
     ]
     return msgspec.structs.replace(value, provisions=provisions)
@@ -106,12 +110,12 @@ def _grant(body: GrantConsent, context: OperationContext) -> None:
 
 
 def _is_personal(actor: bytes, patient: bytes, context: OperationContext) -> bool:
-    """Return whether an actor is another patient, or a guest whom a representative invited."""
+    """Return whether an actor is another patient, a guest whom a representative invited, or a foreign party."""
     known = identity.IDENTITIES.get(context.state, actor)
     if known is None or actor == patient:
         return False
     is_senders_guest = known.kind == identity.GUEST and known.sponsor == context.sender != patient
-    return known.kind == identity.PATIENT or is_senders_guest
+    return known.kind == identity.PATIENT or is_senders_guest or bool(foreign.actors(context.state, actor))
 
 
 def _may_share(patient: bytes, context: OperationContext) -> bool:

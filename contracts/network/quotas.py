@@ -11,6 +11,7 @@ the quota, so that a large import cannot block a ward. A patient's reads (`READI
 decisions at twice the quota, so that frequent reading cannot block consent changes. Revocations, governance and
 emergencies are never rejected (`NEVER_REFUSED`); they write little and cannot be repeated indefinitely. A guest's
 growth counts against the inviting patient and stops at half that quota, which leaves the patient capacity to read.
+All readers from another network share one institution's quota.
 
 Growth that one party must add because of another's request is charged to the requester (`caused`), unless that is a
 patient. Otherwise requests could exhaust the responder's quota. Usage is summed in memory and written once per
@@ -33,7 +34,7 @@ from consilium.contracts.kernel.operation import (
     Quota,
     Slot,
 )
-from consilium.contracts.people import identity
+from consilium.contracts.people import foreign, identity
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -215,8 +216,12 @@ class Meter:
             return found
         known = identity.IDENTITIES.get(self._state, sender)
         payer = sender if known is None or known.sponsor is None else known.sponsor
-        if known is not None and known.kind in (identity.PATIENT, identity.GUEST):
-            is_guest, room = known.kind == identity.GUEST, self._quotas.patient_bytes
+        is_guest = known is not None and known.kind == identity.GUEST
+        if is_guest and (lineage := foreign.lineage(self._state, sender)):
+            room = self._quotas.member_bytes
+            allowance = _Allowance(lineage[-1], room, MEMBER_MS, "quota.member_full", room)
+        elif known is not None and known.kind in (identity.PATIENT, identity.GUEST):
+            room = self._quotas.patient_bytes
             strict = room // GUEST_DIVISOR if is_guest else room
             allowance = _Allowance(
                 payer if is_guest else sender, room, PATIENT_MS, "quota.patient_full", strict

@@ -22,49 +22,44 @@ from typing import Annotated, Final, TypeVar
 
 import msgspec
 
-from consilium.contracts.kernel import fields, keys
-from consilium.contracts.kernel.operation import Contract, EventKind, OperationSpec, Quota, Rank, Slot
+from consilium.contracts.kernel import fields
+from consilium.contracts.kernel.operation import Contract, EventKind, OperationSpec, Quota, Rank
 from consilium.contracts.network import ballot
+from consilium.contracts.network.switches import (
+    NAME_CHARS_MAX as NAME_CHARS_MAX,
+    SHARED as SHARED,
+    SWITCHES as SWITCHES,
+    SWITCHES_MAX as SWITCHES_MAX,
+    VERSION_MAX as VERSION_MAX,
+    WAITING_MAX as WAITING_MAX,
+    Name as Name,
+    Rules as Rules,
+    Switch as Switch,
+    Switched as Switched,
+    Switches as Switches,
+    Version as Version,
+)
 from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
-from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
+from consilium.ledger.validators import ValidatorSet
 from consilium.ledger.weight import Weight
 
-SHARED: Final = "shared"
-"""The name of the shared contracts, whose version is the protocol version."""
 CUSTODY_VERSION_MIN: Final = 5
 """The first protocol version with replication, re-sharing and the replacement of encryption keys."""
-SWITCHES_MAX: Final = 96
-WAITING_MAX: Final = 8
-"""The maximum number of pending upgrades."""
 ALONE_MAX: Final = 2
 """The maximum number of pending upgrades that only their proposer has approved, so that one institution cannot fill
 the list.
 """
 AHEAD_MS_MAX: Final = 365 * 24 * 60 * 60 * 1000
-NAME_CHARS_MAX: Final = 32
-VERSION_MAX: Final = 65_535
 FIRST_VOTES_MAX: Final = 64
 """The number of attempts that a first-release network has to vote for protocol version 2."""
 _FIRST_VOTE: Final = Tag("consilium/rules/2")
 
 _S = TypeVar("_S", "Switch", "Switched")
-
-Name = Annotated[
-    str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX, pattern="^[a-z][a-z0-9_]*$"), fields.RULE
-]
-Version = Annotated[int, msgspec.Meta(ge=0, le=VERSION_MAX), fields.RULE]
-
-
-class Rules(codec.Wire, frozen=True):
-    """A version of the shared contracts or of an application. Version 0 means inactive."""
-
-    name: Name
-    version: Version
 
 
 class FoundRules(codec.Wire, frozen=True):
@@ -96,47 +91,6 @@ class Equipped(codec.Wire, frozen=True):
     key: fields.ValidatorKey
 
 
-class Switch(codec.Wire, frozen=True):
-    """A pending upgrade with its approvals and ready validators.
-
-    `is_accepted` and `is_equipped` never revert, and it is frozen at `from_ms`.
-    """
-
-    name: Name
-    version: Version
-    from_ms: fields.Instant
-    approvals: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=VALIDATORS_MAX), fields.BALLOT]
-    equipped: Annotated[list[codec.Bytes32], msgspec.Meta(max_length=VALIDATORS_MAX), fields.VALIDATOR]
-    is_accepted: Annotated[bool, fields.BALLOT]
-    is_equipped: Annotated[bool, fields.BALLOT]
-
-    @property
-    def is_due(self) -> bool:
-        """Whether the upgrade has both quorums and will activate at its time."""
-        return self.is_accepted and self.is_equipped
-
-    @property
-    def rules(self) -> Rules:
-        """The version that this upgrade activates."""
-        return Rules(self.name, self.version)
-
-
-class Switched(codec.Wire, frozen=True):
-    """An upgrade whose activation time has passed. `is_due` says whether it took effect."""
-
-    name: Name
-    version: Version
-    from_ms: fields.Instant
-    is_due: Annotated[bool, fields.BALLOT]
-
-
-class Switches(codec.Wire, frozen=True):
-    """The state entry of past and pending upgrades, each list sorted by activation time."""
-
-    past: Annotated[list[Switched], msgspec.Meta(max_length=SWITCHES_MAX), fields.RULE]
-    waiting: Annotated[list[Switch], msgspec.Meta(max_length=WAITING_MAX), fields.RULE]
-
-
 class SwitchChanged(codec.Wire, frozen=True):
     """The data of upgrade events: the counts of approving, ready and required validators."""
 
@@ -150,7 +104,6 @@ class SwitchChanged(codec.Wire, frozen=True):
 
 RELEASED: Final = (Rules("recovery", 1), Rules(SHARED, 1))
 """The versions of a network whose state has no upgrade entry."""
-SWITCHES: Final = Slot(keys.RULES, (), Switches, 48 * 1024)
 PROPOSED: Final = EventKind("rules.proposed", SwitchChanged)
 APPROVED: Final = EventKind("rules.approved", SwitchChanged)
 EQUIPPED: Final = EventKind("rules.equipped", SwitchChanged)

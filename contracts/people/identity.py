@@ -53,7 +53,9 @@ MANAGER: Final = "manager"
 
 EnrolledKind = Literal["application", "patient", "practitioner"]
 Kind = Literal["application", "guest", "institution", "patient", "practitioner"]
-"""The kind of an identity. A guest is the recipient of a patient's share link (`people.guests`)."""
+"""The kind of an identity. A guest is the recipient of a patient's share link (`people.guests`), or a party of
+another network (`people.foreign`).
+"""
 Role = Literal["author", "authority", "custodian", "issuer", "manager"]
 """An institution's permission to anchor records, issue legal mandates, act as custodian, issue credentials or enrol
 patients.

@@ -31,6 +31,7 @@ from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.cds.routes import DecisionSupport
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
+from consilium.gateway.charts.foreign import ForeignCharts
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
 from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.gateway.consent import routes as deciding
@@ -176,7 +177,10 @@ async def serve(
     def clock_ms() -> int:
         return session.clock_ms
 
-    charts = OpenCharts(own.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms)
+    foreign = ForeignCharts(session, clock_ms)
+    charts = OpenCharts(
+        own.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms, foreign=foreign
+    )
     database, accountings = hospital.database, AccountingCache()
     stores = await asyncio.to_thread(
         EndpointStores, hospital, session, own.road, charts, accountings, clock_ms
@@ -184,7 +188,7 @@ async def serve(
     exports = stores.bulk.exports
     limits = LedgerLimits(session)
     charts.followers += [exports, accountings, limits]
-    gate = Gate(limits, settings.reads_per_minute, charts.close_of)
+    gate = Gate(limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad)
     exchange = await asyncio.to_thread(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
     )
@@ -330,6 +334,7 @@ async def serve(
         await asyncio.gather(*own_tasks, *(one.close() for one in entrances), return_exceptions=True)
         await runner.cleanup()
         await exports.close()
+        await foreign.close()
 
 
 async def _sweep(charts: OpenCharts) -> None:

@@ -15,11 +15,12 @@ from typing import Final, Protocol
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.rpc import RpcClient
 from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.charts.foreign import ForeignCharts
 from consilium.gateway.charts.polling import PollingDetector
 from consilium.gateway.charts.records import ChartReader, ReadChart
 from consilium.gateway.charts.scoped_views import scoped, scoped_view
 from consilium.gateway.core import request_facts
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.token_limits import (
     covers_patient,
     require_patient,
@@ -75,7 +76,8 @@ class EvictionListener(Protocol):
 class OpenCharts:
     """The cache that implements `chart.Charts`, limited to `memory_bytes_max`.
 
-    `custodians` are the nodes that decrypt other institutions' records, including this institution's node.
+    `custodians` are the nodes that decrypt other institutions' records, including this institution's node. `foreign`
+    reads the charts of other networks.
     """
 
     def __init__(
@@ -84,7 +86,9 @@ class OpenCharts:
         *,
         memory_bytes_max: int = MEMORY_BYTES_MAX,
         clock_ms: Callable[[], int],
+        foreign: ForeignCharts | None = None,
     ) -> None:
+        self._foreign = foreign
         self._reader = ChartReader(custodians, clock_ms)
         self._memory_bytes_max = memory_bytes_max
         self._clock_ms = clock_ms
@@ -187,13 +191,8 @@ class OpenCharts:
                 before = [self._closed[one] for one in concerned]
                 known = self._cached(key)
                 try:
-                    read = await self._reader.read(
-                        asker,
-                        patient,
-                        institution,
-                        known.read if known else None,
-                        is_told=self.is_told,
-                        permitted_only=permitted_only,
+                    read = await self._read(
+                        asker, patient, institution, known.read if known else None, permitted_only
                     )
                 except Refused as refusal:
                     if refusal.code not in ENDED:
@@ -215,6 +214,45 @@ class OpenCharts:
         raise Refused(
             "gateway.unreachable", "the patient's permissions kept changing while the chart was opened"
         )
+
+    async def _read(
+        self,
+        asker: FhirRequester,
+        patient: bytes,
+        institution: bytes,
+        before: ReadChart | None,
+        permitted_only: bool,
+    ) -> ReadChart:
+        if not is_foreign(patient):
+            return await self._reader.read(
+                asker, patient, institution, before, is_told=self.is_told, permitted_only=permitted_only
+            )
+        if self._foreign is None:
+            raise Refused("gateway.denied")
+        return await self._foreign.read(asker, patient, before)
+
+    async def is_permitted_abroad(self, asker: FhirRequester, patient: bytes) -> bool:
+        """Ask a foreign patient's network whether the requester may still read the chart, and evict it if it changed.
+
+        Raises:
+            Refused: `gateway.unreachable`.
+        """
+        try:
+            permitted = (
+                frozenset() if self._foreign is None else await self._foreign.permitted(asker, patient)
+            )
+        except Refused as refusal:
+            if refusal.code != "gateway.denied":
+                self.close_of(
+                    patient
+                )  # Otherwise the outage would also fail searches across all open charts.
+                raise
+            permitted = frozenset()
+        kept = self._kept.get(key := (asker.whose, patient))
+        before = permitted if kept is None else kept.read.scope.permitted
+        if before != permitted:
+            self._forget(key)
+        return bool(permitted) and before <= permitted
 
     # --- caching ------------------------------------------------------------------------------------------------------
 

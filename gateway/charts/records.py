@@ -126,10 +126,12 @@ class ChartReader:
         *,
         is_told: bool,
         permitted_only: bool = False,
+        served_as: bytes | None = None,
     ) -> ReadChart:
         """Read a chart, reusing the records in `before`. Other institutions' records are read only if `is_told`.
 
-        With `permitted_only`, not even general records are requested outside the reader's scope.
+        With `permitted_only`, not even general records are requested outside the reader's scope. `served_as`
+        replaces the patient's id in the chart.
 
         Raises:
             Refused: `gateway.denied` or `gateway.unreachable`.
@@ -178,7 +180,7 @@ class ChartReader:
         def arranged() -> tuple[AssembledChart, set[bytes]]:
             standing = {one.record for one in newest_lines(lines, shown)}
             written = _written(lines, standing, read)
-            return assemble_chart(session.chain_id, patient, institution, written), standing
+            return assemble_chart(session.chain_id, served_as or patient, institution, written), standing
 
         made, standing = await asyncio.to_thread(arranged)
         until_ms = self._clock_ms() + RELEASE_WINDOW_MS if before is None else before.chart.until_ms
@@ -191,7 +193,9 @@ class ChartReader:
         until_ms = min(until_ms, theirs.until_ms or until_ms)
         large = theirs.large | denied.intersection(one.record for one in (before.large if before else ()))
         is_incomplete = bool(failed or unreached or large & standing)
-        chart = OpenChart(patient, made.entries, until_ms, made.older, is_incomplete=is_incomplete)
+        chart = OpenChart(
+            served_as or patient, made.entries, until_ms, made.older, is_incomplete=is_incomplete
+        )
         readable = large.union(one.record for one, _ in read)
         return ReadChart(
             chart,

@@ -9,6 +9,8 @@ from typing import Any, Final, Protocol
 from consilium.client.session import Session
 
 TREATMENT: Final = "TREAT"
+NETWORK_BYTES: Final = 16
+"""The length of the prefix that names the network of a foreign patient (`gateway.charts.foreign`)."""
 
 
 class Scopes(Protocol):
@@ -62,6 +64,11 @@ class UnrestrictedScopes:
 
     def __str__(self) -> str:
         return ""
+
+
+def is_foreign(patient: bytes) -> bool:
+    """Return whether a chart's id is that of another network's patient."""
+    return len(patient) == 2 * NETWORK_BYTES
 
 
 def sender_of(client: str) -> bytes:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
 from consilium.gateway.gate.token_limits import covers_patient, may_read
@@ -25,6 +25,7 @@ class Gate:
         ledger: The ledger's limits. Without them, the gate checks only tokens.
         reads_per_minute: The rate limit for each practitioner, or 0 for none.
         evict: Closes a patient's cached charts, after the gate has found a record in them that it must withhold.
+        is_permitted_abroad: Asks another network whether a requester may still read its patient's chart.
     """
 
     def __init__(
@@ -32,7 +33,9 @@ class Gate:
         ledger: LedgerLimits | None = None,
         reads_per_minute: int = 0,
         evict: Callable[[bytes], None] = lambda patient: None,
+        is_permitted_abroad: Callable[[FhirRequester, bytes], Awaitable[bool]] | None = None,
     ) -> None:
+        self._is_permitted_abroad = is_permitted_abroad
         self._ledger = ledger
         self._reads = RateLimiter(reads_per_minute) if reads_per_minute else None
         self._evict = evict
@@ -119,7 +122,12 @@ class Gate:
         """Return the limits of those patients who have any."""
         if self._ledger is None:
             return {}
-        found = await self._ledger.of_patients(requester, patients)
+        found = await self._ledger.of_patients(requester, [one for one in patients if not is_foreign(one)])
+        for one in filter(is_foreign, patients):
+            is_permitted = self._is_permitted_abroad is not None and await self._is_permitted_abroad(
+                requester, one
+            )
+            found[one] = NO_LIMIT if is_permitted else Limit("gateway.denied")
         if not may_be_unknown and any(one not in found for one in patients):
             raise Refused("gateway.unreachable", "erasures and denials cannot be checked at present")
         return {patient: limit for patient, limit in found.items() if limit != NO_LIMIT}

@@ -21,6 +21,7 @@ BASE: Final = web.AppKey("base", str)
 """The public base URL. If empty, it is derived from each request."""
 
 _PATIENT: Final = re.compile(r"[0-9a-f]{32}")
+_FOREIGN_PATIENT: Final = re.compile(r"[0-9a-f]{64}")
 
 
 def base_of(request: web.Request) -> str:
@@ -54,3 +55,8 @@ def patient_of(text: str) -> bytes:
     if not _PATIENT.fullmatch(text):
         raise Refused("gateway.denied")
     return bytes.fromhex(text)
+
+
+def chart_of(text: str) -> bytes:
+    """Convert a Patient resource id like `patient_of`, for a read that also serves the patients of other networks."""
+    return bytes.fromhex(text) if _FOREIGN_PATIENT.fullmatch(text) else patient_of(text)

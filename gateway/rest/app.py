@@ -57,7 +57,7 @@ MOVING: Final = frozenset({"_count", "_format", "_lastUpdated", "_since"})
 
 SLASH: Final = "{slash:/?}"
 """An optional trailing slash for every route. Some clients send `[type]/?query`."""
-_A_PATIENT: Final = re.compile(r"/fhir/Patient/[0-9a-f]{32}")
+_A_PATIENT: Final = re.compile(r"/fhir/Patient/(?:[0-9a-f]{32}){1,2}")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 OriginCheck = Callable[[str], Awaitable[bool]]
 _ALLOWS_ORIGIN: Final = web.AppKey[OriginCheck]("allows origin")

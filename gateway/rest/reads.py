@@ -30,7 +30,7 @@ from consilium.gateway.gate.token_limits import (
     require_scope,
 )
 from consilium.gateway.rest import documents, history
-from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
+from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, chart_of, self_of
 from consilium.gateway.rest.authentication import (
     TokenResolver,
     authenticate_request,
@@ -115,7 +115,7 @@ class _Reader:
         asker = await authenticate_request(request, self._askers)
         require_scope(asker, "r", "Patient")
         asked = await read_parameters(request, EVERYTHING)
-        chart = await charts_of(request, self._charts).open(asker, patient_of(request.match_info["id"]))
+        chart = await charts_of(request, self._charts).open(asker, chart_of(request.match_info["id"]))
         base = base_of(request)
         wanted = await asyncio.to_thread(
             lambda: list(_wanted(chart, asked))
@@ -214,7 +214,7 @@ class _Reader:
         if kind == "Patient" and not any(
             one.find(kind, identifier) is not None for one in self._charts.opened(asker)
         ):
-            return [await self._charts.open(asker, patient_of(identifier))]
+            return [await self._charts.open(asker, chart_of(identifier))]
         if asker.patient is not None:
             return [await self._charts.open(asker, asker.patient)]
 

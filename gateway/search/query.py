@@ -32,6 +32,8 @@ TOTALS: Final = ("none", "estimate", "accurate")
 IGNORED: Final = frozenset({"_format", "_pretty"})
 """Parameters that affect only the response's encoding."""
 _IDENTITY: Final = re.compile(r"[0-9a-f]{32}")
+_CHART: Final = re.compile(r"(?:[0-9a-f]{32}){1,2}")
+"""The id of a local patient, or the longer one of another network's patient."""
 _BOOLEANS: Final = {"true": True, "false": False}
 
 
@@ -396,21 +398,22 @@ def types_of(query: Query) -> set[str]:
     return found
 
 
-def patients_of(query: Query) -> list[bytes]:
+def patients_of(query: Query, *, with_foreign: bool = False) -> list[bytes]:
     """Return the distinct ledger ids of the patients that a query specifies.
 
     Raises:
         Refused: `gateway.denied` for a malformed id. A missing patient must look the same as a denied one.
     """
+    pattern = _CHART if with_foreign else _IDENTITY
     for one in query.criteria:
         if isinstance(one, Comparison) and one.aspect == index.PLAIN and not one.negated:
             keys = [wanted.exact for wanted in one.wanted if isinstance(wanted.exact, tuple)]
             if query.type == "Patient" and one.parameter.name == "_id":
-                return _identities(str(identifier) for _, identifier in keys)
+                return _identities((str(identifier) for _, identifier in keys), pattern)
             if one.parameter.leads_to and "Patient" in one.parameter.leads_to:
                 names = [str(identifier) for kind, identifier in keys if _is_person(kind, one.parameter)]
                 if names:
-                    return _identities(names)
+                    return _identities(names, pattern)
     return []
 
 
@@ -423,15 +426,15 @@ def untyped_subjects(query: Query) -> list[bytes]:
         for wanted in one.wanted
         if "Patient" in one.parameter.leads_to and isinstance(wanted.exact, tuple) and not wanted.exact[0]
     )
-    return _identities(filter(_IDENTITY.fullmatch, names))
+    return _identities(filter(_CHART.fullmatch, names), _CHART)
 
 
 def _is_person(kind: object, parameter: Parameter) -> bool:
     return kind == "Patient" or (kind == "" and parameter.leads_to == {"Patient"})
 
 
-def _identities(names: Iterable[str]) -> list[bytes]:
+def _identities(names: Iterable[str], pattern: re.Pattern[str]) -> list[bytes]:
     found = dict.fromkeys(names)
-    if not all(_IDENTITY.fullmatch(one) for one in found):
+    if not all(pattern.fullmatch(one) for one in found):
         raise Refused("gateway.denied")
     return [bytes.fromhex(one) for one in found]

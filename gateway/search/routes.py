@@ -28,7 +28,7 @@ from consilium.gateway.gate.token_limits import (
     may_read,
     require_scope,
 )
-from consilium.gateway.rest.addresses import ROOT, TYPE, base_of, patient_of
+from consilium.gateway.rest.addresses import ROOT, TYPE, base_of, chart_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.responses import FORM_FORMAT, fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
@@ -201,7 +201,7 @@ class _Searcher:
         finder: PatientFinder | None,
     ) -> Sequence[OpenChart]:
         source = writes or self._charts
-        named = patients_of(query) if patient is None else [patient_of(patient)]
+        named = patients_of(query, with_foreign=True) if patient is None else [chart_of(patient)]
         if not named and asker.patient is not None:
             named = [asker.patient]
         if len(named) == 1:

@@ -16,7 +16,7 @@ from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, place
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.core import request_facts
-from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes, is_foreign
 from consilium.gateway.gate.token_limits import covered_patients, covers_patient, require_patient
 from consilium.gateway.writes.store import (
     OWN_ID,
@@ -163,7 +163,12 @@ class PendingWrites:
         if not LEDGER_ID.fullmatch(identifier):
             return None
         found = next(
-            (one.patient for one in self.charts.opened(requester) if one.versions(kind, identifier)), None
+            (
+                one.patient
+                for one in self.charts.opened(requester)
+                if one.versions(kind, identifier) and not is_foreign(one.patient)
+            ),
+            None,
         )
         if kind == "Patient":
             return found or bytes.fromhex(identifier)

@@ -21,7 +21,7 @@ from consilium.gateway.bulk.wards.members import KnownPatients
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.shared import opened_anywhere
-from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes, is_foreign
 from consilium.gateway.gate.token_limits import (
     covered_patients,
     covers_patient,
@@ -191,6 +191,7 @@ class TargetFinder:
         results = {
             (chart.patient, entry.id): entry
             for chart in opened
+            if not is_foreign(chart.patient)
             for entry in await asyncio.to_thread(_search, chart, query)
         }
         found: dict[str, CurrentVersion] = {}

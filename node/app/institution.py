@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from consilium.appkit import plugins
+from consilium.appkit.node_jobs import NodeContext
 from consilium.config.loader import Config
 from consilium.config.staff_names import StaffNames
 from consilium.contracts.access import readings
@@ -19,6 +20,7 @@ from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
+from consilium.node.app.application_jobs import ApplicationJobs
 from consilium.node.app.retention_expiry import RetentionExpiry
 from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
@@ -188,6 +190,9 @@ class Institution:
                 clock=parts.clock,
             )
 
+        self.jobs = ApplicationJobs(
+            NodeContext(lambda: store.state, parts.clock, None if submitter is None else submitter.submit)
+        )
         self.staff: StaffDirectory | None = None
         if parts.wallet is not None:
             self.staff = StaffDirectory(
@@ -211,6 +216,7 @@ class Institution:
         """Return the background tasks by name. Each can fail independently."""
         running = {
             **self.custody.parts(),
+            **self.jobs.parts(),
             "oversight": self.oversight.run,
             "private data forwarding": self.letters.run,
             "private data sweep": self._letter_sweep.run,

@@ -445,6 +445,7 @@ class _Node:
                 "backup": self._backups.status,
                 "licences": self._licences.status,
                 "witnesses": self._checkpoints.status,
+                "applications": self._institution.jobs.status,
                 "block_time": lambda: block_time_status(store.tip.time_ms, self._clock()),
                 "rules": self._rule_watch.status,
                 "rpc": lambda: self._rpc.status(),

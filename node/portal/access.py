@@ -12,13 +12,13 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from consilium.appkit import plugins
+from consilium.client.rpc.portal_client import token_digest
 from consilium.contracts.access import death, relatives
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.people import identity, licences, representation, vital_status
 from consilium.contracts.registry import default_registry
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag, verify
+from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.runtime.clock import NodeClock
@@ -31,7 +31,6 @@ STAFF_PREFIXES: Final = (keys.REVIEWS, keys.OPENINGS, keys.UNFOUNDED, keys.GLASS
 """State entries that are stored under an institution or a clinician, but lead to patients."""
 PART_ALIGNMENT_BYTES: Final = 8
 
-_TOKEN: Final = Tag("consilium/portal-token/1")
 _CREDENTIAL_KINDS: Final = frozenset({"credential.issued", "credential.revoked"})
 _SHARED_KINDS: Final = frozenset(one for one in default_registry().events if not one.startswith("erasure."))
 
@@ -41,11 +40,6 @@ class Credentials(NamedTuple):
 
     key: bytes | None
     time_ms: int
-
-
-def token_digest(chain_id: bytes, key: bytes, time_ms: int) -> Digest:
-    """Return the digest that a token's signature covers."""
-    return _TOKEN.digest(codec.encode((chain_id, key, time_ms)))
 
 
 def verify_token(token: str, chain_id: bytes, clock: NodeClock) -> Credentials:
@@ -128,5 +122,8 @@ def _acts_for(state: StateReader, caller: bytes | None, subject: bytes, credenti
     return (
         (known.kind == identity.GUEST and known.sponsor == subject)
         or representation.capacity_of(state, caller, subject, time_ms) is not None
-        or relatives.is_permitted(state, caller, subject, time_ms)
+        or (
+            identity.standing(state, caller) is None
+            and relatives.is_permitted(state, caller, subject, time_ms)
+        )
     )

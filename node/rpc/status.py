@@ -37,7 +37,7 @@ UNTOLD_LONG_MS: Final = 60_000
 
 PROBLEMS: Final = ("error", "problem", "certificate", "warning")
 """The section keys that report a problem if they are set."""
-WARNING_SECTIONS: Final = ("recovery", "block_time", "backup", "licences")
+WARNING_SECTIONS: Final = ("recovery", "block_time", "backup", "licences", "applications")
 """The sections whose `warning` a healthy node shows in its summary, most urgent first."""
 
 
@@ -65,7 +65,7 @@ class NodeStatus:
     sections: Mapping[str, Callable[[], Any]]
     """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
     `replication`, `letters`, `evidence`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`,
-    `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences`, `witnesses` and `portal`.
+    `joining`, `standing`, `recovery`, `backup`, `block_time`, `licences`, `witnesses`, `applications` and `portal`.
     """
     clock_ms: Callable[[], int]
     names: Mapping[bytes, str] = field(default_factory=dict)

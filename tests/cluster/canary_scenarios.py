@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from io import StringIO
 from pathlib import Path
 
+import msgspec
 import pytest
 from rich.console import Console
 
@@ -22,12 +23,14 @@ from consilium.applications.claims.model.cards import Card
 from consilium.applications.datasets import client as datasets, demo as datasets_demo
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.federation.tests import remote as other_network
 from consilium.applications.genomes import sample as genome_sample
 from consilium.applications.genomes.tests.files import write_panel
 from consilium.applications.prescription.model import slip
 from consilium.client import deposits, notifications, patient_requests
 from consilium.client.operations.records.records import HeaderFields, Payload, class_map_from
 from consilium.client.rpc import patient_requests as calls
+from consilium.client.session import Session
 from consilium.client.wallet import Wallet, save
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
@@ -474,6 +477,27 @@ async def supply(journey):
     yield
 
 
+async def federation(journey):
+    """A foreign clinician's name reaches the patient as private data. The link's only address is a local node."""
+    clinic, remote = journey.sessions[CLINIC], other_network.remote_for(journey.sessions[CLINIC])
+    body = remote.recognising(msgspec.structs.replace(other_network.NETWORK, addresses=[clinic.rpc.urls[0]]))
+    for member in journey.sessions.values():
+        await sdk.federation.recognise(member, body)
+    await journey.cluster.wait_level()
+    wallet, patient = Wallet.create("reader", "guest"), journey.cluster.session(0, journey.patient)
+    await clinic.act("federation.admit", remote.admitting(signing=wallet.signing))
+    await sdk.federation.consent(
+        patient, other_network.HOSPITAL, not_after_ms=clinic.clock_ms + 60 * 60 * 1000
+    )
+    await journey.cluster.wait_level()
+    reader = Session(clinic.rpc, clinic.genesis, wallet, sender=other_network.READER)
+    name = journey.unstored_word("foreign clinician")
+    await sdk.federation.introduce(reader, patient.identity, name)
+    assert await sdk.federation.reader_name(patient, reader.identity) == name
+    yield
+    assert await sdk.federation.reader_name(patient, reader.identity) == ""
+
+
 def demo_of(name):
     """Return the scenario of an application that has none: its demo, during which no canary may leak."""
 
@@ -492,6 +516,7 @@ SCENARIOS = {
     "claims": claims,
     "datasets": datasets_sale,
     "devices": devices,
+    "federation": federation,
     "genomes": genomes,
     "messages": messages,
     "prescription": prescription,

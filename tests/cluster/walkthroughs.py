@@ -15,6 +15,8 @@ from string import Template
 from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
+from consilium.applications.federation import client as federation
+from consilium.applications.federation.tests.remote import remote_for
 from consilium.applications.questions import demo as questions_demo
 from consilium.client.events import wait_until_visible
 from tests.architecture.rules import PROJECT
@@ -88,7 +90,9 @@ class Walker:
             await demo.tell(Stage(self._sessions, Teller(Console(file=StringIO(), width=80))))
         with chdir(self._root):
             await self._propose_recovery()
-        return {*WALKED, *DEMONSTRATED, "recovery"}
+        # One vote is no quorum, so no node contacts the network that it describes.
+        await federation.recognise(self._sessions[0], remote_for(self._sessions[0]).recognising())
+        return {*WALKED, *DEMONSTRATED, "federation", "recovery"}
 
     async def _walk(self, name):
         role, results = WALKED[name]

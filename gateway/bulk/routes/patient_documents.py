@@ -19,7 +19,7 @@ from consilium.gateway.gate.token_limits import (
     may_read,
     require_scope,
 )
-from consilium.gateway.rest.addresses import ID, ROOT, base_of, patient_of, self_of
+from consilium.gateway.rest.addresses import ID, ROOT, base_of, chart_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, declare_entry, ignored_entries, raw, searchset
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.rest.parameters import OperationParameters, read_parameters
@@ -51,7 +51,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         asker = await parts.asker(request, "r", "Patient")
         asked = await read_parameters(request, {"profile"})
         _require_supported_profile(asked)
-        chart = await charts_of(request, parts.charts).open(asker, patient_of(request.match_info["id"]))
+        chart = await charts_of(request, parts.charts).open(asker, chart_of(request.match_info["id"]))
         for entry in chart:  # The narrative may quote any readable resource.
             if may_read(asker, entry.type):
                 declare_entry(entry)
@@ -76,7 +76,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
             patient = await request.app[SENDERS].chart_id(asker, "Patient", patient)
         types, on_demand, base = asked.listed("type"), asked.flag("on-demand"), base_of(request)
         start, end = asked.time("start"), asked.time("end")
-        chart = await charts_of(request, parts.charts).open(asker, patient_of(patient))
+        chart = await charts_of(request, parts.charts).open(asker, chart_of(patient))
         found = [] if on_demand or asked.listed("profile") else documents(chart, types, start, end)
         if has_summary(types) and may_read(asker, "Patient"):
             found.append(summary_reference(chart, base, instant(parts.clock_ms())))
@@ -86,7 +86,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         return await fhir_response(request, bundle)
 
     async def read_reference(request: web.Request) -> web.StreamResponse:
-        patient = patient_of(request.match_info["id"].removeprefix(SUMMARY_PREFIX))
+        patient = chart_of(request.match_info["id"].removeprefix(SUMMARY_PREFIX))
         asker = await parts.asker(request, "r", "DocumentReference")
         require_scope(asker, "r", "Patient")
         chart = await charts_of(request, parts.charts).open(asker, patient)
@@ -103,7 +103,7 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         )
         for method in (web.get, web.post)
     ]
-    reference = f"{ROOT}/DocumentReference/{{id:{SUMMARY_PREFIX}[0-9a-f]{{32}}}}"
+    reference = f"{ROOT}/DocumentReference/{{id:{SUMMARY_PREFIX}(?:[0-9a-f]{{32}}){{1,2}}}}"
     return [*operations, web.get(reference, read_reference)]
 
 

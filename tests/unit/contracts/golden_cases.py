@@ -175,6 +175,8 @@ def _case(
         (
             "custody.",
             "documents.adopt",
+            "federation.end",
+            "federation.recognise",
             "governance.",
             "keys.",
             "allowance.",

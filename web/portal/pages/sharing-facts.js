@@ -40,7 +40,8 @@ export async function factsOf(session, patient, also = []) {
     const { kind, sponsor } = (await session.state("identity", one)) ?? {};
     if (kind === "patient") relatives.add(one);
     if (kind === "guest" && sponsor === session.identity) ownGuests.add(one);
-    if (kind === "guest") guests.add(one);
+    const isForeign = kind === "guest" && sponsor && (await session.state("identity", sponsor))?.kind === "guest";
+    if (kind === "guest" && !isForeign) guests.add(one);
     else people.set(one, kind === "practitioner" ? sponsor : null);
   }
   const ofMe = account?.representatives.find((one) => one.identity === session.identity);

@@ -60,6 +60,9 @@ export async function nameOf(session, id, waitMs = WAIT_MS) {
   if (all.get(id)?.name) return { at: "", ...all.get(id), short: digits };
   const one = await identityAt(session, id);
   if (one?.kind === "guest") {
+    const isForeign = one.sponsor && (await identityAt(session, one.sponsor))?.kind === "guest";
+    const abroad = isForeign && await (await import("./foreign-names.ts")).foreignName(session, id, one.sponsor);
+    if (abroad) return { ...abroad, voucher: "", short: digits };
     const name = one.sponsor === session.identity ? await guestName(session, id) : "";
     return { name, voucher: "", at: "", short: digits, isGuest: true };
   }

@@ -83,7 +83,7 @@ def test_the_only_free_strings_are_codes() -> None:
         "wider",
         "type",
     }
-    assert free == checked | {"application", "called", "name", "scheme"}
+    assert free == checked | {"addresses", "application", "called", "country", "name", "scheme"}
 
 
 @for_each("operation", sorted(plugins.registry().operations))

@@ -1,0 +1,45 @@
+"""The hooks through which the FHIR endpoint and the access log reach other networks (`appkit.hooks`)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from consilium.appkit import ForeignName, lazy_module
+from consilium.applications.federation import links
+from consilium.client import CertifiedState, Session, in_parts
+from consilium.contracts.api import foreign
+from consilium.ledger.api import StateReader
+
+if TYPE_CHECKING:
+    from consilium.applications.federation import client, readers
+else:
+    client = lazy_module("consilium.applications.federation.client")
+    readers = lazy_module("consilium.applications.federation.readers")
+
+
+def foreign_readers(institution: Session) -> readers.Readers:
+    """Return the sessions of an institution's practitioners in other networks."""
+    return readers.Readers(institution)
+
+
+async def foreign_names(
+    session: Session, patient: bytes, parties: Sequence[bytes]
+) -> dict[bytes, ForeignName]:
+    """Return the names of the foreign ones among `parties`."""
+
+    async def name_of(who: bytes) -> ForeignName | None:
+        known = await CertifiedState(session.rpc).judge(partial(_institution, who))
+        if known is None:
+            return None
+        person = await client.reader_name(session, who) if session.identity == patient else ""
+        return ForeignName(person, known.name, f"{known.called[:59]} ({known.country})")
+
+    found = await in_parts(list(parties), name_of)
+    return {who: name for who, name in zip(parties, found, strict=True) if name is not None}
+
+
+def _institution(who: bytes, state: StateReader) -> links.ForeignInstitution | None:
+    lineage = foreign.lineage(state, who)
+    return links.INSTITUTIONS.get(state, lineage[-2]) if len(lineage) > 1 else None

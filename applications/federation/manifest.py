@@ -1,0 +1,16 @@
+"""The manifest of the federation application."""
+
+from consilium.appkit import Application
+
+APPLICATION = Application(
+    name="federation",
+    summary="Links to other networks, whose clinicians can read with the patient's consent.",
+    contracts=("contract",),
+    client="client",
+    commands="cli",
+    errors="errors",
+    hooks="hooks",
+    node_job="follower",
+    portal="portal",
+    demo="demo",
+)

@@ -1,0 +1,59 @@
+"""An RPC client for a portal listener, which tells only authorised callers about a patient."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, TypeVar
+
+from consilium.client.rpc.client import RpcClient
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, SigningKey, Tag
+from consilium.ledger.errors import Refused
+
+GUARDED: Final = frozenset({"events.list", "receipt.get", "state.get"})
+"""The methods that take a token."""
+
+_TOKEN: Final = Tag("consilium/portal-token/1")
+_T = TypeVar("_T")
+
+
+def token_digest(chain_id: bytes, key: bytes, time_ms: int) -> Digest:
+    """Return the digest that a token's signature covers."""
+    return _TOKEN.digest(codec.encode((chain_id, key, time_ms)))
+
+
+class PortalClient(RpcClient):
+    """A client that proves control of `key` once a node has asked for it. The ordinary listener takes no token."""
+
+    def __init__(
+        self, urls: Sequence[str], chain_id: bytes, key: SigningKey, clock_ms: Callable[[], int]
+    ) -> None:
+        super().__init__(urls)
+        self._chain_id = chain_id
+        self._key = key
+        self._clock_ms = clock_ms
+        self._sends_token = False
+
+    async def _call(self, method: str, params: dict[str, Any], kind: type[_T], **options: Any) -> _T:
+        call = super()._call
+        return await self._authorised(method, lambda token: call(method, params | token, kind, **options))
+
+    async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
+        batch = super()._batch
+        return await self._authorised(
+            method, lambda token: batch(method, [one | token for one in params], kind)
+        )
+
+    async def _authorised(self, method: str, call: Callable[[dict[str, Any]], Awaitable[_T]]) -> _T:
+        if method not in GUARDED:
+            return await call({})
+        if not self._sends_token:
+            try:
+                return await call({})
+            except Refused as refusal:
+                if refusal.code != "portal.unauthorised":
+                    raise
+                self._sends_token = True
+        public, time_ms = self._key.public, self._clock_ms()
+        signature = self._key.sign(token_digest(self._chain_id, public, time_ms))
+        return await call({"token": f"{public.hex()}.{time_ms}.{signature.hex()}"})

@@ -1,0 +1,90 @@
+"""The state entry of past and pending upgrades, which `rules` maintains.
+
+It is separate from the votes, so that an application can read it without depending on the consensus package.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.contracts.kernel import fields, keys
+from consilium.contracts.kernel.operation import Slot
+from consilium.ledger import codec
+from consilium.ledger.state import StateReader
+from consilium.ledger.validators import VALIDATORS_MAX
+
+SHARED: Final = "shared"
+"""The name of the shared contracts, whose version is the protocol version."""
+SWITCHES_MAX: Final = 96
+WAITING_MAX: Final = 8
+"""The maximum number of pending upgrades."""
+NAME_CHARS_MAX: Final = 32
+VERSION_MAX: Final = 65_535
+
+Name = Annotated[
+    str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX, pattern="^[a-z][a-z0-9_]*$"), fields.RULE
+]
+Version = Annotated[int, msgspec.Meta(ge=0, le=VERSION_MAX), fields.RULE]
+
+
+class Rules(codec.Wire, frozen=True):
+    """A version of the shared contracts or of an application. Version 0 means inactive."""
+
+    name: Name
+    version: Version
+
+
+class Switch(codec.Wire, frozen=True):
+    """A pending upgrade with its approvals and ready validators.
+
+    `is_accepted` and `is_equipped` never revert, and it is frozen at `from_ms`.
+    """
+
+    name: Name
+    version: Version
+    from_ms: fields.Instant
+    approvals: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=VALIDATORS_MAX), fields.BALLOT]
+    equipped: Annotated[list[codec.Bytes32], msgspec.Meta(max_length=VALIDATORS_MAX), fields.VALIDATOR]
+    is_accepted: Annotated[bool, fields.BALLOT]
+    is_equipped: Annotated[bool, fields.BALLOT]
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the upgrade has both quorums and will activate at its time."""
+        return self.is_accepted and self.is_equipped
+
+    @property
+    def rules(self) -> Rules:
+        """The version that this upgrade activates."""
+        return Rules(self.name, self.version)
+
+
+class Switched(codec.Wire, frozen=True):
+    """An upgrade whose activation time has passed. `is_due` says whether it took effect."""
+
+    name: Name
+    version: Version
+    from_ms: fields.Instant
+    is_due: Annotated[bool, fields.BALLOT]
+
+
+class Switches(codec.Wire, frozen=True):
+    """The state entry of past and pending upgrades, each list sorted by activation time."""
+
+    past: Annotated[list[Switched], msgspec.Meta(max_length=SWITCHES_MAX), fields.RULE]
+    waiting: Annotated[list[Switch], msgspec.Meta(max_length=WAITING_MAX), fields.RULE]
+
+
+SWITCHES: Final = Slot(keys.RULES, (), Switches, 48 * 1024)
+
+
+def protocol_version(state: StateReader, time_ms: int) -> int:
+    """Return the protocol version from this entry alone, or 0 if there is none, as in versions 1 and 2."""
+    known = SWITCHES.get(state) or Switches([], [])
+    upgrades: list[Switched | Switch] = [*known.past, *known.waiting]
+    versions = [
+        one.version for one in upgrades if one.name == SHARED and one.is_due and one.from_ms <= time_ms
+    ]
+    return versions[-1] if versions else 0

@@ -1,0 +1,82 @@
+"""Read the chart of another network's patient, through an application's hook `foreign_readers`.
+
+Such a patient's id here is the first 16 bytes of their network's chain id, followed by their id there. It cannot
+collide with a local id, and tells the gateway which network to ask. That network decides and logs the access.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Final
+
+from consilium.appkit import plugins
+from consilium.appkit.hooks import ForeignReaders
+from consilium.client.operations.charts.scope import scope_of
+from consilium.client.session import Session
+from consilium.gateway.charts.records import ChartReader, ReadChart
+from consilium.gateway.core.requester import NETWORK_BYTES, FhirRequester
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
+
+TIMEOUT_S: Final = 40.0
+
+
+class ForeignCharts:
+    """Reads other networks' charts as the requester's practitioner."""
+
+    def __init__(self, institution: Session, clock_ms: Callable[[], int]) -> None:
+        self._institution = institution
+        self._clock_ms = clock_ms
+        self._readers: ForeignReaders | None = None
+
+    async def read(self, requester: FhirRequester, patient: bytes, before: ReadChart | None) -> ReadChart:
+        """Read a chart like `ChartReader.read`, and tell the patient who reads it."""
+        account = patient[NETWORK_BYTES:]
+        async with self._session(requester, patient) as (readers, session):
+            if (await scope_of(session, requester.purpose, account, wait=False)).permitted:
+                await readers.introduce(session, account, requester.name)
+            reader = ChartReader([session.rpc], self._clock_ms)
+            visiting = replace(requester, session=session, application=None)
+            return await reader.read(visiting, account, b"", before, is_told=True, served_as=patient)
+
+    async def permitted(self, requester: FhirRequester, patient: bytes) -> frozenset[bytes]:
+        """Return the compartments that the patient's network permits now. Its events do not reach this gateway."""
+        async with self._session(requester, patient) as (_, session):
+            return (await scope_of(session, requester.purpose, patient[NETWORK_BYTES:], wait=False)).permitted
+
+    async def close(self) -> None:
+        """Close the connections to other networks."""
+        if self._readers is not None:
+            await self._readers.close()
+
+    @asynccontextmanager
+    async def _session(
+        self, requester: FhirRequester, patient: bytes
+    ) -> AsyncIterator[tuple[ForeignReaders, Session]]:
+        """Yield the practitioner's session, and convert the other network's errors to the gateway's.
+
+        An error of that network, such as an expired key, must not look like a problem with the requester's login.
+        """
+        if requester.is_patient_app:
+            raise Refused("gateway.denied")
+        try:
+            if self._readers is None:
+                create = await asyncio.to_thread(plugins.offered, "foreign_readers")
+                self._readers = self._readers or create(self._institution)
+            async with asyncio.timeout(TIMEOUT_S):
+                yield (
+                    self._readers,
+                    await self._readers.session(patient[:NETWORK_BYTES], requester.session.identity),
+                )
+        except TimeoutError:
+            raise Refused("gateway.unreachable", f"the patient's network took over {TIMEOUT_S:g} s") from None
+        except Refused as refusal:
+            if refusal.code.startswith("gateway."):
+                raise
+            if is_transient_error(refusal) or refusal.code.startswith(("carrying.", "institutions.")):
+                raise Refused("gateway.unreachable", str(refusal)) from None
+            is_about_link = refusal.code.startswith("federation.")
+            raise Refused("gateway.denied", str(refusal) if is_about_link else "") from None

@@ -1,0 +1,63 @@
+"""Run the applications' node jobs (`appkit.node_jobs`), and report the problems that they return."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+import structlog
+
+from consilium.appkit import plugins
+from consilium.appkit.node_jobs import NodeContext
+from consilium.contracts.network import rules
+from consilium.ledger.errors import Refused
+
+INTERVAL_MS: Final = 30_000
+TICK_S: Final = 1.0
+"""How often the node's clock is read. A test network can move that clock forward."""
+
+_log = structlog.get_logger("consilium.node")
+
+
+class ApplicationJobs:
+    """The jobs of all installed applications."""
+
+    def __init__(self, context: NodeContext) -> None:
+        self._context = context
+        self._problems: dict[str, Sequence[Refused]] = {}
+
+    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """Return the background tasks by name. Each can fail independently."""
+        return {
+            f"job of {name}": partial(self._repeat, name)
+            for name, plugin in plugins.installed().items()
+            if plugin.manifest.node_job
+        }
+
+    def status(self) -> dict[str, Any]:
+        """Return the `applications` section of `NodeApi.status`."""
+        problems = [
+            {"code": one.code, "detail": one.words} for some in self._problems.values() for one in some
+        ]
+        return {"problems": problems, "warning": "; ".join(one["detail"] for one in problems)}
+
+    async def _repeat(self, name: str) -> None:
+        plugin, context = plugins.installed()[name], self._context
+        due_ms = context.clock_ms() + TICK_S * 1_000
+        while True:
+            await asyncio.sleep(TICK_S)
+            if (now_ms := context.clock_ms()) < due_ms:
+                continue
+            due_ms = now_ms + INTERVAL_MS
+            in_force = await asyncio.to_thread(rules.in_force, context.state(), now_ms)
+            problems: Sequence[Refused] = ()
+            if any(one.name == name for one in in_force):
+                run = await asyncio.to_thread(plugin.attribute, str(plugin.manifest.node_job), "run")
+                problems = await run(context)
+            reported = {one.code for one in self._problems.get(name, ())}
+            for one in problems:
+                if one.code not in reported:
+                    _log.warning(one.code, reason=one.detail)
+            self._problems[name] = problems
