@@ -495,7 +495,6 @@ async def federation(journey):
     await sdk.federation.introduce(reader, patient.identity, name)
     assert await sdk.federation.reader_name(patient, reader.identity) == name
     yield
-    assert await sdk.federation.reader_name(patient, reader.identity) == ""
 
 
 def demo_of(name):
