@@ -86,6 +86,7 @@ if TYPE_CHECKING:
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
     from consilium.appkit.demo_output import DemoWitness, SecondNetwork, Stage, Teller
+    from consilium.appkit.fhir_validation import fhir_problems
     from consilium.appkit.hooks import (
         Bind,
         Budget,
@@ -93,11 +94,13 @@ if TYPE_CHECKING:
         Earned,
         EarnedBy,
         EarningKey,
+        Estimate,
         FindBudget,
         FindCurrency,
         FindFunds,
         FindPrice,
         ForeignName,
+        FreeSlot,
         Funds,
         Issue,
         MakeEarned,
@@ -171,6 +174,7 @@ __all__ = [
     "Earned",
     "EarnedBy",
     "EarningKey",
+    "Estimate",
     "ExitStatus",
     "FhirOperation",
     "FindBudget",
@@ -179,6 +183,7 @@ __all__ = [
     "FindNode",
     "FindPrice",
     "ForeignName",
+    "FreeSlot",
     "Funds",
     "Issue",
     "Job",
@@ -236,6 +241,7 @@ __all__ = [
     "exact",
     "example",
     "exclusive_lock",
+    "fhir_problems",
     "find_node",
     "folded",
     "folder_of",

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
+from datetime import date
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from consilium.appkit.cli.nodes import Node
@@ -16,6 +17,8 @@ from consilium.client.session import Session
 from consilium.ledger.crypto import SigningKey
 
 if TYPE_CHECKING:
+    from consilium.appkit.demo_output import Stage
+    from consilium.client.wallet import Wallet
     from consilium.database import Database
 
 
@@ -51,6 +54,71 @@ class Packs(Protocol):
         self, session: Session, chosen: Node | Database, codes: Sequence[str]
     ) -> AbstractAsyncContextManager[Sale]:
         """Prepare the sale of the packs with these codes."""
+
+
+class FreeSlot(NamedTuple):
+    """An appointment that can be booked. `id` has at most 64 letters, digits and hyphens."""
+
+    id: str
+    practitioner: bytes
+    start_ms: int
+    end_ms: int
+
+
+class FindSlots(Protocol):
+    """Hook `free_slots`: list the appointments that a patient can book at an institution."""
+
+    async def __call__(
+        self, session: Session, institution: bytes, until_ms: int, region: str
+    ) -> list[FreeSlot]:
+        """Return the slots before `until_ms` in time order, for a patient in an ISO 3166 region.
+
+        If `region` is empty, the clinicians' licences are checked, but their regional permits are not.
+        """
+
+
+class Estimate(NamedTuple):
+    """A patient's share of a price in minor units: `low` if they have met their deductible, and `high` if they have
+    paid none of it.
+    """
+
+    low: int
+    high: int
+
+
+class EstimateShare(Protocol):
+    """Hook `estimate`: estimate what a member of a published insurance plan pays for one service."""
+
+    async def __call__(
+        self, session: Session, plan: bytes, day: date, code: str, price: int, currency: str
+    ) -> Estimate | None:
+        """Return the share, or None if the plan has no version for that day or uses another currency.
+
+        `plan` is the digest of any of the plan's versions, and `code` is `system|code`.
+        """
+
+
+class DemoSlots(Protocol):
+    """Hook `demo_slots`: let another application's demo publish a licensed clinician's slots, without a fee."""
+
+    async def __call__(self, clinic: Session, issuer: Session, clinician: Wallet, region: str) -> None:
+        """Permit the clinician for the region, and offer slots that begin within a quarter of an hour."""
+
+
+class DemoVisit(Protocol):
+    """Hook `demo_visit`: let another application's demo book and attend one of the slots of `demo_slots`."""
+
+    async def __call__(
+        self, patient: Session, clinic: Session, clinician: Wallet, slot: FreeSlot, region: str
+    ) -> None:
+        """Book the slot, and have both sides sign that the visit took place."""
+
+
+class DemoSale(Protocol):
+    """Hook `demo_sale`: let another application's demo license some patients' data and pay them."""
+
+    async def __call__(self, stage: Stage) -> str:
+        """Narrate a sale by the first institution to the second, and return the first patient's voucher code."""
 
 
 class Currency(NamedTuple):
@@ -313,11 +381,12 @@ class MakeVouchers(Protocol):
         until_ms: int,
         programme: bytes,
         keep: Callable[[Sequence[str]], None],
+        codes: Sequence[str] = (),
     ) -> Sequence[str]:
         """Create one voucher per amount, and return the codes in the same order.
 
         The codes are bearer secrets, so `keep` receives them before anything is sent. Submits once; the funds may
-        arrive in the same transaction.
+        arrive in the same transaction. A caller that has already saved new codes passes them as `codes`.
         """
 
 

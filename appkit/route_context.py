@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
@@ -65,6 +65,10 @@ class JobContext(Protocol):
         """The public URL of the FHIR endpoint, such as `https://host/fhir`."""
 
     @property
+    def portal_url(self) -> str:
+        """The public URL of the patients' portal, ending in a slash, or an empty string if none is known."""
+
+    @property
     def settings(self) -> Any:
         """The operator's settings as the type `Routes.settings`, or None if the application declares none."""
 
@@ -74,6 +78,14 @@ class JobContext(Protocol):
 
     def institution_name(self, institution: bytes) -> str:
         """Return the name of one of the network's institutions, or an empty string if it is unknown."""
+
+    async def search_public(
+        self, resources: Sequence[Mapping[str, Any]], kind: str, query: Mapping[str, Sequence[str]], base: str
+    ) -> dict[str, Any]:
+        """Run a FHIR search for the type `kind` over valid resources that concern no patient.
+
+        Returns one page as a Bundle whose URLs begin with `base`. Raises Refused `search.*`.
+        """
 
 
 class Context(JobContext, Protocol):

@@ -33,7 +33,7 @@ TIMEOUT_DEFAULT_S: Final = 60.0
 TIMEOUT_MAX_S: Final = 600.0
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,31}")
-_SEGMENT: Final = r"(?:[A-Za-z0-9._~-]|\{[a-z_]+\})+"
+_SEGMENT: Final = r"(?:[A-Za-z0-9._~$-]|\{[a-z_]+\})+"
 _PATH: Final = re.compile(rf"{_SEGMENT}(?:/{_SEGMENT})*")
 _OPERATION: Final = re.compile(r"(?:[A-Z][A-Za-z]+/(?:\{id\}/)?)?\$[a-z][a-z0-9-]*")
 

@@ -243,8 +243,8 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "charts": ("Asker", "BY_HAND", "read_chart"),
     "consent": ("FOREVER", "grant", "grant_provisions", "revoke"),
     "corrections": ("can_correct", "correct", "correction_operations"),
-    "credentials": ("issue", "licence_of"),
     "deposits": ("DELETED", "Deposit", "TEXT_CHARS_MAX", "pointer", "resolve", "store"),
+    "credentials": ("is_licensed", "issue", "licence_of", "revoke"),
     "drafts": (
         "DRAFT_BYTES_MAX",
         "Draft",

@@ -364,6 +364,7 @@ if TYPE_CHECKING:
     from consilium.applications.claims import client as claims
     from consilium.applications.datasets import client as datasets
     from consilium.applications.devices import client as devices
+    from consilium.applications.directory import client as directory
     from consilium.applications.federation import client as federation
     from consilium.applications.genomes import client as genomes
     from consilium.applications.messages import client as messages
@@ -383,6 +384,7 @@ if TYPE_CHECKING:
         "claims",
         "datasets",
         "devices",
+        "directory",
         "federation",
         "genomes",
         "messages",

@@ -154,9 +154,10 @@ async def vouchers(
     until_ms: int,
     programme: bytes,
     keep: Callable[[Sequence[str]], None],
+    codes: Sequence[str] = (),
 ) -> list[str]:
     """Issue vouchers from a programme and return their codes. The programme may be funded in the same transaction."""
-    made = [voucher.new() for _ in amounts]
+    made = [voucher.read(one) for one in codes] or [voucher.new() for _ in amounts]
     codes = [one.code for one in made]
     keep(codes)
     await client.give(session, currency, amounts, until_ms, source=programme, vouchers=made, is_there=False)

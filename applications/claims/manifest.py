@@ -12,6 +12,7 @@ APPLICATION = Application(
     stores=(
         Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
     ),
+    hooks="hooks",
     routes="routes",
     converter="formats.converter",
     privacy="privacy",

@@ -3,9 +3,10 @@
     known = await client.offer(hospital, documents.read_offer(raw), until_ms)
     word = await client.vouch(hospital, known.id, university, request.met(named), until_ms)
     placed = await client.order(university, known.id, request.asked, word)  # holds the price in escrow
-    parcel = await client.deliver(hospital, placed.id, rows)                # checks each patient's consent
+    parcel = await client.deliver(hospital, placed.id, rows, store=store)   # checks each patient's consent
     table = await client.accept(university, placed.id, parcel.sealed)
-    earned = await client.earn(hospital, placed.id)                         # pays provider and patients
+    await client.collect(hospital, store, placed.id)                        # pays the provider
+    await client.pay(hospital, store)                                       # pays the patients of many orders
 
 Every operation is dry-run before it is sent, because a rejected transaction stays in the chain permanently.
 """
@@ -20,11 +21,11 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import Waits, plugins
+from consilium.appkit import LazyStore, Waits, plugins
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
 from consilium.applications.datasets.contract.duo import Asked, Condition, RequestDecision
-from consilium.applications.datasets.errors import BAD_DATA, BAD_OFFER, BAD_POOL, WITHDRAWN
+from consilium.applications.datasets.errors import BAD_DATA, BAD_OFFER, BAD_POOL, NOT_RECORDED, WITHDRAWN
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.model.delivery import Row
@@ -38,11 +39,13 @@ from consilium.applications.datasets.operations.queries import (
     orders as orders,
     parse_description,
 )
+from consilium.applications.datasets.payouts.model import Earnings, Payment
 from consilium.client import (
     Act,
     CertifiedState,
     Committed,
     Disclosure,
+    PatientChannel,
     Session,
     as_one,
     new_id,
@@ -401,6 +404,7 @@ async def deliver(
     leave_out: bool = False,
     whole: bool = False,
     keep: Callable[[bytes], None] = lambda sealed: None,
+    store: LazyStore | None = None,
 ) -> Parcel:
     """Deliver these patients' data after checking each patient's current consent on the ledger.
 
@@ -410,6 +414,7 @@ async def deliver(
         leave_out: Exclude patients who do not permit the use, instead of failing.
         whole: As for `research.exclusions`.
         keep: Called with the encrypted file before the delivery is recorded, because the file cannot be reproduced.
+        store: The institution's store, which records the patients so that `pay` can pay them.
 
     Returns:
         The encrypted table for the buyer, its digest, the number of patients, and those left out.
@@ -436,7 +441,12 @@ async def deliver(
     body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
     await _dry_run(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
     disclosure = Disclosure("datasets", identifier, known.buyer, research.RESEARCH)
-    await research.record_use(session, disclosure, [one for one in patients if one not in out])
+    delivered = [one for one in patients if one not in out]
+    await research.record_use(session, disclosure, delivered)
+    if store is not None and known.offer.share:
+        from consilium.applications.datasets.payouts.store import add_members
+
+        await store.run(partial(add_members, order=identifier, patients=delivered), write=True)
     keep(sealed)
     await _send_operation(session, "datasets.deliver", body)
     return Parcel(sealed, body.content, body.people, out)
@@ -484,6 +494,70 @@ async def dispute(session: Session, identifier: bytes) -> Committed:
     return await _submit(session, "datasets.dispute", contract.Dispute(identifier))
 
 
+async def collect(session: Session, store: LazyStore, identifier: bytes) -> int:
+    """Collect an order's price, and leave the patients' share in the programme until `pay`.
+
+    Args:
+        store: The store that `deliver` received.
+        identifier: The order's id.
+
+    Returns:
+        The provider's part in minor units.
+
+    Raises:
+        Refused: `datasets.not_recorded`, and as `earn`.
+    """
+    from consilium.applications.datasets.payouts.store import mark_collected
+
+    known = await look_order(session, identifier)
+    acts = await _collecting(session, identifier, known)
+    # The mark comes first, so that the patients are paid even if the transaction's response is lost.
+    mark = partial(mark_collected, order=identifier, time_ms=await session.tip_ms())
+    if known.offer.share and not await store.run(mark, write=True):
+        raise NOT_RECORDED(identifier.hex())
+    await as_one(session, *acts)
+    return known.offer.price - known.offer.share
+
+
+async def pay(session: Session, store: LazyStore, *, now: bool = False) -> list[Payment]:
+    """Pay the shares of all collected orders as equal vouchers, one for each patient. This is idempotent.
+
+    If one offer or disease accounts for more than half of the patients, the payout waits up to 30 days for other
+    orders. It then adds other patients who consent to research, so that a voucher does not identify a study.
+
+    Args:
+        store: The store that `collect` received.
+        now: Whether to skip that wait.
+
+    Returns:
+        The payments that this call made.
+
+    Raises:
+        Refused: `accounts.*`, `database.*`, and as `Session.submit`.
+    """
+    from consilium.applications.datasets.payouts import paying
+
+    terms = paying.Terms(programme_of(session.identity, PROGRAMME), VOUCHER_MS, VOUCHERS_MAX)
+    return await paying.pay(session, store, terms, now)
+
+
+async def earnings(session: Session, provider: bytes, patient: bytes | None = None) -> Earnings:
+    """Fetch a patient's vouchers from an institution, as the patient or a guardian.
+
+    Args:
+        provider: The institution that licensed the data.
+        patient: The patient, if the session is a guardian's.
+
+    Returns:
+        The vouchers, newest first, and the number of sales that are not paid yet.
+
+    Raises:
+        Refused: `institutions.unreached`, `representation.not_appointed`, `identity.*` or `rpc.*`.
+    """
+    channel = await PatientChannel.open(session, "datasets", provider, patient)
+    return msgspec.json.decode(await channel.call("earnings"), type=Earnings)
+
+
 async def earn(
     session: Session,
     identifier: bytes,
@@ -491,7 +565,7 @@ async def earn(
     pooled_with: Sequence[bytes] = (),
     keep: Callable[[Sequence[str]], None] = lambda codes: None,
 ) -> Earned:
-    """Collect payment for orders and issue the patients' share as equal vouchers.
+    """Collect payment for orders and issue the patients' share as voucher codes to hand out.
 
     The buyer must have accepted every delivery or let the dispute period pass. Up to VOUCHERS_MAX patients are paid
     in the same transaction. Anyone who sees a voucher can tell from the ledger which orders funded it, so pool

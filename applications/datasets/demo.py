@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from consilium.appkit import PATIENT, SECOND_PATIENT, Stage, demo_actors, plugins
+from consilium.appkit import PATIENT, SECOND_PATIENT, LazyStore, Stage, StoreLocation, demo_actors, plugins
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract.duo import Asked
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.datasets.operations import queries
 from consilium.applications.datasets.operations.queries import ListedOffer
+from consilium.applications.datasets.payouts import store as tables
+from consilium.applications.datasets.payouts.model import SCHEMA_MODULE, STORE_NAME
 from consilium.client import Session, consent, new_id, research
 from consilium.contracts.api import DAY_MS
 
@@ -38,6 +42,12 @@ WANTED: Final = {
 
 async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
+    with TemporaryDirectory() as folder:
+        await full_sale(stage, _store_in(folder))
+
+
+async def full_sale(stage: Stage, store: LazyStore) -> None:
+    """Narrate the whole story, with the hospital's data in `store`."""
     teller = stage.teller
     hospital, university, _, bank = stage.sessions
     await _fund(bank, university)
@@ -73,22 +83,57 @@ async def tell(stage: Stage) -> None:
         for place, one in enumerate(patients.values())
     ]
     await stage.refused(client.deliver(hospital, order, rows), "datasets")
-    parcel = await client.deliver(hospital, order, rows, leave_out=True)
+    parcel = await client.deliver(hospital, order, rows, leave_out=True, store=store)
     table = await client.accept(university, order, parcel.sealed)
     teller.answer(f"The data of {parcel.people} patients is delivered under pseudonyms", True)
     for line in table.decode().splitlines()[:2]:
         teller.row(line)
 
     teller.heading("Patients get their share")
-    earned = await client.earn(hospital, order)
-    currency = known.offered.offer.currency
-    own, each = [await queries.written(hospital, currency, units) for units in (earned.own, earned.each)]
-    teller.tell(
-        f"The university has accepted the data, so the hospital receives {own}. The rest is paid as "
-        f"{len(earned.vouchers)} vouchers of {each}, which name the order but no patient:"
+    await _pay(stage, store, order, patients[PATIENT])
+
+
+async def short_sale(stage: Stage) -> str:
+    """Narrate only a sale and its payout, and return the first patient's voucher code."""
+    hospital, university, _, bank = stage.sessions
+    await _fund(bank, university)
+    patients = [await demo_actors.patient(hospital, name) for name in PATIENTS[:2]]
+    for one in patients:
+        await _permit(one, hospital)
+    stage.teller.heading("Patients get their share when their data is licensed")
+    stage.teller.tell(
+        f"{PATIENT} and {SECOND_PATIENT} consent to research, and a university licenses their data."
     )
-    for code in earned.vouchers:
-        teller.row(code)
+    terms = documents.offer_of(OFFERED | {"smallest": len(patients)})
+    order = await _order(
+        hospital, university, await client.offer(hospital, terms, await hospital.tip_ms() + MONTH_MS)
+    )
+    rows = [Row(one.identity, {"diagnosis": "melanoma", "age": "52"}) for one in patients]
+    with TemporaryDirectory() as folder:
+        store = _store_in(folder)
+        await client.accept(
+            university, order, (await client.deliver(hospital, order, rows, store=store)).sealed
+        )
+        return await _pay(stage, store, order, patients[0])
+
+
+def _store_in(folder: str) -> LazyStore:
+    return LazyStore(StoreLocation(Path(folder) / STORE_NAME), SCHEMA_MODULE)
+
+
+async def _pay(stage: Stage, store: LazyStore, order: bytes, patient: Session) -> str:
+    """Collect an order, pay its patients, and return one patient's voucher code."""
+    hospital = stage.sessions[HOSPITAL]
+    units, paid = await client.collect(hospital, store, order), await client.pay(hospital, store, now=True)
+    (voucher, _), *_ = await store.run(lambda transaction: tables.payments_of(transaction, patient.identity))
+    currency = bytes.fromhex(voucher.currency)
+    own, each = [await queries.written(hospital, currency, one) for one in (units, voucher.units)]
+    stage.teller.tell(
+        f"The university has accepted the data, so the hospital receives {own}. A separate payout creates "
+        f"{len(paid)} equal vouchers of {each}, which name no order and no patient. {PATIENT} gets this one:"
+    )
+    stage.teller.row(voucher.code)
+    return voucher.code
 
 
 async def _fund(bank: Session, university: Session) -> None:

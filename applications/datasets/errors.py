@@ -51,6 +51,11 @@ NOT_MET: Final = Refusal(
     "The message gives the reason for each visa. The researcher can request new visas from their issuer. "
     "The institution's issuers file lists the trusted issuers.",
 )
+NOT_RECORDED: Final = Refusal(
+    "datasets.not_recorded",
+    "The institution's database does not list the patients of this order, so it cannot pay them in the portal.",
+    "Collect the order with `consilium datasets earn --vouchers FILE`, and hand out the codes.",
+)
 NOT_SEEN: Final = Refusal(
     "datasets.not_seen",
     "The file was not encrypted for this institution, or was altered in transit.",
@@ -71,6 +76,7 @@ REFUSALS: Final = declared(
     BAD_POOL,
     BAD_REQUEST,
     NOT_MET,
+    NOT_RECORDED,
     NOT_SEEN,
     WITHDRAWN,
 )

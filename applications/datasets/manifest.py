@@ -1,6 +1,6 @@
 """The manifest of the datasets application."""
 
-from consilium.appkit import Application
+from consilium.appkit import Application, Store
 
 APPLICATION = Application(
     name="datasets",
@@ -9,6 +9,12 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    stores=(
+        Store("datasets", "The patients of unpaid sales, and patients' vouchers.", schema="payouts.store"),
+    ),
+    privacy="payouts.calls",
+    patient_calls="payouts.calls",
+    hooks="hooks",
     routes="routes.declaration",
     portal="portal",
     demo="demo",

@@ -1,14 +1,18 @@
-"""The hooks that let other applications reward visits (`appkit.hooks`)."""
+"""The hooks that let other applications find slots and reward visits (`appkit.hooks`)."""
 
 from __future__ import annotations
 
 import re
+from functools import partial
 from typing import Final
 
-from consilium.applications.visit import contract
+from consilium.appkit import PATIENT, FreeSlot
+from consilium.applications.visit import client, contract
 from consilium.applications.visit.model import booking_token
-from consilium.client import named_file
-from consilium.ledger.api import SigningKey
+from consilium.applications.visit.operations import queries
+from consilium.client import CertifiedState, Session, Wallet, credentials, named_file, published_documents
+from consilium.contracts.api import DAY_MS, credentials as licences
+from consilium.ledger.api import SigningKey, StateReader
 
 _SLIP: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IGNORECASE)
 """Matches a booking code only in the last part of a link, because file and host names may also contain the word."""
@@ -26,3 +30,49 @@ def earning_key(text: str) -> SigningKey | None:
         Refused: `visit.bad_code` if the code contains a typing error.
     """
     return booking_token.read(text).signing if _SLIP.search(text) and named_file(text) is None else None
+
+
+async def free_slots(session: Session, institution: bytes, until_ms: int, region: str) -> list[FreeSlot]:
+    """Return the slots that the ledger would let a patient in `region` book."""
+    if await session.state(contract.FORMS, institution) is None:
+        return []
+    time_ms, state, found = await session.tip_ms(), CertifiedState(session.rpc), []
+    for one in await queries.hours(session, institution, time_ms - contract.LENGTH_MS_MAX, until_ms):
+        for place in one.free(time_ms):
+            start_ms, end_ms = one.begins_ms(place), one.begins_ms(place + 1)
+            if start_ms < until_ms and await state.judge(partial(_may_treat, one.offer, region, end_ms - 1)):
+                found.append(FreeSlot(f"{one.id.hex()}-{place}", one.offer.practitioner, start_ms, end_ms))
+    return sorted(found, key=lambda slot: slot.start_ms)
+
+
+def _may_treat(offer: contract.Offered, region: str, time_ms: int, state: StateReader) -> bool:
+    problem = licences.problem_of(state, offer.licence, offer.practitioner, licences.LICENCE, time_ms)
+    return problem is None and (not region or contract.may_see(state, offer.practitioner, region, time_ms))
+
+
+async def demo_slots(clinic: Session, issuer: Session, clinician: Wallet, region: str) -> None:
+    """Offer six slots, after publishing a consent form if the clinic has none."""
+    now_ms = await clinic.tip_ms()
+    if await clinic.state(contract.FORMS, clinic.identity) is None:
+        text = b"I agree to be treated at this appointment."
+        form, _ = await published_documents.publish(clinic, text, "consent.to-visit", 1, "text/plain")
+        await client.form(clinic, form)
+    await client.permit(issuer, clinician.identity, region, now_ms + 30 * DAY_MS)
+    licence = await credentials.licence_of(clinic, clinician.identity)
+    start_ms = (now_ms // contract.MINUTE_MS + 14) * contract.MINUTE_MS
+    await client.offer(clinic, clinician, licence, start_ms, minutes=30, places=6)
+
+
+async def demo_visit(
+    patient: Session, clinic: Session, clinician: Wallet, slot: FreeSlot, region: str
+) -> None:
+    """Book a slot, join it from both sides, and confirm that the visit took place."""
+    identifier, _, place = slot.id.partition("-")
+    offers = await queries.hours(clinic, clinic.identity, slot.start_ms - DAY_MS, slot.end_ms)
+    offer = next(one for one in offers if one.id.hex() == identifier)
+    token = await client.book(patient, offer, int(place), client.Letter(PATIENT), region=region)
+    key = client.derive_session_key(clinician, clinic.chain_id, offer.id)
+    await client.join(patient, token)
+    await client.join(clinic, key, visit=token.visit)
+    confirmed = client.confirming(patient, token, clinic.clock_ms + DAY_MS)
+    await client.end(clinic, key, token.visit, confirmed=confirmed)

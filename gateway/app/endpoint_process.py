@@ -140,6 +140,7 @@ async def _run(
             members=lambda: _members(institution, asked),
         )
         told = {"url": url}
+        portal = portal_url("" if tried else config.login.patient_portal, _pages(config))
         if tried is not None:
             one = await dev_auth.begin(institution, tried)
             askers: TokenResolver = one
@@ -147,7 +148,6 @@ async def _run(
             smart = None
             told["token"] = one.token
         else:
-            portal = portal_url(config.login.patient_portal, _pages(config))
             named = (
                 partial(new_staff.announce, at_node.database)
                 if section.node
@@ -189,6 +189,7 @@ async def _run(
                 audit,
                 at_node.recorder,
                 plugins.routes(),
+                portal,
             ),
             hospital,
             askers,

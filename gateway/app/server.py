@@ -123,6 +123,7 @@ class InstitutionContext:
         audit: The audit feed, if one is configured.
         recorder: The supervisor of the recorder process, if there is one.
         applications: The applications' HTTP routes.
+        portal_url: The URL of the patients' portal, if it is known.
     """
 
     session: Session
@@ -134,6 +135,7 @@ class InstitutionContext:
     audit: AuditFeed | None = None
     recorder: RecorderSupervisor | None = None
     applications: Mapping[str, Routes] = field(default_factory=dict)
+    portal_url: str = ""
 
 
 def routes_of(
@@ -204,6 +206,7 @@ async def serve(
         stores.senders,
         exchange.writer,
         hospital.names,
+        own.portal_url,
     )
     applications = await asyncio.to_thread(
         ApplicationRoutes, with_built_in(own.applications), services, askers, BUILT_IN

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -30,6 +30,7 @@ from consilium.gateway.gate.token_limits import (
 from consilium.gateway.ihe.directory import PatientDirectory
 from consilium.gateway.rest.addresses import ROOT
 from consilium.gateway.rest.responses import decode, encode
+from consilium.gateway.search.public import search_public
 from consilium.gateway.smart.patients import NAME_CHARS_MAX, Patients
 from consilium.gateway.writes.requests import Writer, WriteRequest
 from consilium.gateway.writes.sender_ids import SenderIds
@@ -53,6 +54,7 @@ class Services:
     senders: SenderIds
     writer: Writer
     names: Mapping[bytes, str]
+    portal_url: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +86,17 @@ class ApplicationContext:
     def base_url(self) -> str:
         """The public URL of the application's routes."""
         return f"{self.fhir_url.removesuffix(ROOT)}{APPS}/{self.application}"
+
+    @property
+    def portal_url(self) -> str:
+        """The public URL of the patients' portal."""
+        return self.services.portal_url
+
+    async def search_public(
+        self, resources: Sequence[Mapping[str, Any]], kind: str, query: Mapping[str, Sequence[str]], base: str
+    ) -> dict[str, Any]:
+        """Search resources that concern no patient."""
+        return await asyncio.to_thread(search_public, resources, kind, query, base)
 
     def institution_name(self, institution: bytes) -> str:
         """Return an institution's name, or an empty string."""

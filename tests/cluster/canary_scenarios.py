@@ -15,7 +15,7 @@ import pytest
 from rich.console import Console
 
 from consilium import sdk
-from consilium.appkit import plugins
+from consilium.appkit import LazyStore, StoreLocation, plugins
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.claims.cli.context import whole_card
@@ -23,6 +23,7 @@ from consilium.applications.claims.model.cards import Card
 from consilium.applications.datasets import client as datasets, demo as datasets_demo
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.datasets.payouts import model as payouts
 from consilium.applications.federation.tests import remote as other_network
 from consilium.applications.genomes import sample as genome_sample
 from consilium.applications.genomes.tests.files import write_panel
@@ -278,8 +279,15 @@ async def datasets_sale(journey):
     offer = await datasets.offer(clinic, terms, await clinic.tip_ms() + datasets_demo.MONTH_MS)
     order = await datasets_demo._order(clinic, buyer, offer)
     row = Row(journey.patient.identity, {"diagnosis": journey.unstored_word("dataset row"), "age": "42"})
-    parcel = await datasets.deliver(clinic, order, [row])
+    store = LazyStore(StoreLocation(journey.folders[CLINIC] / payouts.STORE_NAME), payouts.SCHEMA_MODULE)
+    parcel = await datasets.deliver(clinic, order, [row], store=store)
     assert journey.word("dataset row").encode() in await datasets.accept(buyer, order, parcel.sealed)
+    await datasets.collect(clinic, store, order)
+    await datasets.pay(clinic, store, now=True)
+    (voucher,) = (
+        await datasets.earnings(journey.cluster.session(0, journey.patient), clinic.identity)
+    ).payments
+    journey.canaries.secret("dataset voucher", voucher.code.encode())
     yield
 
 

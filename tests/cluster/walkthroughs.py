@@ -14,7 +14,10 @@ from string import Template
 
 from rich.console import Console
 
+from consilium.appkit import LazyStore, StoreLocation
 from consilium.appkit.demo_output import Stage, Teller
+from consilium.applications.datasets import demo as datasets_demo
+from consilium.applications.datasets.payouts import model as payouts
 from consilium.applications.federation import client as federation
 from consilium.applications.federation.tests.remote import remote_for
 from consilium.applications.questions import demo as questions_demo
@@ -58,7 +61,7 @@ WALKED = {
         },
     ),
 }
-DEMONSTRATED = ("datasets", "genomes", "register", "timestamps", "vaccination", "visit")
+DEMONSTRATED = ("directory", "genomes", "register", "timestamps", "vaccination", "visit")
 LAST_STEP = {"trials": "trials data"}
 """The rest of this walkthrough stops a node, and adds nothing to the site's store."""
 
@@ -85,14 +88,16 @@ class Walker:
             (self._root / name).mkdir()
             with chdir(self._root / name):
                 await self._walk(name)
+        stage = Stage(self._sessions, Teller(Console(file=StringIO(), width=80)))
+        location = StoreLocation(next(iter(self._folders.values())) / payouts.STORE_NAME)
+        await datasets_demo.full_sale(stage, LazyStore(location, payouts.SCHEMA_MODULE))
         for name in DEMONSTRATED:
-            demo = import_module(f"consilium.applications.{name}.demo")
-            await demo.tell(Stage(self._sessions, Teller(Console(file=StringIO(), width=80))))
+            await import_module(f"consilium.applications.{name}.demo").tell(stage)
         with chdir(self._root):
             await self._propose_recovery()
         # One vote is no quorum, so no node contacts the network that it describes.
         await federation.recognise(self._sessions[0], remote_for(self._sessions[0]).recognising())
-        return {*WALKED, *DEMONSTRATED, "federation", "recovery"}
+        return {*WALKED, *DEMONSTRATED, "datasets", "federation", "recovery"}
 
     async def _walk(self, name):
         role, results = WALKED[name]

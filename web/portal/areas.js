@@ -23,7 +23,7 @@ import { addTexts } from "./parts/language.js";
 
 /**
  * What an application's `index.js` has: its areas, and what it has to do with rewards (`parts/earning.js`).
- * @typedef {Areas & {rewards?: string, earning?: () => Promise<{earningKey: (given: string | Uint8Array) => any}>,
+ * @typedef {Areas & import("./parts/hooks.ts").HookLoaders & {rewards?: string, earning?: () => Promise<{earningKey: (given: string | Uint8Array) => any}>,
  *   medications?: () => Promise<import("./chart/prescriptions.ts").MedicationsModule>}} Brought
  */
 

@@ -21,6 +21,7 @@ MODULES: Final = {
         "take-back",
         "rate",
     ),
+    "payouts": ("pay", "earnings"),
 }
 """The commands of each module."""
 

@@ -9,6 +9,7 @@ from typing import Annotated
 
 from consilium.appkit import (
     Answer,
+    Node,
     argument,
     committed,
     example,
@@ -30,6 +31,7 @@ from consilium.applications.datasets.cli.parsers import (
     RequestArgument,
     WordArgument,
 )
+from consilium.applications.datasets.cli.payouts import store_at
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.operations import queries, researcher_checks
@@ -105,6 +107,7 @@ async def decide(
 @signed(by=institution)
 async def deliver(
     session: Session,
+    chosen: Node,
     order: OrderArgument,
     out: options.OutFile,
     data: Annotated[
@@ -133,7 +136,13 @@ async def deliver(
     else:
         rows = delivery.read_table(read_given(data, delivery.DATA_BYTES_MAX), identity_id)
     parcel = await client.deliver(
-        session, order, rows, leave_out=leave_out, whole=sensitive, keep=partial(write_new, out)
+        session,
+        order,
+        rows,
+        leave_out=leave_out,
+        whole=sensitive,
+        keep=partial(write_new, out),
+        store=store_at(session, chosen),
     )
     left_out = {one.hex(): basis for one, basis in parcel.left_out.items()}
     value = {"order": order.hex(), "people": parcel.people, "left_out": left_out, "file": str(out)}
@@ -168,16 +177,17 @@ async def dispute(session: Session, order: OrderArgument) -> Answer:
     )
 
 
-@app.command("earn", epilog=example("consilium datasets earn 9f3e… --vouchers codes.txt --node demo/node-0"))
+@app.command("earn", epilog=example("consilium datasets earn 9f3e… --node demo/node-0"))
 @signed(by=institution)
 async def earn(
     session: Session,
+    chosen: Node,
     order: OrderArgument,
     vouchers: Annotated[
         Path | None,
         option(
             "--vouchers FILE",
-            "The file for the patients' voucher codes, one per line. Anyone who has a code can redeem it.",
+            "Write voucher codes to this file, instead of paying in the portal. Anyone who has a code can redeem it.",
             parser=free_path,
         ),
     ] = None,
@@ -192,11 +202,21 @@ async def earn(
 ) -> Answer:
     """Collect payment for an order once the buyer has accepted it or has not responded for three days.
 
-    The patients' share is paid as vouchers of equal value. Distribute them in random order. The ledger shows which
-    orders funded a voucher, so use --with to collect orders about different diseases together.
+    The patients' share stays in a programme until `pay` pays them in the portal. With --vouchers, you hand out codes
+    yourself, in random order. The ledger shows which orders funded those, so use --with to collect orders about
+    different diseases together.
     """
     offer = (await queries.order(session, order)).offer
     currency, kept = offer.currency, list[str]()
+    store, orders = store_at(session, chosen), list(dict.fromkeys((order, *(pooled_with or ()))))
+    if offer.share and vouchers is None and store is not None:
+        if len(orders) > 1:
+            raise Refused(
+                "cli.bad_value", "--with needs --vouchers, because `pay` pools all collected orders"
+            )
+        own = await queries.written(session, currency, await client.collect(session, store, order))
+        value = {"order": order.hex(), "own": own, "vouchers": 0}
+        return Answer(value, f"{own} for this institution. `consilium datasets pay` pays the patients")
     if offer.share and vouchers is None:
         raise Refused(
             "cli.bad_value",
@@ -209,6 +229,10 @@ async def earn(
             write_over(vouchers, "".join(f"{code}\n" for code in kept).encode(), SECRET_MODE)
 
     done = await client.earn(session, order, pooled_with=pooled_with or (), keep=keep)
+    if offer.share and store is not None:
+        from consilium.applications.datasets.payouts.store import forget
+
+        await store.run(partial(forget, orders=orders), write=True)
     if currency is None:
         return Answer(
             {"order": order.hex(), "own": None, "vouchers": 0},

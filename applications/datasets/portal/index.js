@@ -1,1 +1,1 @@
-export default { staff: () => import("./staff.ts") };
+export default { patient: () => import("./patient.ts"), staff: () => import("./staff.ts") };

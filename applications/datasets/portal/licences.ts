@@ -6,6 +6,7 @@ import { DatasetsPage, orderColumns, orderDetails } from "./common.ts";
 import type { Order } from "./types.ts";
 
 const isDeliverable = ({ state, deliveries_left: left }: Order): boolean => state === "open" || state === "disputed" || (state === "accepted" && left > 0);
+const isCollectable = ({ state, deliveries_left: left }: Order): boolean => (state === "accepted" || state === "delivered") && left === 0;
 const needsAction = (order: Order): boolean => order.state === "asked" || isDeliverable(order);
 
 class LicencesPage extends DatasetsPage {
@@ -21,7 +22,7 @@ class LicencesPage extends DatasetsPage {
     const order = this.#orders.find((one) => one.id === this.path[0]);
     if (!order) return this.#list();
     return html`${backLink("#/licences", t("licences.back"))}${orderDetails(order, [t("licences.buyer"), this.institution(order.buyer)])}
-      ${order.state === "asked" ? this.#review(order) : isDeliverable(order) ? this.#delivery(order) : nothing}`;
+      ${order.state === "asked" ? this.#review(order) : isDeliverable(order) ? this.#delivery(order) : isCollectable(order) ? this.#collection(order) : nothing}`;
   }
 
   #list(): unknown {
@@ -45,6 +46,13 @@ class LicencesPage extends DatasetsPage {
       },
     });
     return html`<p>${t("licences.reviewHint")}</p><div class="buttons">${button(true)}${button(false)}</div>`;
+  }
+
+  #collection(order: Order): unknown {
+    return actionButton({ label: t("licences.collect"), style: "primary", run: async (key) => {
+      await this.api.post(`orders/${order.id}/collection`, {}, key);
+      await this.refresh(t("licences.collected"));
+    } });
   }
 
   #delivery(order: Order): unknown {

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit import Role, Route, Routes
+from consilium.appkit import Job, Role, Route, Routes
 from consilium.applications.datasets.routes import bodies, handlers
 
 CHARTS_TIMEOUT_S: Final = 600.0
+PAYOUT_INTERVAL_S: Final = 3_600.0
 DELIVERY_BYTES_MAX: Final = 16 * 1024 * 1024
 
 _EITHER: Final = ("request", "provide")
@@ -22,6 +23,7 @@ ROUTES: Final = Routes(
         "researcher": Role("Researcher", ("request",)),
         "data-steward": Role("Data steward", ("provide",)),
     },
+    jobs=(Job("payouts", PAYOUT_INTERVAL_S, handlers.pay_patients),),
     settings=bodies.Settings,
     statuses={
         "datasets.unknown": 404,
@@ -93,6 +95,14 @@ ROUTES: Final = Routes(
             accepts=(_ENCRYPTED,),
             returns=bodies.Dataset,
             bytes_max=DELIVERY_BYTES_MAX,
+        ),
+        Route(
+            "POST",
+            "orders/{id}/collection",
+            handlers.collect,
+            "provide",
+            "Collect an order's price. The next payout includes the patients' share.",
+            returns=bodies.Order,
         ),
         Route(
             "POST",

@@ -7,12 +7,13 @@ from contextlib import suppress
 
 import msgspec
 
-from consilium.appkit import Context, Request, RouteError
+from consilium.appkit import Context, JobContext, LazyStore, Request, RouteError
 from consilium.applications.datasets import client, contract
 from consilium.applications.datasets.errors import NOT_MET
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.operations import queries
+from consilium.applications.datasets.payouts.model import SCHEMA_MODULE
 from consilium.applications.datasets.routes import bodies
 from consilium.client import in_parts
 from consilium.contracts.api import DAY_MS, ID_BYTES
@@ -84,7 +85,27 @@ async def deliver(context: Context, request: Request) -> bytes:
     """Run the offer's view, record the delivery, and return the file, which only the buyer can decrypt."""
     identifier = _path_id(request)
     rows = await client.view_rows(context.session, identifier)
-    return (await client.deliver(context.session, identifier, rows, leave_out=True)).sealed
+    return (
+        await client.deliver(context.session, identifier, rows, leave_out=True, store=_store(context))
+    ).sealed
+
+
+async def collect(context: Context, request: Request) -> bodies.Order:
+    """Collect an order's price."""
+    identifier = _path_id(request)
+    order = await queries.order(context.session, identifier)
+    if order.owner != context.session.identity or order.state != "earned":
+        await client.collect(context.session, _store(context), identifier)
+    return await _order(context, identifier)
+
+
+async def pay_patients(context: JobContext) -> None:
+    """Make the payouts that are due."""
+    await client.pay(context.session, _store(context))
+
+
+def _store(context: JobContext) -> LazyStore:
+    return LazyStore(context.database, SCHEMA_MODULE)
 
 
 async def accept(context: Context, request: Request) -> bodies.Dataset:

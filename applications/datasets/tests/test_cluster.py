@@ -79,6 +79,7 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
         await demo.tell(Stage(sessions, Teller(Console(file=shown, width=80))))
     assert told["ask"]["duties"] == ["PUB"]
     assert (told["check"]["met"], told["deliver"]["people"]) == (["US"], 2)
-    assert (told["earn"]["own"], told["earn"]["each"]) == ("800.00 USD", "100.00 USD")
-    assert (lines_of("received.csv"), lines_of("codes.txt")) == (3, 2)
+    assert (told["earn"]["own"], told["pay"]) == ("800.00 USD", [{"vouchers": 2, "each": "100.00 USD"}])
+    assert [one["amount"] for one in told["earnings"]["vouchers"]] == ["100.00 USD"]
+    assert lines_of("received.csv") == 3
     assert (shown.getvalue().count("No."), shown.getvalue().count("a person decides")) == (1, 1)

@@ -28,6 +28,8 @@ class Booking extends Page {
     super();
     /** @type {{id: string, name: string}[]} */
     this.clinics = [];
+    /** A slot that another application's page has chosen (scheduling.ts). @type {any} */
+    this.preset = null;
     this.clinic = "";
     this.country = ownCountry();
     this.province = "";
@@ -50,10 +52,27 @@ class Booking extends Page {
 
   async load() {
     await loadSodium(); // who has no wallet has not needed it yet
+    if (this.preset) return this.#usePreset();
     const ids = await clinics(this.session);
     this.clinics = await Promise.all(ids.map(async (id) => ({ id, name: calledText(await nameOf(this.session, id)) })));
     this.clinic ||= ids.find((id) => id === this.path[0]) ?? (ids.length === 1 ? ids[0] : "");
     if (this.clinic) await this.#find();
+  }
+
+  #usePreset() {
+    const { hour, price, form, country, province, institutionName } = this.preset;
+    [this.clinic, this.country, this.province] = [hour.offered.clinic, country || this.country, province];
+    this.clinics = [{ id: this.clinic, name: institutionName }];
+    this.chosen = { hour, price, form, book: booker(this.session, hour, this.#keeper(hour)) };
+    requestAnimationFrame(() => this.querySelector("h2")?.focus());
+  }
+
+  /** Asks where the patient will be, unless the preset slot is at a known address. */
+  #presetRegion() {
+    const { preset } = this;
+    if (!preset || (preset.isInPerson && regionOf(preset.country, preset.province))) return nothing;
+    const change = ({ target: { name, value } }) => (name === "country" ? (this.country = value) : (this.province = value));
+    return html`<div @input=${change}>${regionFields(this.country, this.province)}</div>`;
   }
 
   get #region() {
@@ -140,9 +159,10 @@ class Booking extends Page {
     return html`<h2 class="first" tabindex="-1">${dayAndTime(hour.fromMs)}</h2>
       <p>${t("booking.at", { clinic: this.#clinicName, count: hour.offered.minutes })} <span class="soft">${zone(hour.fromMs)}</span></p>
       <form @submit=${(event) => this.#book(event)}>
+        ${this.#presetRegion()}
         ${line("name", this.#isOwn ? "name" : "off")}
-        ${line("contact", "tel")}<p class="hint">${t("booking.contact.why")}</p>
-        <label>${t("booking.reason")}<textarea name="reason" rows="3" maxlength=${REASON_CHARS_MAX}></textarea></label>
+        ${line("contact", "tel")}${this.preset?.isInPerson ? nothing : html`<p class="hint">${t("booking.contact.why")}</p>`}
+        <label>${t("booking.reason")}<textarea name="reason" rows="3" maxlength=${REASON_CHARS_MAX} .defaultValue=${this.preset?.reason.slice(0, REASON_CHARS_MAX) ?? ""}></textarea></label>
         ${price ? html`<label>${t("booking.voucher")}<input name="voucher" class="slip" required autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
           <p class="hint">${t("booking.voucher.why", { price: number(price.amount, { style: "currency", currency: price.code }) })}</p>
           <p>${freeUntilMs > Date.now() ? t("booking.notice", { until: dayAndTime(freeUntilMs) }) : t("booking.notice.over")}</p>` : nothing}
@@ -164,6 +184,7 @@ class Booking extends Page {
   }
 
   #back() {
+    if (this.preset) return this.preset.back();
     [this.chosen, this.problem] = [null, null];
     return this.#try(() => this.#find());
   }
@@ -194,7 +215,7 @@ class Booking extends Page {
   /** @param {import("./keys.js").Slip} slip */
   #save(slip) {
     const { fromMs, untilMs } = this.chosen.hour;
-    const address = URL.createObjectURL(calendarOf({ id: slip.visit, fromMs, untilMs, clinic: this.#clinicName, link: linkOf(slip) }));
+    const address = URL.createObjectURL(calendarOf({ id: slip.visit, fromMs, untilMs, clinic: this.#clinicName, link: linkOf(slip), isInPerson: this.preset?.isInPerson }));
     Object.assign(document.createElement("a"), { href: address, download: "visit.ics" }).click();
     setTimeout(() => URL.revokeObjectURL(address), SAVING_MS);
   }

@@ -1,8 +1,9 @@
 // The hours that clinics offer, as the ledger proves them, and whether somebody can have one where they are.
 
-import { tagged } from "consilium-web/client/hash.js";
-import { Refused, require } from "consilium-web/client/refused.js";
-import { fromHex, packed, toHex } from "consilium-web/msgpack.js";
+import { fetchDocument } from "consilium-web/client/documents.ts";
+import { licenceEnd } from "consilium-web/client/licences.ts";
+import { require } from "consilium-web/client/refused.js";
+import { toHex } from "consilium-web/msgpack.js";
 import { nodeAddress } from "consilium-web/portal/parts/node.js";
 import { DAY_MS, MINUTE_MS } from "./times.js";
 
@@ -62,9 +63,10 @@ export async function free(session, hours, region, nowMs) {
 
 /** Until when licence and permit hold there. */
 async function ableUntil(session, practitioner, licence, region) {
+  const held = await licenceEnd(session, practitioner, licence);
+  if (!region) return held; // The patient has not said yet where they will be.
   const parts = [...new Set([region, region.slice(0, 2)])].map((one) => toHex(ASCII.encode(one)).padEnd(2 * REGION_BYTES, "0"));
-  const [credential, ...permits] = await Promise.all([session.state("credential", licence), ...parts.map((one) => session.state("visit.permitted", practitioner, one))]);
-  const held = credential && credential.revoked_ms === null ? Number(credential.not_after) : 0;
+  const permits = await Promise.all(parts.map((one) => session.state("visit.permitted", practitioner, one)));
   return Math.min(held, Math.max(0, ...permits.map((one) => Number(one?.until_ms ?? 0))));
 }
 
@@ -84,11 +86,6 @@ export async function formOf(session, clinic) {
   require(form, "visit.form_out_of_date", clinic);
   const { document } = form;
   const address = `${nodeAddress()}/documents/${document}`;
-  const [known, answer] = await Promise.all([session.state("document", document), fetch(address).catch(() => null)]);
-  if (!answer?.ok) throw new Refused("rpc.unreachable", address);
-  const bytes = new Uint8Array(await answer.arrayBuffer());
-  const { publisher, name, version, media_type: type } = known;
-  const digest = tagged("consilium/document/1", packed([fromHex(publisher), name, BigInt(version), type]), bytes);
-  require(toHex(digest) === document, "documents.other_bytes", document);
+  const { about: { media_type: type }, bytes } = await fetchDocument(session, nodeAddress(), document);
   return { document, address, text: type.startsWith("text/") ? new TextDecoder().decode(bytes) : "" };
 }

@@ -9,14 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
+from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.network.history import events_of
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
-from consilium.contracts.people import credentials
+from consilium.contracts.people import credentials, identity, licences
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.state import StateReader
 
 
 class Holder(NamedTuple):
@@ -136,6 +138,29 @@ async def licence_of(session: Session, subject: bytes, key: bytes | None = None)
         what = "a key" if key is None else "the key"
         raise Refused("credential.unknown", f"no valid licence is bound to {what} of {subject.hex()}")
     return found
+
+
+async def is_licensed(session: Session, subject: bytes) -> bool:
+    """Return whether a practitioner is active and has a valid licence from an accredited, independent issuer.
+
+    Args:
+        subject: The practitioner's id.
+
+    Returns:
+        False also if the id is unknown.
+    """
+    time_ms, indexed = await session.tip_ms(), await session.state(licences.LICENCES, subject)
+    if indexed is not None:
+        ids = [one.credential for one in indexed.unrevoked]
+    else:  # The index lacks licences from before protocol version 5.
+        earlier = await _lasting(session, subject, credentials.LICENCE, lambda _: True)
+        ids = [] if earlier is None else [earlier]
+
+    def check(state: StateReader) -> bool:
+        problems = (credentials.problem_of(state, one, subject, credentials.LICENCE, time_ms) for one in ids)
+        return identity.standing(state, subject) is None and None in problems
+
+    return await CertifiedState(session.rpc).judge(check)
 
 
 async def auditor_of(session: Session, subject: bytes) -> bytes | None:

@@ -8,6 +8,8 @@ export default {
   "licences.back": "Alle Anträge",
   "licences.waiting": "Zu entscheiden",
   "licences.deliverable": "Auszuliefern",
+  "licences.collect": "Zahlung einziehen",
+  "licences.collected": "Die Zahlung ist eingezogen. Ein Anteil für die Patientinnen und Patienten wird mit der nächsten Auszahlung verteilt.",
   "licences.buyer": "Beantragt von",
   "licences.reviewHint": "Ihre Nutzungsbedingungen regeln diesen Antrag nicht. Mit einer Genehmigung setzen Sie sich über entgegenstehende Bedingungen hinweg.",
   "licences.approve": "Genehmigen",

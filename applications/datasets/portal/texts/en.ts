@@ -8,6 +8,8 @@ export default {
   "licences.back": "All licence requests",
   "licences.waiting": "Awaiting your decision",
   "licences.deliverable": "To deliver",
+  "licences.collect": "Collect the payment",
+  "licences.collected": "The payment is collected. The next payout includes any share for the patients.",
   "licences.buyer": "Requested by",
   "licences.reviewHint": "Your terms could not decide this request. If you approve it, you override any term that would forbid it.",
   "licences.approve": "Approve",

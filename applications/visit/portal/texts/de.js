@@ -86,6 +86,7 @@ export default {
   "booking.copied": "Der Link ist kopiert. Fügen Sie ihn in eine Nachricht an sich selbst ein.",
   "booking.calendar": "In meinen Kalender",
   "booking.calendar.title": "Videosprechstunde, {clinic}",
+  "booking.calendar.inPerson": "Termin, {clinic}",
   "booking.go": "Zum Termin",
   "booking.qr": "Der Link zu Ihrem Gespräch, für die Kamera eines Handys",
 

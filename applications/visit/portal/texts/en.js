@@ -86,6 +86,7 @@ export default {
   "booking.copied": "The link is copied. Paste it into a message to yourself.",
   "booking.calendar": "Add it to my calendar",
   "booking.calendar.title": "Video visit, {clinic}",
+  "booking.calendar.inPerson": "Appointment, {clinic}",
   "booking.go": "To the visit",
   "booking.qr": "The link to your visit, for a phone's camera",
 

@@ -1,0 +1,34 @@
+"""The hook that lets other applications estimate a patient's share of a price (`appkit.hooks`)."""
+
+from __future__ import annotations
+
+from datetime import date
+
+from consilium.appkit import Estimate
+from consilium.applications.claims.model.plan_terms import Plan
+from consilium.applications.claims.workflows.published_plans import Plans
+from consilium.client import Session
+
+
+async def estimate(
+    session: Session, plan: bytes, day: date, code: str, price: int, currency: str
+) -> Estimate | None:
+    """Estimate the share under a published plan. Raises Refused `claims.bad_plan` or `documents.*`."""
+    version = await Plans(session).on(plan, day)
+    return estimate_under(version, code, price) if version and version.currency == currency else None
+
+
+def estimate_under(plan: Plan, code: str, price: int) -> Estimate:
+    """Return the patient's share of one unit of a service. `portal/benefits.ts` must give the same result."""
+    index = plan.entry_for((code,))
+    if index is None or not (entry := plan.services[index]).pays_percent:
+        return Estimate(price, price)
+    allowed = price if entry.price_per_unit is None else min(price, entry.price_per_unit)
+
+    def share(deductible_left: int) -> int:
+        deductible = 0 if entry.before_deductible else min(allowed, deductible_left)
+        copay = min(allowed - deductible, entry.copay_per_line + entry.copay_per_unit)
+        total = deductible + copay + (allowed - deductible - copay) * (100 - entry.pays_percent) // 100
+        return total if plan.patient_pays_at_most is None else min(total, plan.patient_pays_at_most)
+
+    return Estimate(share(0), share(plan.deductible))

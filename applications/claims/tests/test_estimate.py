@@ -1,0 +1,37 @@
+"""The estimates in Python and in the browser agree with shares that follow from an example plan."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+from consilium.applications.claims.hooks import estimate_under
+from consilium.applications.claims.model import plan_terms
+from tests.web.conftest import node_program as node_program, run_node as run_node
+
+FOLDER = Path(__file__).parents[1]
+SYSTEM = "https://claims.example.org/service"
+EMPLOYER = {
+    ("VACC-FLU", 40_00): (0, 0),
+    ("VISIT", 150_00): (20_00, 20_00),
+    ("PHYSIO", 75_00): (12_00, 60_00),
+    ("MRI", 900_01): (180_00, 580_00),
+    ("COSM-1", 300_00): (300_00, 300_00),
+    ("SURGERY", 50_000_00): (3_000_00, 3_000_00),
+}
+"""The lowest and highest share under `plans/employer.json`, by code and price."""
+
+
+def test_python_and_the_browser_agree(run_node: Callable[..., str]) -> None:
+    raw = (FOLDER / "plans" / "employer.json").read_bytes()
+    plan = plan_terms.read(raw)
+    assert {case: estimate_under(plan, f"{SYSTEM}|{case[0]}", case[1]) for case in EMPLOYER} == EMPLOYER
+    cases = [(f"{SYSTEM}|{code}", price / 100, "USD") for code, price in EMPLOYER]
+    cases += [(f"{SYSTEM}|VISIT", 1, "EUR"), ("urn:oid:1.2.3|VISIT", 1, "USD")]
+    script = f"""
+        const {{ estimateUnder }} = await import("{(FOLDER / "portal" / "estimate.ts").as_uri()}");
+        const found = {json.dumps(cases)}.map((one) => estimateUnder({raw.decode()}, ...one));
+        console.log(JSON.stringify(found.map((one) => one && [one.low, one.high])));"""
+    expected = [[low / 100, high / 100] for low, high in EMPLOYER.values()]
+    assert json.loads(run_node("--input-type=module", "--eval", script)) == [*expected, None, None]

@@ -1,0 +1,12 @@
+"""The hook with which another application's demo shows a sale of data (`appkit.hooks`)."""
+
+from __future__ import annotations
+
+from consilium.appkit import Stage
+
+
+async def demo_sale(stage: Stage) -> str:
+    """Narrate a sale, and return the first patient's voucher code."""
+    from consilium.applications.datasets import demo
+
+    return await demo.short_sale(stage)

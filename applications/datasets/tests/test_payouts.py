@@ -1,0 +1,101 @@
+"""A payout is equal for all, names no order, and happens exactly once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consilium.appkit import LazyStore, PatientRequest, StoreLocation
+from consilium.applications.accounts import hooks as accounts
+from consilium.applications.datasets import client
+from consilium.applications.datasets.payouts import calls, paying, store as tables
+from consilium.applications.datasets.payouts.model import SCHEMA_MODULE, Earnings, cover_needed
+from consilium.applications.datasets.tests.market import Market, market
+from consilium.client.session import Session
+from consilium.contracts.kernel.earning import programme_of
+from consilium.testkit.memory.network import code_of
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> LazyStore:
+    return LazyStore(StoreLocation(tmp_path / "datasets"), SCHEMA_MODULE)
+
+
+async def sell(
+    town: Market, store: LazyStore | None, people: Sequence[Session], disease: str, price: int
+) -> bytes:
+    order = await town.order(await town.offer(price=f"{price} USD", smallest=2), disease=disease)
+    parcel = await client.deliver(town.hospital, order.id, town.rows(people), store=store)
+    await client.accept(town.university, order.id, parcel.sealed)
+    return order.id
+
+
+def earnings(store: LazyStore, patient: Session, capacity: str = "patient") -> Earnings:
+    who = patient.identity
+    request = PatientRequest(patient=who, signer=who, capacity=capacity, is_registered=True, time_ms=0)
+    return store.transact(partial(calls.earnings, request=request))
+
+
+def amounts(town: Market, store: LazyStore) -> list[list[int]]:
+    return [[one.units for one in earnings(store, patient).payments] for patient in town.people]
+
+
+def test_no_group_may_exceed_half_of_the_payees() -> None:
+    cases: list[tuple[list[str], int]] = [([], 0), (["abc"], 3), (["ab", "cd"], 0), (["abc", "cd"], 2)]
+    for groups, needed in cases:
+        assert cover_needed([{one.encode() for one in group} for group in groups]) == needed
+
+
+async def test_orders_about_different_diseases_are_paid_together(
+    store: LazyStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with market(5) as town:
+        hospital, people = town.hospital, town.people
+        await client.collect(hospital, store, await sell(town, store, people[:2], "MONDO:0005105", 1000))
+        assert await client.pay(hospital, store) == []
+        assert earnings(store, people[0]).pending == 1
+        second = await sell(town, store, people[2:4], "MONDO:0005015", 3000)
+        assert await client.pay(hospital, store) == []  # The second order is not collected yet.
+        assert await client.collect(hospital, store, second) == 2_400_00
+        await town.withdraw(people[0])  # She is still paid for the earlier delivery.
+
+        def crash(*_: Any, **__: Any) -> None:
+            raise ConnectionError
+
+        with monkeypatch.context() as patch:
+            patch.setattr(tables, "mark_funded", crash)
+            with pytest.raises(ConnectionError):
+                await client.pay(hospital, store)
+        assert amounts(town, store) == [[]] * 5
+        assert len(await client.pay(hospital, store)) == 4
+        assert await client.pay(hospital, store, now=True) == []
+
+        assert amounts(town, store) == [[200_00]] * 4 + [[]]
+        assert await town.has(programme_of(hospital.identity, client.PROGRAMME)) == 0
+        (voucher,) = earnings(store, people[0]).payments
+        await accounts.take(town.care.west, voucher.code)
+        assert earnings(store, people[0], "delegate").payments == []
+        exported = store.transact(lambda transaction: list(calls.export(transaction, people[0].identity)))
+        assert [section for section, _ in exported] == ["payments"]
+        assert voucher.code not in repr(exported)
+
+
+async def test_orders_about_one_disease_wait_and_then_get_cover(
+    store: LazyStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with market(5) as town:
+        await town.person(consents=False)
+        for people in (town.people[:2], town.people[2:4]):
+            await client.collect(town.hospital, store, await sell(town, store, people, "MONDO:0005105", 1000))
+        assert await client.pay(town.hospital, store) == []
+        monkeypatch.setattr(paying, "WAIT_MS", 0)
+        await client.pay(town.hospital, store)
+        assert amounts(town, store) == [[80_00]] * 5 + [[]]
+
+        unrecorded = await sell(town, None, town.people[:2], "MONDO:0005015", 1000)
+        assert await code_of(client.collect(town.hospital, store, unrecorded)) == "datasets.not_recorded"
+        assert len((await client.earn(town.hospital, unrecorded)).vouchers) == 2

@@ -1,0 +1,1 @@
+"""A directory of care: services, clinicians, prices, accepted plans and free slots."""

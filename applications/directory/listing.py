@@ -1,0 +1,202 @@
+"""Read a listing, which is a FHIR Bundle of Da Vinci Plan-Net resources.
+
+The ledger does not parse listings, so readers apply the same checks as the publisher.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from consilium.appkit import fhir_problems
+from consilium.applications.directory.contract import LISTING_BYTES_MAX
+from consilium.applications.directory.errors import BAD_LISTING
+from consilium.client import IDENTITY_SYSTEM
+from consilium.formats import money, read_json, strict
+from consilium.ledger.api import Refused
+
+TYPES: Final = (
+    *("Endpoint", "HealthcareService", "InsurancePlan", "Location", "Organization"),
+    *("OrganizationAffiliation", "Practitioner", "PractitionerRole"),
+)
+PLAN_NET: Final = "http://hl7.org/fhir/us/davinci-pdex-plan-net"
+PRICE: Final = "urn:consilium:directory:price"
+DOCUMENT_SYSTEM: Final = "urn:consilium:document"
+DEPTH_MAX: Final = 32
+VALUES_MAX: Final = 200_000
+COMBINATIONS_MAX: Final = 5_000
+"""The limit on combinations of a service, a location and a clinician."""
+REGIONS_MAX: Final = 64
+
+Resource = dict[str, Any]
+Resources = dict[str, Resource]
+"""A listing's resources by relative reference, such as `Location/main`."""
+
+_ID: Final = re.compile(r"[A-Za-z0-9.-]{1,64}")
+_REGION: Final = re.compile(r"[A-Z]{2}(-[A-Z0-9]{1,3})?")
+
+
+class Price(NamedTuple):
+    """A service's billing code as `system|code`, and its price in minor units."""
+
+    code: str
+    units: int
+    currency: str
+
+
+def read(raw: bytes) -> Resources:
+    """Validate a listing, and make its references relative. Raises Refused `directory.bad_listing`."""
+    if len(raw) > LISTING_BYTES_MAX:
+        raise BAD_LISTING(f"it has {len(raw)} bytes; the limit is {LISTING_BYTES_MAX}")
+    try:
+        bundle = read_json(raw, DEPTH_MAX, VALUES_MAX)
+    except Refused as refusal:
+        raise BAD_LISTING(refusal.words) from None
+    is_bundle = isinstance(bundle, dict) and bundle.get("resourceType") == "Bundle"
+    if not is_bundle or not isinstance(bundle.get("entry"), list):
+        raise BAD_LISTING("expected a Bundle with entries")
+    resources: Resources = {}
+    aliases: dict[str, str] = {}
+    for index, entry in enumerate(bundle["entry"]):
+        try:
+            resource = _resource(entry)
+        except Refused as refusal:
+            raise BAD_LISTING(f"entry[{index}]: {refusal.detail}") from None
+        if (reference := reference_to(resource)) in resources:
+            raise BAD_LISTING(f"entry[{index}]: {reference} appears twice")
+        resources[reference] = resource
+        aliases[reference] = aliases[str(entry.get("fullUrl", reference))] = reference
+    if not of_type(resources, "HealthcareService"):
+        raise BAD_LISTING("it has no HealthcareService")
+
+    def resolve(target: str) -> str:
+        if target not in aliases and not target.startswith(("http://", "https://")):
+            raise BAD_LISTING(f"the reference {target[:80]!r} leads to no entry")
+        return aliases.get(target, target)
+
+    resources = {reference: with_references(one, resolve) for reference, one in resources.items()}
+    _require_limits(resources)
+    return resources
+
+
+def _require_limits(resources: Resources) -> None:
+    services = of_type(resources, "HealthcareService")
+    for role in of_type(resources, "PractitionerRole"):
+        services += linked(resources, role, "healthcareService")
+    if sum(len(one.get("location", ())) or 1 for one in services) > COMBINATIONS_MAX:
+        raise BAD_LISTING(
+            f"it has more than {COMBINATIONS_MAX} combinations of service, location and clinician"
+        )
+    if len({region_of(one) for one in of_type(resources, "Location")}) > REGIONS_MAX:
+        raise BAD_LISTING(f"its locations are in more than {REGIONS_MAX} regions")
+
+
+def _resource(entry: Any) -> Resource:
+    resource = entry.get("resource") if isinstance(entry, dict) else None
+    if not isinstance(resource, dict) or resource.get("resourceType") not in TYPES:
+        raise BAD_LISTING(f"a listing is public, and may contain only {', '.join(TYPES)}")
+    if resource.pop("text", None) is not None:
+        strict.note("Narratives are not published, because they are HTML.")
+    if problems := fhir_problems(resource):
+        raise BAD_LISTING(problems[0])
+    if unsupported := {"contained", "implicitRules", "modifierExtension"}.intersection(_keys(resource)):
+        raise BAD_LISTING(f"`{min(unsupported)}` is not supported")
+    resource.setdefault("id", str(entry.get("fullUrl", "")).removeprefix("urn:uuid:").rpartition("/")[2])
+    if not _ID.fullmatch(resource["id"]):
+        raise BAD_LISTING("the resource needs an id of at most 64 letters, digits, dots and hyphens")
+    if resource["resourceType"] == "Practitioner" and identity_of(resource) is None:
+        raise BAD_LISTING(f"a Practitioner needs their ledger id as an identifier of {IDENTITY_SYSTEM}")
+    if identifier_of(resource, DOCUMENT_SYSTEM) and plan_of(resource) is None:
+        raise BAD_LISTING(f"an identifier of {DOCUMENT_SYSTEM} must be a digest of 64 hexadecimal digits")
+    price_of(resource)
+    return resource
+
+
+def _keys(value: Any) -> Iterator[str]:
+    if isinstance(value, dict):
+        yield from value
+    for one in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        yield from _keys(one)
+
+
+def with_references(value: Any, change: Callable[[str], str | None]) -> Any:
+    """Return a copy with changed references. If `change` returns None, the Reference is marked as withheld."""
+    if isinstance(value, list):
+        return [with_references(one, change) for one in value]
+    if not isinstance(value, dict):
+        return value
+    copy = {key: with_references(one, change) for key, one in value.items()}
+    if not isinstance(value.get("reference"), str):
+        return copy
+    target = change(value["reference"])
+    return {"display": "Not listed"} if target is None else copy | {"reference": target}
+
+
+def reference_to(resource: Mapping[str, Any]) -> str:
+    """Return a resource's relative reference."""
+    return f"{resource['resourceType']}/{resource['id']}"
+
+
+def of_type(resources: Resources, kind: str) -> list[Resource]:
+    """Return the resources of one type."""
+    return [one for one in resources.values() if one["resourceType"] == kind]
+
+
+def linked(resources: Resources, resource: Resource, element: str) -> list[Resource]:
+    """Return the listing's resources to which an element refers, if they have the type that the element names."""
+    value = resource.get(element, [])
+    targets = (one.get("reference") for one in (value if isinstance(value, list) else [value]))
+    return [
+        resources[one]
+        for one in targets
+        if one in resources and one.lower().startswith(f"{element.lower()}/")
+    ]
+
+
+def is_active(resource: Resource) -> bool:
+    """Return whether the publisher marks a resource as in use."""
+    return resource.get("active", True) is True and resource.get("status", "active") == "active"
+
+
+def identifier_of(resource: Resource, system: str) -> str:
+    """Return a resource's identifier in a system, or an empty string."""
+    found = (one.get("value", "") for one in resource.get("identifier", ()) if one.get("system") == system)
+    return next(found, "")
+
+
+def identity_of(practitioner: Resource) -> bytes | None:
+    """Return a Practitioner's id on the ledger."""
+    return _hexadecimal(identifier_of(practitioner, IDENTITY_SYSTEM), 16)
+
+
+def plan_of(plan: Resource) -> bytes | None:
+    """Return the digest of the payer's document that an InsurancePlan names."""
+    return _hexadecimal(identifier_of(plan, DOCUMENT_SYSTEM), 32)
+
+
+def _hexadecimal(text: str, size: int) -> bytes | None:
+    return bytes.fromhex(text) if re.fullmatch(f"[0-9a-fA-F]{{{2 * size}}}", text) else None
+
+
+def price_of(service: Resource) -> Price | None:
+    """Return a service's price, if it has one. Raises Refused `directory.bad_listing`."""
+    prices = [one for one in service.get("extension", ()) if one.get("url") == PRICE]
+    if not prices:
+        return None
+    parts = {one.get("url"): one for one in prices[0].get("extension", ())}
+    with suppress(KeyError, Refused):
+        code, amount = parts["code"]["valueCoding"], parts["amount"]["valueMoney"]
+        units = money.minor_units(str(amount["value"]), money.digits_of(amount["currency"]), by_program=True)
+        if len(prices) == 1 and units >= 0 and re.fullmatch("[A-Z]{3}", amount["currency"]):
+            return Price(f"{code['system']}|{code['code']}", units, amount["currency"])
+    raise BAD_LISTING(
+        "a service has one price, with a `code` (valueCoding) and an `amount` (valueMoney) of 0 or more"
+    )
+
+
+def region_of(location: Resource) -> str:
+    """Return a Location's ISO 3166 region, or an empty string if its address does not use those codes."""
+    country, state = (location.get("address", {}).get(name, "").upper() for name in ("country", "state"))
+    return next((one for one in (f"{country}-{state}", country) if _REGION.fullmatch(one)), "")

@@ -1,0 +1,1 @@
+export default { patient: () => import("./area.ts"), everybody: () => import("./area.ts") };

@@ -1,0 +1,123 @@
+"""Listings are validated, lapse, and show only licensed clinicians with slots that can be booked."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from consilium.applications.directory import catalogue, client, contract, fhir, listing, sample
+from consilium.applications.visit.tests.clinic import Clinic, clinic
+from consilium.client.operations.network import credentials, documents
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.formats import strict
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import code_of, staff
+
+ORGANIZATION, LOCATION, SERVICE, PRACTITIONER, ROLE = 0, 1, 2, 4, 5
+
+
+def changed(change: Callable[[list[Any]], object], person: bytes = bytes(16)) -> bytes:
+    bundle = json.loads(sample.bundle("North", {"skin": person}, {}))
+    resources = [one["resource"] for one in bundle["entry"]]
+    change(resources)
+    return json.dumps(bundle | {"entry": [{"resource": one} for one in resources]}).encode()
+
+
+def test_bad_listings_are_refused_with_the_place() -> None:
+    def price(all_: list[Any]) -> Any:
+        return all_[SERVICE]["extension"][1]["extension"][1]["valueMoney"]
+
+    modifier = [{"url": "urn:closed", "valueBoolean": True}]
+    cases = {
+        b"": "0 bytes",
+        b"[]": "expected a Bundle",
+        b" " * (contract.LISTING_BYTES_MAX + 1): "the limit is",
+        changed(
+            lambda all_: all_.append({"resourceType": "Patient", "id": "ada"})
+        ): "entry[6]: a listing is public",
+        changed(lambda all_: all_.append(all_[LOCATION])): "Location/main appears twice",
+        changed(lambda all_: all_.pop(LOCATION)): "'Location/main' leads to no entry",
+        changed(lambda all_: all_[SERVICE].update(name=7)): "entry[2]: ",
+        changed(lambda all_: all_[SERVICE].update(modifierExtension=modifier)): "modifierExtension",
+        changed(lambda all_: all_[PRACTITIONER].pop("identifier")): "ledger id",
+        changed(lambda all_: price(all_).update(value=-1)): "one price",
+        changed(lambda all_: price(all_).update(value=1.005)): "one price",
+        changed(
+            lambda all_: all_[SERVICE].update(location=all_[SERVICE]["location"] * 2_600)
+        ): "combinations",
+    }
+    for raw, reason in cases.items():
+        with pytest.raises(Refused) as error:
+            listing.read(raw)
+        assert error.value.code == "directory.bad_listing"
+        assert reason in error.value.detail
+
+
+def test_ordinary_variations_give_the_same_listing() -> None:
+    plain = changed(lambda _: None)
+    bundle = json.loads(plain.replace(b'"Location/main"', b'"https://north.example/fhir/Location/main"'))
+    bundle["entry"][LOCATION]["fullUrl"] = "https://north.example/fhir/Location/main"
+    bundle["entry"][SERVICE]["resource"]["text"] = {"status": "generated", "div": "<div><script/></div>"}
+    with strict.collect(lambda _: None):
+        assert listing.read(b"\xef\xbb\xbf" + json.dumps(bundle, indent=2).encode()) == listing.read(plain)
+        assert "Narratives" in strict.notes_so_far()[0]
+
+
+def in_bavaria(resources: list[Any]) -> None:
+    resources[LOCATION]["address"] |= {"country": "DE", "state": "BY"}
+
+
+async def slots_of(town: Clinic) -> list[int]:
+    await town.care.tick()
+    (found,) = await client.listings(town.home)
+    return [len(one.slots) for one in found.schedules]
+
+
+async def test_slots_and_clinicians_follow_the_ledger() -> None:
+    async with clinic() as town:
+        await client.list(town.north, changed(lambda _: None, town.dora.identity))
+        assert await slots_of(town) == [0]  # Dora has no permit for Illinois.
+        await client.list(town.north, changed(in_bavaria, town.dora.identity))
+        assert await slots_of(town) == [3]
+        await town.book()
+        assert await slots_of(town) == [2]
+        await credentials.revoke(town.care.west, town.licence)
+        assert await slots_of(town) == []
+        (found,) = await client.listings(town.home)
+        served = list(fhir.resources_of(found, ""))
+        assert {one["resourceType"] for one in served} == {"Organization", "Location", "HealthcareService"}
+
+        stranger, until_ms = await staff(town.care.south, "Sam"), await town.north.tip_ms() + DAY_MS
+        await credentials.issue(town.care.west, stranger.identity, "licence", until_ms, holder=stranger)
+        assert await credentials.is_licensed(town.north, stranger.identity)
+        await client.list(town.north, changed(in_bavaria, stranger.identity))
+        assert await slots_of(town) == []  # Sam neither works for North nor offers slots there.
+
+
+async def test_a_listing_lapses_unless_it_is_renewed() -> None:
+    async with clinic() as town:
+        north, raw = town.north, changed(in_bavaria, town.dora.identity)
+        assert await code_of(client.renew(north)) == "directory.not_listed"
+        assert (
+            await code_of(client.list(north, raw, await north.tip_ms() + 100 * DAY_MS))
+            == "directory.bad_period"
+        )
+        assert await documents.find(north.rpc, north.identity, client.DOCUMENT) == []
+        first = await client.list(north, raw, await north.tip_ms() + DAY_MS)
+        assert (await client.list(north, raw, first.until_ms)).document == first.document
+        await town.pass_days(1.1)
+        assert await client.listings(town.home) == []
+        await client.renew(north)
+        assert [one.institution for one in await client.listings(town.home)] == [north.identity]
+
+        # A member that bypasses the client's checks hides only its own listing.
+        south = town.care.south
+        digest, _ = await documents.publish(south, b'{"entry": 1}', "broken", 1, contract.MEDIA_TYPE)
+        await south.act("directory.list", contract.ListServices(digest, await south.tip_ms() + DAY_MS))
+        await town.care.tick()
+        assert [bool(one.problem) for one in await catalogue.listings(town.home)] == [False, True]
+        await client.unlist(north)
+        assert [one.institution for one in await client.listings(town.home)] == [south.identity]
