@@ -154,14 +154,34 @@ def registry() -> Registry:
 
 @cache
 def rulebook() -> Rulebook:
-    """Return every version of the rules that this program can run."""
+    """Return every version of the rules that this program can run.
+
+    A version that lacks a pinned library is left out, so the node neither runs it nor reports that it is ready for it.
+    """
     from consilium.contracts.registry import Rulebook
 
     registry()  # A conflict between two contracts must stop start-up, not the block that activates one of them.
     try:
-        return Rulebook(in_every_version())
+        return Rulebook([one for one in in_every_version() if not missing_libraries(one)])
     except ValueError as error:
         raise Refused("application.broken", str(error)) from None
+
+
+def missing_libraries(contract: Contract) -> list[str]:
+    """Return the pins of `Contract.requires` whose library is absent, has another version, or cannot be imported."""
+    return [pin for pin in contract.requires if not _is_installed(pin)]
+
+
+@cache
+def _is_installed(pin: str) -> bool:
+    from importlib import import_module, metadata
+
+    name, _, version = pin.partition("==")
+    try:
+        import_module(name)
+        return metadata.version(name) == version
+    except ImportError:  # This includes `PackageNotFoundError`.
+        return False
 
 
 def demos() -> tuple[str, ...]:

@@ -180,6 +180,8 @@ class Contract:
 
     Applications also declare a `version`, by which networks activate them, and their own errors in `refusals`.
     `letters` and `rooms` declare off-chain private data and signaling channels, which do not affect consensus.
+    `requires` pins the libraries whose results decide transactions, as `name==version`. A node that lacks one of them
+    does not support this version of the contract.
     """
 
     name: str
@@ -190,6 +192,7 @@ class Contract:
     version: int = 1
     letters: tuple[LetterKind, ...] = ()
     rooms: tuple[RoomKind, ...] = ()
+    requires: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         declared(*self.refusals)

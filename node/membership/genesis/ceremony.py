@@ -290,7 +290,11 @@ def make_empty(folder: Path) -> None:
 
 def first_rules() -> list[Operation]:
     """Return the genesis operation that activates the newest contract versions of this program."""
-    known = [rules.Rules(one.name, one.version) for one in plugins.contracts()]
+    known = [
+        rules.Rules(one.name, one.version)
+        for one in plugins.contracts()
+        if not plugins.missing_libraries(one)
+    ]
     return [operation("rules.found", rules.founded([*known, rules.Rules(rules.SHARED, max(SHARED))]))]
 
 
