@@ -178,6 +178,12 @@ class Prices(Protocol):
     async def __call__(self, session: Session) -> dict[bytes, Priced]: ...
 
 
+class FindIssuer(Protocol):
+    """Hook `issuer_of`: return the institution that backs a currency, or None if the currency does not exist."""
+
+    async def __call__(self, session: Session, currency: bytes) -> bytes | None: ...
+
+
 class Payments(Protocol):
     """Hook `payments`: pay others from an institution's account, with a reference to what each payment is for."""
 
@@ -351,6 +357,29 @@ class SetAside(Protocol):
 
         If the recipient is a programme, `maker` is its owner and creates the fact.
         """
+
+
+class HeldEscrow(Protocol):
+    """An escrow that `SetAside` created and that still holds money."""
+
+    @property
+    def amount(self) -> int:
+        """The remaining amount in minor units."""
+
+    async def pay_out(self, session: Session, left: int) -> None:
+        """Pay all but `left` minor units to the recipient. Only an escrow for instalments can keep a remainder."""
+
+    async def refund(self, session: Session) -> None:
+        """Refund the remainder. The recipient may do so at any time, others after expiry."""
+
+
+class FindEscrow(Protocol):
+    """Hook `find_escrow`: look up one payer's escrow, ignoring those that others created for the same subject."""
+
+    async def __call__(
+        self, session: Session, payer: bytes, currency: bytes, waits: Waits
+    ) -> HeldEscrow | None:
+        """Return the largest escrow that has these terms apart from the amount, even if it has expired."""
 
 
 class Waiting(Protocol):

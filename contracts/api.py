@@ -28,7 +28,7 @@ from consilium.contracts.kernel.operation import (
     application_slot,
     declared,
 )
-from consilium.contracts.kernel.payments import PAID, PLEDGED, payment, pledge
+from consilium.contracts.kernel.payments import INSTALMENT_SUFFIX, PAID, PLEDGED, drawdown, payment, pledge
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.kernel.signaling_kinds import RoomKind
 from consilium.contracts.kernel.workflow import Move, Workflow
@@ -72,6 +72,7 @@ __all__ = [
     "GENERAL",
     "IDENTITIES",
     "ID_BYTES",
+    "INSTALMENT_SUFFIX",
     "KEY_BYTES",
     "LICENCES",
     "NAME_CHARS_MAX",
@@ -115,6 +116,7 @@ __all__ = [
     "declared",
     "document_digest",
     "documents",
+    "drawdown",
     "facts",
     "fields",
     "foreign",

@@ -58,7 +58,7 @@ if TYPE_CHECKING:
         sanitise_name as clean_name,
         visual_skeleton as name_likeness,
     )
-    from consilium.runtime.edited_files import read_edited
+    from consilium.runtime.edited_files import TomlFile, read_edited
     from consilium.runtime.encodings import as_utf8
     from consilium.runtime.local_zone import local_zone
 else:
@@ -85,6 +85,7 @@ __all__ = [
     "OfficialNumber",
     "Resource",
     "Row",
+    "TomlFile",
     "age_in_years",
     "as_utf8",
     "bounded",

@@ -361,6 +361,7 @@ SUBJECTS: Final[dict[str, str]] = {
 # written by scripts/docs: application modules
 if TYPE_CHECKING:
     from consilium.applications.accounts import client as accounts
+    from consilium.applications.agreements import client as agreements
     from consilium.applications.claims import client as claims
     from consilium.applications.datasets import client as datasets
     from consilium.applications.devices import client as devices
@@ -381,6 +382,7 @@ if TYPE_CHECKING:
 
     __all__ += [
         "accounts",
+        "agreements",
         "claims",
         "datasets",
         "devices",

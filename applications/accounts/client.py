@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.applications.accounts import contract
+from consilium.applications.accounts import contract, contract_v2
 from consilium.applications.accounts.contract import Awaited, Part, Rule
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
@@ -49,7 +49,7 @@ RELEASED_MAX: Final = 100
 
 Keep = Callable[[Verified[Transaction]], Awaitable[None]]
 
-_RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
+_RULES: Final = registry.Registry((*registry.CONTRACTS, contract_v2.CONTRACT))
 
 
 async def open(session: Session, code: str, limit: int, *, digits: int | None = None) -> Committed:
@@ -241,6 +241,23 @@ async def take(
             carrier=session.identity,
         ).body
     return await _submit(session, [("accounts.take", body)], keep, is_tried=is_seen)
+
+
+async def draw(session: Session, held: bytes, left: int, *, keep: Keep | None = None) -> Committed:
+    """Take an instalment from a hold, after another application has attested that it is due.
+
+    Args:
+        held: The hold's id.
+        left: The attested remainder in minor units, which stays in the hold.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `accounts.unseen`, `accounts.hold_over`, `accounts.not_yours_to_take`.
+    """
+    return await _submit(session, [("accounts.draw", contract_v2.DrawHold(held, left))], keep)
 
 
 async def release(session: Session, *held: bytes, keep: Keep | None = None) -> Committed:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from consilium.appkit import Budget, Currency, Earned, Funds, Priced, Waits
 from consilium.applications.accounts import client, contract
@@ -12,7 +13,8 @@ from consilium.applications.accounts.errors import NO_MONEY
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.operations import queries, voucher_holder
 from consilium.applications.accounts.operations.queries import OpenPledge
-from consilium.client import Carried, Session
+from consilium.client import Carried, Session, contract_version
+from consilium.contracts.api import INSTALMENT_SUFFIX
 from consilium.formats import money
 from consilium.ledger.api import Refused
 
@@ -44,6 +46,12 @@ async def currency_of_price(session: Session, code: str | None) -> Currency:
 async def prices(session: Session) -> dict[bytes, Priced]:
     """Return the code and decimal places of every currency, by currency id."""
     return {one.id: Priced(one.code, one.digits) for one in await client.currencies(session)}
+
+
+async def issuer_of(session: Session, currency: bytes) -> bytes | None:
+    """Return the institution that backs a currency."""
+    known = await session.state(CURRENCIES, currency)
+    return known.issuer if known else None
 
 
 async def gift(session: Session, code: str, amount: str, until_ms: int) -> str:
@@ -130,8 +138,39 @@ async def _waiting(session: Session, subject: bytes, programme: bytes | None = N
 
 async def set_aside(session: Session, currency: bytes, waits: Waits, maker: bytes) -> None:
     """Hold the caller's money until `maker` makes the awaited attestation."""
+    if waits.fact.endswith(INSTALMENT_SUFFIX) and await contract_version(session, "accounts") < 2:
+        raise Refused("transaction.unknown_operation", "instalments need version 2 of the accounts contract")
     fact = Awaited(waits.fact, maker, waits.subject)
     await client.hold(session, currency, waits.amount, waits.to, waits.until_ms, rule="fact", fact=fact)
+
+
+class _Escrow(NamedTuple):
+    """Implements `appkit.HeldEscrow`."""
+
+    amount: int
+    hold: bytes
+    has_instalments: bool
+
+    async def pay_out(self, session: Session, left: int) -> None:
+        await (
+            client.draw(session, self.hold, left) if self.has_instalments else client.take(session, self.hold)
+        )
+
+    async def refund(self, session: Session) -> None:
+        await client.release(session, self.hold)
+
+
+async def find_escrow(session: Session, payer: bytes, currency: bytes, waits: Waits) -> _Escrow | None:
+    """Return the largest hold with these terms from the payer or one of its programmes."""
+    terms = (currency, waits.to, Awaited(waits.fact, waits.to, waits.subject), waits.until_ms)
+    found = []
+    for one in await queries.holds(session, waits.subject):
+        held = one.held
+        if (held.currency, held.to, held.fact, held.until_ms) == terms:
+            programme = await session.state(contract.PROGRAMMES, held.source)
+            if payer == (programme.owner if programme else held.source):
+                found.append(_Escrow(held.amount, one.id, waits.fact.endswith(INSTALMENT_SUFFIX)))
+    return max(found, default=None)
 
 
 async def waiting(session: Session, subject: bytes) -> int:

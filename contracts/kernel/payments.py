@@ -45,3 +45,14 @@ def pledge(currency: bytes, to: bytes, amount: int, fact: str, subject: bytes, u
     The money is released once the recipient creates a fact of kind `fact` about `subject`.
     """
     return bytes(_PLEDGE.digest(codec.encode((currency, to, amount, fact, subject, until_ms)))[:ID_BYTES])
+
+
+INSTALMENT_SUFFIX: Final = ".instalment"
+"""The end of the fact names for which an escrow pays out in parts. Every other escrow pays out in full."""
+
+_DRAWDOWN: Final = Tag("consilium/drawdown/1")
+
+
+def drawdown(subject: bytes, left: int) -> bytes:
+    """Return the fact subject that lets the recipient draw the escrow for `subject` down to `left` minor units."""
+    return bytes(_DRAWDOWN.digest(codec.encode((subject, left)))[:ID_BYTES])

@@ -61,7 +61,7 @@ WALKED = {
         },
     ),
 }
-DEMONSTRATED = ("directory", "genomes", "register", "timestamps", "vaccination", "visit")
+DEMONSTRATED = ("agreements", "directory", "genomes", "register", "timestamps", "vaccination", "visit")
 LAST_STEP = {"trials": "trials data"}
 """The rest of this walkthrough stops a node, and adds nothing to the site's store."""
 

@@ -46,6 +46,8 @@ FIRST_SCREENS = {
     "trial-coordinator": ("participants", WORKLIST_ROW),
     "data-steward": ("inquiries", WORKLIST_ROW),
     "researcher": ("questions", WORKLIST_ROW),
+    "contract-manager": ("agreements", WORKLIST_ROW),
+    "outcomes-auditor": ("agreements", WORKLIST_ROW),
     "operator": ("votes", WORKLIST_ROW),
     "auditor": ("flags", WORKLIST_ROW),
 }

@@ -53,7 +53,7 @@ from consilium.formats import money
 from consilium.ledger.api import UINT_MAX, Refused
 
 MODULES: Final = {
-    "holds": ("show", "pledge", "collect", "waive", "bind", "grant"),
+    "holds": ("show", "pledge", "collect", "draw", "waive", "bind", "grant"),
     "exchange": ("stock", "exchange"),
 }
 """The commands that other modules define, by module name."""

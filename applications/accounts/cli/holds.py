@@ -32,6 +32,8 @@ from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.operations.queries import OpenPledge
 from consilium.client import Committed, Session
+from consilium.formats import money
+from consilium.ledger.api import Refused
 
 app = group()
 
@@ -135,6 +137,25 @@ async def collect(session: Session, chosen: Node, report: Report, thing: Subject
         {**value, "is_again": done.is_again, **committed(done.committed)},
         f"{moved.currency.written(moved.units)} went to {moved.to.hex()}",
     )
+
+
+@app.command("draw", epilog=example("consilium accounts draw 9f3e… 400.00 --node demo/node-0"))
+@signed(by=anybody)
+async def draw(
+    session: Session,
+    held: Annotated[bytes, argument("HOLD", "The hold's id.", parser=identifier("the id of a hold"))],
+    left: Annotated[str, argument("LEFT", "The attested remainder, which stays in the hold.")],
+) -> Answer:
+    """Take an instalment from a hold, after another application has attested that it is due."""
+    found = await parsers.active_hold(session, held)
+    remainder = money.minor_units(left, found.currency.digits)
+    if remainder < 0:
+        raise Refused("cli.bad_value", "the remainder cannot be negative")
+    with formatted_amounts(found.currency):
+        done = await client.draw(session, held, remainder)
+    units = found.held.amount - remainder
+    value = {"hold": held.hex(), **output.in_currency(units, found.currency), **committed(done)}
+    return Answer(value, f"You took {found.currency.written(units)}")
 
 
 @app.command("waive", epilog=example("consilium accounts waive 9f3e… --node demo/node-0"))

@@ -8,10 +8,12 @@ from typing import Any
 
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import currency_of, programme_of
+from consilium.applications.accounts.contract_v2 import DrawHold
 from consilium.client.operations.identity import carried
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import grant
+from consilium.contracts.kernel.payments import drawdown
 from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, START_MS, WEST, Actor, ContractHarness, some
@@ -219,7 +221,31 @@ def _for_a_fact(maker: Actor, about: bytes | None) -> Prepare:
     return prepared
 
 
+def _drawing(
+    who: Actor = SOUTH, left: int = 60_00, kind: str = "agreements.instalment", days: int = 0
+) -> Prepare:
+    """Prepare a hold of 100.00 and the attestation that South may draw it down to 60.00."""
+
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
+        hold = holding(rule="fact", fact=contract.Awaited(kind, SOUTH.id, some("visits")))
+        made = by(who, DrawHold(hold.hold, left), *READY, (NORTH, hold))(world)
+        key = facts.FACTS.key(facts.FactKind(kind).code, SOUTH.id, drawdown(some("visits"), 60_00))
+        world.state.values[key] = codec.encode(facts.Fact(world.time_ms + 90 * DAY_MS))
+        world.time_ms += days * DAY_MS
+        return made
+
+    return prepare
+
+
 CASES: dict[str, list[Case]] = {
+    "accounts.draw": [
+        ("an attested instalment", _drawing()),
+        ("more than was attested", _drawing(left=59_99)),
+        ("nothing", _drawing(left=100_00)),
+        ("by the payer", _drawing(NORTH)),
+        ("from a hold that pays out in full", _drawing(kind="visit.owed")),
+        ("after expiry", _drawing(days=30)),
+    ],
     "accounts.open": [
         ("by an issuer", by(WEST, opening())),
         ("with another limit", by(WEST, opening(limit=2 * MUCH), *READY)),

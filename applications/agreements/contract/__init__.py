@@ -1,0 +1,263 @@
+"""Agreements: state machines that institutions publish as data, sign and run.
+
+The contract holds no money. A payer's signature requires an escrow in the accounts application, and a state that earns
+a payment creates the attestation that releases it. The contract reads no record, consent or patient.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from consilium.applications.agreements.contract import guards, machine, model
+from consilium.applications.agreements.contract.model import AGREEMENTS, CHANGED, SIGNED, Agreement
+from consilium.applications.agreements.contract.template import TEMPLATE_BYTES_MAX, Template, problems
+from consilium.contracts.api import (
+    DAY_MS,
+    ID_BYTES,
+    PLEDGED,
+    Contract,
+    FactKind,
+    OperationSpec,
+    Quota,
+    documents,
+    drawdown,
+    identity,
+    pledge,
+)
+from consilium.ledger.api import OperationContext, StateReader, Tag
+
+COLLECTION_MS: Final = 14 * DAY_MS
+"""How long after the end date a payee can still collect what it has earned."""
+LISTED_MS: Final = 90 * DAY_MS
+TEMPLATE_WEIGHT: Final = 600
+GUARD_WEIGHT: Final = 3_000
+"""The cost of validating or evaluating the largest guard."""
+ATTESTATION_WEIGHT: Final = 40
+LIST_WEIGHT: Final = 300
+
+REACHED: Final = FactKind("agreements.reached")
+"""The fact that an agreement has reached a state that earns a fixed payment."""
+INSTALMENT: Final = FactKind("agreements.instalment")
+"""The fact that the payee may draw the escrow of a payment per unit down to a given remainder."""
+
+_PAYMENT: Final = Tag("consilium/agreement-payment/1")
+
+
+class Escrow(NamedTuple):
+    """The escrow that secures one payment of an agreement. Amounts are minor units."""
+
+    payer: bytes
+    payee: bytes
+    currency: bytes
+    amount: int
+    earned: int
+    fact: FactKind
+    subject: bytes
+    until_ms: int
+
+    @property
+    def funding(self) -> bytes:
+        """The subject of the fact that the payer has created this escrow."""
+        return pledge(self.currency, self.payee, self.amount, self.fact.name, self.subject, self.until_ms)
+
+    @property
+    def release(self) -> bytes:
+        """The subject of the fact that releases what the payee has earned."""
+        return self.subject if self.fact == REACHED else drawdown(self.subject, self.amount - self.earned)
+
+
+def escrows(identifier: bytes, template: Template, agreement: Agreement) -> list[Escrow]:
+    """Return an agreement's escrows, in the order of the template's payments."""
+    parties = dict(zip(template.roles, agreement.parties, strict=True))
+    return [
+        Escrow(
+            payer=parties[payment.payer],
+            payee=parties[payment.payee],
+            currency=agreement.currency or b"",
+            amount=machine.escrow_amount(template, payment, agreement.values),
+            earned=earned,
+            fact=INSTALMENT if payment.per else REACHED,
+            subject=bytes(_PAYMENT.digest(identifier, payment.name.encode())[:ID_BYTES]),
+            until_ms=agreement.end_ms + COLLECTION_MS,
+        )
+        for payment, earned in zip(template.payments, agreement.earned, strict=True)
+    ]
+
+
+def decode(raw: bytes) -> Template:
+    """Decode a published template. Only one encoding is accepted, so that a repeated key cannot hide a guard."""
+    try:
+        template = msgspec.json.decode(raw, type=Template)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        raise model.BAD_TEMPLATE("the document is not a template") from None
+    if msgspec.json.encode(template) != raw:
+        raise model.BAD_TEMPLATE("the document is not in canonical form")
+    return template
+
+
+def _propose(body: model.ProposeAgreement, context: OperationContext) -> None:
+    if AGREEMENTS.get(context.state, body.agreement) is not None:
+        raise model.EXISTS(body.agreement.hex())
+    if context.sender not in body.parties:
+        raise model.NOT_A_PARTY("only a party can propose an agreement")
+    for party in body.parties:
+        if identity.require(context.state, party).kind != identity.INSTITUTION:
+            raise model.BAD_PROPOSAL(f"{party.hex()} is not an institution")
+    if body.replaces is not None:
+        earlier = _replaced(body.replaces, context)[2]
+        if any(party not in body.parties for party in earlier.parties):
+            raise model.BAD_PROPOSAL("an amendment must include every party of the agreement")
+    size = documents.served(context.state, body.template).size
+    if size > TEMPLATE_BYTES_MAX:
+        raise model.BAD_TEMPLATE(f"the template has {size} bytes; the limit is {TEMPLATE_BYTES_MAX}")
+    documents.keep(context, body.template)
+    template = _template(body.template, context)
+    context.charge(GUARD_WEIGHT * len(template.transitions))
+    for problem in problems(template):
+        raise model.BAD_TEMPLATE(f"{problem.path}: {problem.reason}")
+    agreement = machine.proposed(template, body, context.time_ms)
+    _store(context, body.agreement, template, agreement, agreement, "propose")
+
+
+def _sign(body: model.SignAgreement, context: OperationContext) -> None:
+    template, before = _proposal(body.agreement, context)
+    if context.time_ms >= before.end_ms:
+        raise model.TOO_LATE("the end date has passed")
+    if context.sender in before.signed:
+        raise model.WRONG_STATE("your institution has already signed")
+    replaced = None if before.replaces is None else _replaced(before.replaces, context)
+    for escrow in escrows(body.agreement, template, before):
+        if escrow.payer == context.sender:
+            PLEDGED.use_up(context, escrow.payer, escrow.funding, model.NOT_FUNDED)
+    context.charge(LIST_WEIGHT)
+    SIGNED.add(context, body.agreement, before.end_ms + COLLECTION_MS + LISTED_MS, context.sender)
+    after = replace(before, signed=[*before.signed, context.sender])
+    if len(after.signed) == len(after.parties):
+        after = machine.start(template, after, context.time_ms)
+        if replaced and before.replaces:
+            old_template, stored, current = replaced
+            ended = replace(current, status="replaced")
+            _store(context, before.replaces.agreement, old_template, stored, ended, "replace")
+    _store(context, body.agreement, template, before, after, "sign")
+
+
+def _decline(body: model.DeclineAgreement, context: OperationContext) -> None:
+    template, before = _proposal(body.agreement, context)
+    _store(context, body.agreement, template, before, replace(before, status="declined"), "decline")
+
+
+def _move(body: model.MoveAgreement, context: OperationContext) -> None:
+    template, before = _own(body.agreement, context)
+    if body.transition >= len(template.transitions):
+        raise model.BAD_MOVE(f"the template has {len(template.transitions)} transitions")
+    if body.moves != before.moves:
+        raise model.WRONG_STATE(f"the agreement has had {before.moves} moves, not {body.moves}")
+    transition, count = template.transitions[body.transition], len(body.attestations)
+    context.charge(GUARD_WEIGHT + ATTESTATION_WEIGHT * count)
+    after = machine.move(template, before, transition, context.sender, body.arguments, count, context.time_ms)
+    if transition.attestations is not None:
+        kind = FactKind(transition.attestations.kind)
+        for subject in body.attestations:
+            kind.use_up(context, context.sender, subject, model.NOT_ATTESTED)
+    _store(context, body.agreement, template, before, after, "move", body.transition)
+
+
+def _expire(body: model.ExpireAgreement, context: OperationContext) -> None:
+    template, before = _own(body.agreement, context)
+    after = machine.advance(template, before, context.time_ms)
+    if after == before:
+        raise model.WRONG_STATE("no timeout has passed")
+    _store(context, body.agreement, template, before, after, "expire")
+
+
+def stored_agreement(state: StateReader, identifier: bytes) -> Agreement:
+    """Return an agreement without its unrecorded timeouts. Raises Refused `agreements.unknown`."""
+    agreement = AGREEMENTS.get(state, identifier)
+    if agreement is None:
+        raise model.UNKNOWN(identifier.hex())
+    return agreement
+
+
+def _template(digest: bytes, context: OperationContext) -> Template:
+    context.charge(TEMPLATE_WEIGHT)
+    return decode(documents.content_of(context, digest))
+
+
+def _load(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+    """Return an agreement with its template, after checking that their lists correspond."""
+    agreement = stored_agreement(context.state, identifier)
+    template = _template(agreement.template, context)
+    lengths = (len(agreement.parties), len(agreement.values), len(agreement.earned))
+    if lengths != (len(template.roles), len(template.variables), len(template.payments)):
+        raise model.BAD_TEMPLATE("the stored agreement does not match its template")
+    return template, agreement
+
+
+def _own(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+    template, agreement = _load(identifier, context)
+    if context.sender not in agreement.parties:
+        raise model.NOT_A_PARTY(context.sender.hex())
+    return template, agreement
+
+
+def _proposal(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+    template, agreement = _own(identifier, context)
+    if agreement.status != "proposed":
+        raise model.WRONG_STATE(f"the agreement is {agreement.status}")
+    return template, agreement
+
+
+def _replaced(
+    version: model.AgreementVersion, context: OperationContext
+) -> tuple[Template, Agreement, Agreement]:
+    """Return the template and the stored and current forms of an agreement that an amendment can still replace."""
+    template, stored = _load(version.agreement, context)
+    current = machine.advance(template, stored, context.time_ms)
+    if current.status != "active" or current.moves != version.moves:
+        raise model.WRONG_STATE("the amended agreement is not active, or it has moved since the proposal")
+    return template, stored, current
+
+
+def _store(
+    context: OperationContext,
+    identifier: bytes,
+    template: Template,
+    before: Agreement,
+    after: Agreement,
+    action: model.Action,
+    transition: int | None = None,
+) -> None:
+    """Store an agreement, release what it has newly earned, and emit its event."""
+    for old, new in zip(
+        escrows(identifier, template, before), escrows(identifier, template, after), strict=True
+    ):
+        if new.earned > old.earned:
+            if old.fact.stands(context.state, context.time_ms, old.payee, old.release):
+                old.fact.use_up(
+                    context, old.payee, old.release, model.WRONG_STATE
+                )  # The new total includes it.
+            new.fact.make(context, new.release, new.until_ms, model.WRONG_STATE, maker=new.payee)
+    AGREEMENTS.put(context.state, after, identifier)
+    changed = model.AgreementChanged(
+        identifier, context.sender, action, transition, after.status, after.state
+    )
+    CHANGED.emit(context, [identifier, *after.parties], changed)
+
+
+CONTRACT: Final = Contract(
+    name="agreements",
+    operations=(
+        OperationSpec("agreements.propose", model.ProposeAgreement, _propose),
+        OperationSpec("agreements.sign", model.SignAgreement, _sign),
+        OperationSpec("agreements.decline", model.DeclineAgreement, _decline),
+        OperationSpec("agreements.move", model.MoveAgreement, _move, quota=Quota.CARE),
+        OperationSpec("agreements.expire", model.ExpireAgreement, _expire, quota=Quota.CARE),
+    ),
+    slots=(AGREEMENTS, SIGNED.slot),
+    events=(CHANGED,),
+    refusals=model.REFUSALS,
+    requires=(guards.EVALUATOR,),
+)

@@ -1,0 +1,147 @@
+"""Run an agreement's state machine. The ledger, the client's views and `agreements try` share these pure functions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from consilium.applications.agreements.contract import guards, model
+from consilium.applications.agreements.contract.model import Agreement, ProposeAgreement
+from consilium.applications.agreements.contract.template import DAYS_MAX, Payment, Template, Transition
+from consilium.contracts.api import DAY_MS, SMALLEST
+from consilium.ledger.api import UINT_MAX
+
+
+def proposed(template: Template, body: ProposeAgreement, now_ms: int) -> Agreement:
+    """Return the unsigned agreement for a proposal. Raises Refused `agreements.bad_proposal`."""
+    if not len(body.parties) == len(set(body.parties)) == len(template.roles):
+        raise model.BAD_PROPOSAL(f"each of the {len(template.roles)} roles needs a different institution")
+    if not now_ms < body.end_ms <= now_ms + DAYS_MAX * DAY_MS:
+        raise model.BAD_PROPOSAL("the end date must be in the next five years")
+    if (body.currency is None) == bool(template.payments):
+        raise model.BAD_PROPOSAL("an agreement has a currency if, and only if, it has payments")
+    if len(body.values) != len(template.variables):
+        raise model.BAD_PROPOSAL(f"the template has {len(template.variables)} variables")
+    terms = template.terms
+    for variable, value in zip(template.variables, body.values, strict=True):
+        if variable.name not in terms and value != variable.initial:
+            raise model.BAD_PROPOSAL(f"{variable.name} is not a term, so a proposal cannot set it")
+        if not variable.min <= value <= variable.max:
+            raise model.BAD_PROPOSAL(f"{variable.name} must be between {variable.min} and {variable.max}")
+    for payment in template.payments:
+        if not 0 < escrow_amount(template, payment, body.values) <= UINT_MAX:
+            raise model.BAD_PROPOSAL(f"the payment {payment.name} is zero or too large")
+    terms_part = (body.template, body.parties, body.values, body.currency, body.end_ms, body.replaces)
+    return Agreement(*terms_part, "proposed", [], 0, 0, 0, 0, [0] * len(template.payments))
+
+
+def escrow_amount(template: Template, payment: Payment, values: Sequence[int]) -> int:
+    """Return the most that a payment can earn, in minor units."""
+    named = dict(zip(template.names, values, strict=True))
+    return named[payment.amount] * (1 if payment.limit is None else named[payment.limit])
+
+
+def start(template: Template, agreement: Agreement, now_ms: int) -> Agreement:
+    """Return the agreement in its first state."""
+    active = replace(agreement, status="active", start_ms=now_ms)
+    return advance(template, _enter(template, active, template.states[0].name, now_ms), now_ms)
+
+
+def deadline_ms(template: Template, agreement: Agreement) -> int:
+    """Return the first moment at which the current state has timed out."""
+    timeout = template.states[agreement.state].timeout
+    if timeout is None or agreement.status != "active":
+        return agreement.end_ms
+    return min(agreement.entered_ms + timeout.days * DAY_MS, agreement.end_ms)
+
+
+def advance(template: Template, agreement: Agreement, now_ms: int) -> Agreement:
+    """Apply the timeouts that have passed. Each takes effect at its deadline, regardless of when it is recorded."""
+    while agreement.status == "active" and (timeout := template.states[agreement.state].timeout):
+        due_ms = deadline_ms(template, agreement)
+        if now_ms < due_ms:
+            break
+        agreement = _enter(template, agreement, timeout.to, due_ms)
+    return agreement
+
+
+def move(
+    template: Template,
+    stored: Agreement,
+    transition: Transition,
+    sender: bytes,
+    arguments: Sequence[int],
+    attestations: int,
+    now_ms: int,
+) -> Agreement:
+    """Return the agreement after a party's transition. The caller consumes the attestations."""
+    role = template.roles[stored.parties.index(sender)] if sender in stored.parties else ""
+    if role not in transition.by:
+        raise model.NOT_A_PARTY(f"{transition.name} is reserved for: {', '.join(transition.by)}")
+    agreement, source = advance(template, stored, now_ms), template.state_index(transition.source)
+    if agreement.status != "active" or agreement.state != source:
+        if now_ms >= stored.end_ms or (stored.status == "active" and stored.state == source):
+            raise model.TOO_LATE(f"the state {transition.source} has timed out")
+        state = template.states[agreement.state].name
+        raise model.WRONG_STATE(f"the agreement is {agreement.status}, in the state {state}")
+    values = _new_values(template, agreement, transition, arguments, attestations)
+    if transition.guard is not None:
+        context = {
+            "role": role,
+            "now": now_ms,
+            "start": agreement.start_ms,
+            "end": agreement.end_ms,
+            "entered": agreement.entered_ms,
+            "attestations": attestations,
+            "variables": dict(zip(template.names, agreement.values, strict=True)),
+            "arguments": dict(zip(transition.arguments, arguments, strict=True)),
+        }
+        decision = guards.decide(
+            transition.guard, guards.schema(template.names, transition.arguments), context
+        )
+        if decision == "error":
+            raise model.GUARD_FAILED(f"the guard of {transition.name} could not be evaluated")
+        if decision != "allow":
+            raise model.GUARD_DENIED(f"the guard of {transition.name} does not allow this move")
+    # A transition within one state does not restart its timeout.
+    entered_ms = agreement.entered_ms if transition.to == transition.source else now_ms
+    moved = replace(agreement, values=values, moves=agreement.moves + 1)
+    return advance(template, _enter(template, moved, transition.to, entered_ms), now_ms)
+
+
+def _new_values(
+    template: Template,
+    agreement: Agreement,
+    transition: Transition,
+    arguments: Sequence[int],
+    attestations: int,
+) -> list[int]:
+    if len(arguments) != len(transition.arguments):
+        raise model.BAD_MOVE(f"{transition.name} takes {len(transition.arguments)} arguments")
+    values = dict(zip(template.names, agreement.values, strict=True))
+    values.update(zip(transition.arguments, arguments, strict=True))
+    if transition.attestations is None:
+        if attestations:
+            raise model.BAD_MOVE(f"{transition.name} takes no attestations")
+    elif not SMALLEST <= attestations <= model.ATTESTATIONS_MAX:
+        # A smaller batch would tie a transition, and perhaps a payment, to a few patients.
+        raise model.BAD_MOVE(f"{transition.name} takes {SMALLEST} to {model.ATTESTATIONS_MAX} attestations")
+    else:
+        values[transition.attestations.count] += attestations
+    for variable in template.variables:
+        if not variable.min <= values[variable.name] <= variable.max:
+            raise model.BAD_MOVE(f"{variable.name} must be between {variable.min} and {variable.max}")
+    return list(values.values())
+
+
+def _enter(template: Template, agreement: Agreement, state: str, time_ms: int) -> Agreement:
+    """Enter a state. The earned totals never decrease, and entering a state again does not repeat a payment."""
+    named, earned = dict(zip(template.names, agreement.values, strict=True)), list(agreement.earned)
+    for number, payment in enumerate(template.payments):
+        if state in payment.states:
+            units = min(named[payment.per], named[payment.limit]) if payment.per and payment.limit else 1
+            earned[number] = max(earned[number], named[payment.amount] * units)
+    index = template.state_index(state)
+    status: model.Status = "ended" if template.states[index].final else "active"
+    return replace(agreement, status=status, state=index, entered_ms=time_ms, earned=earned)

@@ -1,0 +1,1 @@
+export default { staff: () => import("./staff.ts") };

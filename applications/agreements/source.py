@@ -1,0 +1,93 @@
+"""Read templates and test cases from TOML, and report each problem with its line."""
+
+from __future__ import annotations
+
+import tomllib
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from consilium.appkit import plugins
+from consilium.applications.agreements.contract import CONTRACT
+from consilium.applications.agreements.contract.model import BAD_TEMPLATE
+from consilium.applications.agreements.contract.template import (
+    TEMPLATE_BYTES_MAX,
+    Problem,
+    Template,
+    problems,
+)
+from consilium.applications.agreements.errors import NO_EVALUATOR
+from consilium.client import read_given
+from consilium.contracts.api import Refusal
+from consilium.formats import TomlFile, as_utf8
+
+FILE_BYTES_MAX: Final = 256 * 1024
+FOLDER: Final = Path(__file__).with_name("templates")
+BUNDLED: Final = ("readmission-bonus", "medication-refund", "monthly-visits")
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A template that has the right shape, with the file from which it was read."""
+
+    file: TomlFile
+    template: Template
+
+    def describe(self, problem: Problem) -> str:
+        """Return a problem's file, line and reason."""
+        advice = f" ({problem.advice})" if problem.advice else ""
+        return f"{self.file.place(problem.path)}: {problem.reason}{advice}"
+
+    def checked(self) -> Template:
+        """Return the template if the ledger would accept it. Raises Refused `agreements.bad_template`."""
+        if found := problems(self.template):
+            raise BAD_TEMPLATE("; ".join(map(self.describe, found)))
+        return self.template
+
+
+def require_evaluator() -> None:
+    """Raise Refused `agreements.no_evaluator` unless the pinned evaluator is installed."""
+    if missing := plugins.missing_libraries(CONTRACT):
+        raise NO_EVALUATOR(", ".join(missing))
+
+
+def path_of(template: str) -> Path:
+    """Return the file of a bundled template's name, or else the argument as a path."""
+    return FOLDER / f"{template}.toml" if template in BUNDLED else Path(template)
+
+
+def read(template: str) -> Source:
+    """Read a bundled template or a file. Raises Refused `agreements.bad_template` or `cli.*`."""
+    return parse(Path(template), read_given(path_of(template), FILE_BYTES_MAX))
+
+
+def parse(name: Path, raw: bytes) -> Source:
+    """Parse a template's TOML. Raises Refused `agreements.bad_template`."""
+    require_evaluator()
+    raw = as_utf8(raw).replace(b"\r\n", b"\n")
+    if len(raw) > TEMPLATE_BYTES_MAX:
+        line = raw.count(b"\n", 0, TEMPLATE_BYTES_MAX) + 1
+        raise BAD_TEMPLATE(f"{name}: line {line}: the template exceeds {TEMPLATE_BYTES_MAX} bytes here")
+    return Source(*decode_toml(name, raw, Template, BAD_TEMPLATE))
+
+
+def decode_toml(name: Path, raw: bytes, kind: type[_T], refusal: Refusal) -> tuple[TomlFile, _T]:
+    """Decode UTF-8 TOML as `kind`. Raises `refusal` with the line of the error."""
+    try:
+        text = raw.decode()
+        file = TomlFile(name, text, tomllib.loads(text))
+    except UnicodeDecodeError as error:
+        line = raw.count(b"\n", 0, error.start) + 1
+        raise refusal(f"{name}: line {line}: the text is not UTF-8") from None
+    except (ValueError, RecursionError) as error:
+        raise refusal(f"{name}: {error}") from None
+    try:
+        return file, msgspec.convert(file.document, kind)
+    except msgspec.ValidationError as error:
+        reason, _, path = str(error).partition(" - at `$.")
+        key = f"{path.rstrip('`')}.{reason.partition('unknown field `')[2].rstrip('`')}".strip(".")
+        raise refusal(f"{file.place(key)}: {key}{': ' if key else ''}{reason}") from None
