@@ -29,6 +29,7 @@ default_tsa = local
 serial = serial
 signer_cert = tsa.pem
 signer_key = tsa.key
+certs = chain.pem
 signer_digest = sha256
 default_policy = 1.2.3.4
 digests = sha256
@@ -65,7 +66,10 @@ async def serving(handler):
 
 
 class OpensslAuthority:
-    """A root CA and a time-stamp authority in a new folder. Pass `answer` to `serving`."""
+    """A root CA, an intermediate CA and a time-stamp authority in a new folder. Pass `answer` to `serving`.
+
+    The authority's certificate is longer than the intermediate one, so tokens list them out of DER order.
+    """
 
     def __init__(self, folder: Path):
         require("openssl")
@@ -74,11 +78,11 @@ class OpensslAuthority:
         self._lock = asyncio.Lock()
         (folder / "tsa.cnf").write_text(TSA_CONFIG)
         new = "req -config tsa.cnf -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
-        self.openssl(
-            f"{new} -subj /CN=root -keyout ca.key -out ca.pem -addext basicConstraints=critical,CA:true"
-        )
-        usage = "-addext extendedKeyUsage=critical,timeStamping"
-        self.openssl(f"{new} -subj /CN=tsa -keyout tsa.key -out tsa.pem -CA ca.pem -CAkey ca.key {usage}")
+        is_ca = "-addext basicConstraints=critical,CA:true"
+        self.openssl(f"{new} -subj /CN=root -keyout ca.key -out ca.pem {is_ca}")
+        self.openssl(f"{new} -subj /CN=ca -keyout chain.key -out chain.pem -CA ca.pem -CAkey ca.key {is_ca}")
+        issued = "-CA chain.pem -CAkey chain.key -addext extendedKeyUsage=critical,timeStamping"
+        self.openssl(f"{new} -subj /CN=time-stamp-authority.example -keyout tsa.key -out tsa.pem {issued}")
 
     def openssl(self, arguments: str) -> bytes:
         return run("openssl", *arguments.split(), cwd=self.folder)

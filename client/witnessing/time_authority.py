@@ -14,6 +14,9 @@ RESPONSE_BYTES_MAX: Final = 64 * 1024
 CERTIFICATES_BYTES_MAX: Final = 1024 * 1024
 TIMESTAMP_SUFFIX: Final = ".tsr"
 
+_PATH_TO_CERTIFICATES: Final = (0, 1, 1, 0, 3)
+"""The positions of TimeStampResp, timeStampToken, content, SignedData and certificates within their parents."""
+
 
 class TimestampRequest(NamedTuple):
     """A DER-encoded TimeStampReq, and the nonce that the response must repeat."""
@@ -43,8 +46,39 @@ def verify_timestamp(response: bytes, message: bytes, roots_pem: bytes, nonce: i
     except ValueError:
         raise Refused("witness.bad_timestamp", "the CA file contains no valid PEM certificate") from None
     try:
-        decoded = rfc3161.decode_timestamp_response(response)
+        decoded = rfc3161.decode_timestamp_response(_with_sorted_certificates(response))
         rfc3161.VerifierBuilder(roots=roots, nonce=nonce).build().verify_message(decoded, message)
         return int(decoded.tst_info.gen_time.timestamp() * 1000)
     except (ValueError, x509.InvalidVersion, rfc3161.VerificationError) as error:
         raise Refused("witness.bad_timestamp", f"the timestamp does not verify: {str(error)[:200]}") from None
+
+
+def _with_sorted_certificates(response: bytes) -> bytes:
+    """Put a response's certificates in DER order, which the library requires.
+
+    OpenSSL and many authorities send them in the order of the chain. No signature covers that order. If the response
+    has another structure, it is returned unchanged for the library to reject.
+    """
+    start, end = 0, len(response)
+    try:
+        for position in _PATH_TO_CERTIFICATES:
+            _, start, end = _elements(response, start, end)[position]
+        certificates = sorted(response[first:last] for first, _, last in _elements(response, start, end))
+    except IndexError:
+        return response
+    return b"".join((response[:start], *certificates, response[end:]))
+
+
+def _elements(raw: bytes, start: int, end: int) -> list[tuple[int, int, int]]:
+    """Return the offsets of the tag, contents and end of each DER element in a range. Raises IndexError."""
+    found = []
+    while start < end:
+        contents, length = start + 2, raw[start + 1]
+        if length & 0x80:
+            contents += length & 0x7F
+            length = int.from_bytes(raw[start + 2 : contents])
+        if contents + length > end:
+            raise IndexError("an element extends beyond its parent")
+        found.append((start, contents, contents + length))
+        start = contents + length
+    return found
