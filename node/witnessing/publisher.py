@@ -91,6 +91,8 @@ class Publisher:
             warnings = await self._publish(requests, time_ms, errors)
         except Refused as error:
             warnings = [f"the node cannot publish checkpoints: {error}"]
+        except OSError as error:
+            warnings = [f"the node cannot store checkpoints: {error.strerror}"]
         for service, problem in errors.items():
             if service not in self._errors:
                 _log.warning("witness.failed", service=service, problem=problem)

@@ -143,6 +143,9 @@ async def test_a_faulty_witness_outside_the_quorum_causes_no_warning(node):
 
 
 async def test_a_broken_policy_or_a_missing_key_is_reported(node):
+    (node.folder / "data" / archive.FOLDER).touch()
+    await node.publish(5)
+    assert node.warning == "the node cannot store checkpoints: File exists"
     (node.folder / "checkpoint.key").unlink()
     await node.publish(5)
     assert "config.missing" in node.warning
