@@ -18,6 +18,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.emergencies import admit, employ
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.visitor import Visitor
+from tests.unit.client.witnessing.cases import cases
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -100,6 +101,13 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
     await page.get_by_text("This file was changed, damaged or cut off").wait_for()
     await page.get_by_text("This file is not from this network").wait_for()
     await visitor.look("proofs")
+    await drop(visitor, tmp_path, {"witnesses.policy": cases()[0].policy.encode()})
+    for name in ("accounting.proof.json", "patient.erasure"):
+        await (
+            page.locator("article", has_text=name)
+            .get_by_text("The witness policy was not checked")
+            .wait_for()
+        )
 
 
 async def drop(visitor: Visitor, folder: Path, files: dict[str, bytes]) -> None:

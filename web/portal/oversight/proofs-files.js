@@ -20,7 +20,7 @@ const REASONS = [[/another chain/, "other"], [/a header that you trust|whose sea
  * @typedef {{kind: "genesis", network: string, chainId: string, genesis: any}} GenesisFile
  * @typedef {{kind: "card", id: string, name: string}} Card
  * @typedef {{kind: "receipt" | "certificate" | "accounting", bytes?: Uint8Array, prove: (genesis: any) => Promise<any>}} Provable
- * @typedef {{kind: "unknown" | "damaged" | "wallet" | "table" | "large" | "empty" | "unreadable"}} Useless
+ * @typedef {{kind: "unknown" | "damaged" | "wallet" | "table" | "timestamp" | "large" | "empty" | "unreadable"}} Useless
  */
 
 /** What a file is, by what is in it. @param {File} file @returns {Promise<GenesisFile | Card | Provable | Useless | import("./proofs-witnessed.ts").WitnessFile>} */
@@ -39,7 +39,7 @@ export async function identify(file) {
   if (RECEIPT.every((byte, i) => bytes[i] === byte)) return { kind: "receipt", bytes, prove: async (genesis) => described(await verifyReceipt(bytes, genesis)) };
   if (text.startsWith("consilium wallet")) return { kind: "wallet" };
   if (text.startsWith("number,kind,time") || text.includes("IHE.BasicAudit")) return { kind: "table" };
-  return text.trimStart().startsWith("{") && text.includes('"consilium-') ? document(text) : (await identifyWitnessFile(text)) ?? { kind: "unknown" };
+  return text.trimStart().startsWith("{") && text.includes('"consilium-') ? document(text) : (await identifyWitnessFile(bytes, text)) ?? { kind: "unknown" };
 }
 
 /** @returns {Promise<GenesisFile | Card | Provable | Useless>} */
@@ -53,6 +53,7 @@ async function document(text) {
   const format = String(said.format).split("/")[0];
   if (format === "consilium-accounting") return { kind: "accounting", prove: (genesis) => verifyAccounting(said, genesis) };
   if (format === "consilium-card" && /^[0-9a-f]{64}$/.test(said.key)) return { kind: "card", id: identityOf(said.key), name: tidy(String(said.name)) };
+  if (format === "consilium-timestamp") return { kind: "timestamp" };
   if (format !== "consilium-genesis") return { kind: "unknown" };
   try {
     const genesis = await readGenesis(text);
@@ -72,6 +73,7 @@ export async function proved(file, known, trust = null) {
     const found = await provedUnder(file.bytes, trust, known);
     return "why" in found ? found : described(found);
   }
+  if (trust) return { ...(await proved(file, known)), isOutsidePolicy: true };
   let why = "other";
   for (const genesis of known) {
     try {

@@ -28,18 +28,20 @@ class Proof extends Part {
     const { found, what: { kind, network, chainId, id, name } } = this;
     if (kind === "genesis") return this.#frame(t("proofs.file.genesis", { network, id: short(chainId) }), nothing, "soft");
     if (kind === "card") return this.#frame(t("proofs.file.card", { name, id: short(id) }), nothing, "soft");
-    if (kind === "policy" || kind === "path") return this.#frame(t(`proofs.file.${kind}`), nothing, "soft");
+    if (["policy", "path", "token", "timestamp"].includes(kind)) return this.#frame(t(`proofs.file.${kind}`), nothing, "soft");
     if (!found) return this.#frame(t(`proofs.file.${kind}`), nothing, "bad");
     if (found.why) return this.#frame(t(found.why === "other" && !this.hasGenesis ? "proofs.why.genesis" : `proofs.why.${found.why}`), nothing, "bad");
     const { title, lines, not, isList } = said(kind, found, this.who);
-    const { witnessed } = found;
+    const { witnessed, logs } = found;
     const sealers = [...new Set(found.sealedBy)];
     return this.#frame(title, html`
+      ${found.isOutsidePolicy ? html`<p><strong>${t("proofs.policy.unused")}</strong></p>` : nothing}
       ${isList ? html`<ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>` : lines.map((line) => html`<p>${line}</p>`)}
       <p class="verified"><svg viewBox="0 0 20 20" width="20" height="20" aria-hidden="true"><path d="m4.5 10.5 3.7 3.7 7.3-8"/></svg>
         <span>${sealers.length || !witnessed ? sentence("proofs.by", { who: people(sealers, (id) => this.who(id, true)), when: moment(found.timeMs), network: found.network }) : nothing}
           ${witnessed ? t("proofs.witnessed", { when: moment(witnessed.noLaterThanMs), witnesses: witnessed.witnesses.join(", ") }) : nothing}
           ${witnessed && !sealers.length ? t("proofs.witnessed.only") : nothing}</span></p>
+      ${logs && logs.found < logs.listed ? html`<p>${t("proofs.witnessed.logs", logs)}</p>` : nothing}
       <h3>${t("proofs.not")}</h3>
       <ul class="not">${not.map((line) => html`<li>${line}</li>`)}</ul>
       <details><summary>${t("proofs.details")}</summary><pre tabindex="0">${JSON.stringify(found, plain, 1)}</pre></details>`);

@@ -18,7 +18,7 @@ import "./words.js";
 /** What is looked at in one go. */
 const FILES_MAX = 256;
 /** Files by which others are checked and named: they stand last. */
-const HELPS = new Set(["genesis", "card", "policy", "path"]);
+const HELPS = new Set(["genesis", "card", "policy", "bad-policy", "path"]);
 
 class Proofs extends Page {
   static properties = { ...Page.properties, read: { state: true }, isOver: { state: true }, isBusy: { state: true },
