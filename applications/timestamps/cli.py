@@ -30,6 +30,7 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.timestamps import client, files
+from consilium.applications.timestamps.errors import MISSING_FILE
 from consilium.applications.timestamps.proofs import Batch, Proof, Verifier
 from consilium.client import Session, read_given, read_policy
 from consilium.ledger.api import GENESIS_BYTES_MAX, Refused, genesis_from_json
@@ -74,6 +75,9 @@ async def create(session: Session, pending: Annotated[Pending, Made(_pending)]) 
     """
     listing, targets, digests = pending
     kept = len(listing.targets) - len(targets)
+    if kept:
+        existing = set(listing.targets).difference(targets)
+        await asyncio.to_thread(files.require_valid, existing, Verifier(session.genesis))
     value: dict[str, Any] = {"created": len(targets), "kept": kept, "skipped": _names(listing.skipped)}
     lines = []
     if targets:
@@ -134,7 +138,7 @@ def verify(
 ) -> Answer:
     """Verify files against their proofs offline, and show since when they have existed.
 
-    Exit status 1 means that a file has changed, or that its proof is missing or invalid.
+    Exit status 1 means that a file has changed or is missing, or that its proof is missing or invalid.
     """
     if genesis_file is None and policy_file is None:
         raise Refused("cli.bad_value", "give --genesis FILE, --policy FILE or both")
@@ -143,7 +147,9 @@ def verify(
         None if policy_file is None else read_policy(policy_file),
     )
     listing = files.find(paths, proofs)
+    orphans = [files.Target(proof.removesuffix(files.SUFFIX), proof) for proof in listing.orphans]
     results = [_verified(verifier, target) for target in listing.targets]
+    results += [_verified(verifier, target, is_orphan=True) for target in orphans]
     failed = [one for one in results if not one["valid"]]
     shown = failed + [one for one in results if one["valid"]][:LINES_SHOWN_MAX]
     summary = f"{len(results) - len(failed)} of {plural(len(results), 'file')} verified."
@@ -154,9 +160,11 @@ def verify(
     )
 
 
-def _verified(verifier: Verifier, target: files.Target) -> dict[str, Any]:
+def _verified(verifier: Verifier, target: files.Target, *, is_orphan: bool = False) -> dict[str, Any]:
     name = _printable(target.file)
     try:
+        if is_orphan:
+            raise MISSING_FILE(f"the file of the proof {target.proof} is missing")
         found = verifier.verify(files.digest_of(target.file), files.read_proof(target))
     except Refused as error:
         return {"file": name, "valid": False, "code": error.code, "detail": _printable(error.words)}

@@ -21,10 +21,15 @@ BAD_PROOF: Final = Refusal(
     "The proof file is damaged, or is not a timestamp proof that this version can read.",
     "Get an unchanged copy of the proof, or use a newer version of this program.",
 )
+MISSING_FILE: Final = Refusal(
+    "timestamps.missing_file",
+    "A folder has a proof, but not the file that it belongs to.",
+    "Restore the file. If it was renamed or deleted on purpose, rename or delete its proof too.",
+)
 NOT_WITNESSED: Final = Refusal(
     "timestamps.not_witnessed",
     "The proof has no path to a cosigned checkpoint, so a witness policy cannot verify it.",
     "Run `consilium timestamps extend` after the network's next checkpoint.",
 )
 
-REFUSALS: Final = declared(BAD_DATA, BAD_PATH, BAD_PROOF, NOT_WITNESSED)
+REFUSALS: Final = declared(BAD_DATA, BAD_PATH, BAD_PROOF, MISSING_FILE, NOT_WITNESSED)

@@ -1089,6 +1089,7 @@ export default {
   "timestamps.bad_path": ["The path is wrong: the proof does not lead from the file's hash to a root on the ledger.", "Get an unchanged copy of the proof."],
   "timestamps.bad_proof": ["The proof file is damaged, or is not a timestamp proof that this version can read.", "Get an unchanged copy of the proof, or use a newer version of this program."],
   "timestamps.empty": ["There are no files to timestamp or verify.", "Name at least one file, or a folder that contains one."],
+  "timestamps.missing_file": ["A folder has a proof, but not the file that it belongs to.", "Restore the file. If it was renamed or deleted on purpose, rename or delete its proof too."],
   "timestamps.not_witnessed": ["The proof has no path to a cosigned checkpoint, so a witness policy cannot verify it.", "Run `consilium timestamps extend` after the network's next checkpoint."],
   "transaction.bad_signature": ["The signature does not match the transaction and its key.", "Sign the transaction with the private key that matches its public key."],
   "transaction.duplicate": ["A transaction with this id is already known.", "Nothing is lost. Request the receipt for this id."],

@@ -78,6 +78,27 @@ def use_the_commands(node, genesis):
     assert create("proofs", status=1)["error"]["code"] == "timestamps.empty"
     assert run("extend", "protocol.txt", "--node", node, status=1)["error"]["code"] == "witness.not_published"
 
+    def failures(*words):
+        found = verify(*words, status=1)["files"]
+        return {Path(one["file"]).name: one["code"] for one in found if not one["valid"]}
+
+    assert verify("protocol.txt.timestamp")["valid"], "a proof stands for its file"
+    Path("scans/old/protocol.txt").unlink()
+    assert failures("scans/old", "--proofs", "proofs") == {"protocol.txt": "timestamps.missing_file"}
+    assert failures("scans/old")["protocol.txt"] == "timestamps.missing_file"
+
+    altered = json.loads(Path("protocol.txt.timestamp").read_bytes()) | {"salt": "00" * 32}
+    Path("protocol.txt.timestamp").write_text(json.dumps(altered))
+    assert create("protocol.txt", status=1)["error"]["code"] == "timestamps.bad_path"
+
+    Path("odd").mkdir()
+    for name in ("ü" * 127, os.fsdecode(b"latin-\xe4"), "build.timestamp"):
+        Path("odd", name).write_text("2026")
+    assert create("odd")["created"] == len(verify("odd")["files"]) == 3
+    Path("odd/build").touch()
+    assert create("odd/build", "--force", status=1)["error"]["code"] == "timestamps.bad_proof"
+    assert Path("odd/build.timestamp").read_text() == "2026"
+
 
 async def test_the_commands(consilium_cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

@@ -7,7 +7,7 @@ from hashlib import sha256
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.timestamps import client
+from consilium.applications.timestamps import client, files
 from consilium.applications.timestamps.proofs import Batch, Proof, Verifier
 from consilium.client.rpc.values import Hex32
 from consilium.ledger import merkle
@@ -58,6 +58,24 @@ async def test_a_failure_names_the_data_the_path_or_the_header():
     refused = receipts_world.builder(other).verdict(other.store.transactions(1).ids[1])
     assert code(verifier=Verifier(other.genesis), receipt=refused) == "timestamps.bad_proof"
     assert code(verifier=Verifier()) == "cli.bad_value"
+
+
+def test_a_repeated_run_leaves_nothing_of_an_interrupted_one(tmp_path):
+    for name in "abc":
+        (tmp_path / name).touch()
+    listing = files.find([tmp_path], None)
+    proofs = [Batch(DIGESTS).proof(index, b"") for index in range(3)]
+
+    def interrupted():
+        yield from proofs[:2]
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        files.write_proofs(listing.targets, interrupted())
+    assert files.find([tmp_path], None) == listing
+    files.write_proofs(listing.targets, proofs)
+    assert [files.read_proof(target) for target in listing.targets] == proofs
+    assert len(list(tmp_path.iterdir())) == 6
 
 
 @pytest.mark.parametrize("raw", [b"", b"\xff", b"[]", b'{"format": "consilium-timestamp/2"}', b"[" * 5_000])
