@@ -20,10 +20,10 @@ from consilium.appkit.cli.signing import Made, unsigned
 from consilium.client.session import Session
 from consilium.client.user_files import read_given, write_over
 from consilium.client.witnessing import time_authority
-from consilium.client.witnessing.checkpoints import PROOF_BYTES_MAX, PROOF_SUFFIX, WitnessProof
+from consilium.client.witnessing.checkpoints import PROOF_BYTES_MAX, PROOF_SUFFIX, WitnessProof, is_origin_of
 from consilium.client.witnessing.policy import read_policy
 from consilium.client.witnessing.publications import fetch_timestamp, fetch_witness_proof
-from consilium.client.witnessing.verification import verify_witnessed
+from consilium.client.witnessing.verification import earliest_by_log, verify_witnessed
 from consilium.contracts.descriptions import describe_entry, describe_operation, describe_receipt
 from consilium.ledger.crypto import DIGEST_BYTES
 from consilium.ledger.errors import Refused
@@ -145,7 +145,7 @@ class Extending(NamedTuple):
     raw: bytes
     statement: Statement
     out: Path | None
-    witnessed: bool
+    proof: Path | None
     timestamped: bool
 
 
@@ -168,17 +168,22 @@ def _extending(
             "--timestamped", "As --witnessed, and also save the checkpoint's RFC 3161 timestamp as FILE.tsr."
         ),
     ] = False,
+    proof: Annotated[
+        Path | None, option("--proof FILE", "As --witnessed, but save the path under this name.")
+    ] = None,
 ) -> Extending:
-    witnessed = witnessed or timestamped
+    witnessed = witnessed or timestamped or proof is not None
     if out is None and not witnessed:
         raise typer.BadParameter("give --out FILE or --witnessed")
     if out is not None:
         _place(out, force)
-    for suffix in [PROOF_SUFFIX] * witnessed + [time_authority.TIMESTAMP_SUFFIX] * timestamped:
-        _place(_with_suffix(out or file, suffix), force)
+    if witnessed:
+        proof = _place(proof or _with_suffix(out or file, PROOF_SUFFIX), force)
+    if timestamped:
+        _place(_with_suffix(out or file, time_authority.TIMESTAMP_SUFFIX), force)
     raw = _bytes_of(file)
     try:
-        return Extending(file, raw, decode_receipt(raw).statement, out, witnessed, timestamped)
+        return Extending(file, raw, decode_receipt(raw).statement, out, proof, timestamped)
     except Refused as refusal:
         raise Refused(
             "receipt.invalid", f"{file} is not a receipt, or has been modified ({refusal})"
@@ -209,25 +214,24 @@ async def extend(
 ) -> Answer:
     """Extend a receipt's proof to a later header, to a header that the verifier trusts, or to a cosigned checkpoint."""
     if old.out is None:
-        if to_height is not None or ground.since is not None:
+        if old.proof is None or to_height is not None or ground.since is not None:
             raise Refused("cli.bad_value", "--to and --since write a new receipt, so they need --out")
-        return await _witnessed(session, old)
+        return await _witnessed(session, old, old.proof)
     raw = await session.rpc.extend_receipt(old.raw, to_height, ground.since)
     proved = verify_receipt(raw, session.genesis, ground.header)
     if decode_receipt(raw).statement != old.statement:
         raise Refused("receipt.invalid", "the node returned a receipt for a different statement")
-    if not old.witnessed:
+    if old.proof is None:
         return _kept(old.out, raw, proved)
-    witnessed = await _witnessed(session, old)
+    witnessed = await _witnessed(session, old, old.proof)
     kept = _kept(old.out, raw, proved)
     return Answer(kept.value | witnessed.value, f"{kept.shown}\n{witnessed.shown}")
 
 
-async def _witnessed(session: Session, old: Extending) -> Answer:
+async def _witnessed(session: Session, old: Extending, path: Path) -> Answer:
     """Fetch the path to a checkpoint, and its timestamp if it was requested, and save them next to the receipt."""
     proof = await fetch_witness_proof(session.rpc, old.raw, timestamped=old.timestamped)
     size = WitnessProof.parse(proof).checkpoint.size
-    path = _with_suffix(old.out or old.file, PROOF_SUFFIX)
     value: dict[str, Any] = {"proof": str(path), "checkpoint_size": size}
     lines = [f"{path}: the path to the checkpoint of the first {size} headers"]
     if old.timestamped:
@@ -254,10 +258,17 @@ def verify(
         variant(options.Genesis, "The network's genesis file. The validators' signatures must then verify."),
     ] = None,
     policy_file: options.Policy = None,
-    proof_file: Annotated[
-        Path | None,
-        option("--proof FILE", "With --policy, the path to a checkpoint.", show_default="FILE.tlog-proof"),
+    proof_files: Annotated[
+        list[Path] | None,
+        option(
+            "--proof FILE",
+            "With --policy, the path to a checkpoint. Repeat it for the logs of other institutions.",
+            show_default="FILE.tlog-proof",
+        ),
     ] = None,
+    logs_min: Annotated[
+        int, option("--min-logs N", "With --policy, require proofs from this many different logs.", min=1)
+    ] = 1,
     ca_file: options.TimestampCa = None,
     trusted: Annotated[
         bytes | None,
@@ -277,9 +288,12 @@ def verify(
         raise Refused("cli.bad_value", "--trusted-header needs --genesis")
     genesis = None if genesis_file is None else ceremony.read_genesis(genesis_file)
     if policy_file is not None:
-        return _verify_under_policy(file, proof_file, policy_file, ca_file, genesis, trusted)
-    if proof_file is not None or ca_file is not None:
-        raise Refused("cli.bad_value", "--proof and --timestamp-ca need --policy")
+        evidence = WitnessOptions(
+            policy_file, proof_files or [_with_suffix(file, PROOF_SUFFIX)], logs_min, ca_file
+        )
+        return _verify_under_policy(file, evidence, genesis, trusted)
+    if proof_files or logs_min > 1 or ca_file is not None:
+        raise Refused("cli.bad_value", "--proof, --min-logs and --timestamp-ca need --policy")
     if genesis is None:
         raise Refused("cli.bad_value", "give --genesis FILE, --policy FILE or both")
     raw = _bytes_of(file)
@@ -297,32 +311,44 @@ def verify(
     return Answer(value, Whole("\n".join(said)))
 
 
+class WitnessOptions(NamedTuple):
+    """The options of `verify` that apply under a policy. A timestamp belongs to the first proof."""
+
+    policy_file: Path
+    proof_files: list[Path]
+    logs_min: int
+    ca_file: Path | None
+
+
 def _verify_under_policy(
-    file: Path,
-    proof_file: Path | None,
-    policy_file: Path,
-    ca_file: Path | None,
-    genesis: Genesis | None,
-    trusted: bytes | None,
+    file: Path, given: WitnessOptions, genesis: Genesis | None, trusted: bytes | None
 ) -> Answer:
+    policy_file, proof_files, logs_min, ca_file = given
     policy, raw = read_policy(policy_file), _bytes_of(file)
-    proof_file = proof_file or _with_suffix(file, PROOF_SUFFIX)
-    if not proof_file.exists():
+    if missing := [one for one in proof_files if not one.exists()]:
         raise Refused(
-            "cli.unreadable", f"{proof_file} does not exist; `receipt extend --witnessed` writes it"
+            "cli.unreadable", f"{missing[0]} does not exist; `receipt extend --witnessed` writes it"
         )
-    found = verify_witnessed(raw, read_given(proof_file, PROOF_BYTES_MAX), policy, genesis, trusted)
-    proved, checkpoint, cosigned = found.proved, found.checkpoint, found.cosigned
+    results = [
+        verify_witnessed(raw, read_given(one, PROOF_BYTES_MAX), policy, genesis, trusted)
+        for one in proof_files
+    ]
+    by_log = earliest_by_log(results, logs_min)
+    found, origins = by_log[logs_min - 1], [one.checkpoint.origin for one in by_log]
+    proved, cosigned = found.proved, found.cosigned
+    listed = {log.name for log in policy.logs if is_origin_of(log.name, proved.chain_id)}
     witnessed: dict[str, Any] = {
-        "origin": checkpoint.origin,
-        "size": checkpoint.size,
+        "origin": found.checkpoint.origin,
+        "size": found.checkpoint.size,
         "witnesses": list(cosigned.witnesses),
         "no_later_than_ms": cosigned.time_ms,
+        "logs": origins,
     }
     lines = [
         f"Proved: {_title(proved)}",
-        f"It existed no later than {when(cosigned.time_ms)}, according to {', '.join(cosigned.witnesses)}.",
-        f"They cosigned the log {checkpoint.origin}.",
+        f"It existed no later than {when(cosigned.time_ms)}, according to {', '.join(cosigned.witnesses)}. "
+        "They do not confirm any earlier time.",
+        f"It is in {len(origins)} of the policy's {plural(len(listed), 'log')}: {', '.join(origins)}",
         "No validator's signature was checked."
         if genesis is None
         else "The validators' signatures also verify.",
@@ -332,7 +358,7 @@ def _verify_under_policy(
             _with_suffix(file, time_authority.TIMESTAMP_SUFFIX), time_authority.RESPONSE_BYTES_MAX
         )
         roots = read_given(ca_file, time_authority.CERTIFICATES_BYTES_MAX)
-        witnessed["timestamp_ms"] = time_authority.verify_timestamp(token, checkpoint.body, roots)
+        witnessed["timestamp_ms"] = time_authority.verify_timestamp(token, results[0].checkpoint.body, roots)
         lines.append(f"The time-stamp authority signed the checkpoint at {when(witnessed['timestamp_ms'])}.")
     words = _words(proved)
     network = None if genesis is None else genesis.network

@@ -69,13 +69,14 @@ def check(
     """
     policy = read_policy(policy_file)
     roots = None if ca_file is None else read_given(ca_file, CERTIFICATES_BYTES_MAX)
-    checkpoints, cosigned, timestamps = [], 0, 0
+    checkpoints, cosigned, timestamps = [], [], 0
     for file in files:
         for publication in _publications(file):
             try:
                 checkpoint = Checkpoint.parse(publication.checkpoint)
                 policy.require_log(checkpoint)
-                cosigned += policy.cosigned(checkpoint) is not None
+                if policy.cosigned(checkpoint) is not None:
+                    cosigned.append(checkpoint.origin)
                 if roots is not None and publication.timestamp is not None:
                     verify_timestamp(publication.timestamp, checkpoint.body, roots)
                     timestamps += 1
@@ -83,16 +84,15 @@ def check(
                 raise Refused(error.code, f"{file}, size {publication.size}: {error.words}") from None
             checkpoints.append(checkpoint)
     compared = require_consistent(checkpoints)
-    return Answer(
-        {
-            "checkpoints": len(checkpoints),
-            "cosigned": cosigned,
-            "timestamps": timestamps,
-            "compared": compared,
-        },
-        f"Verified {plural(len(checkpoints), 'checkpoint')} ({cosigned} with a quorum of witnesses) and "
+    unseen = sorted({log.name for log in policy.logs} - set(cosigned))
+    lines = [
+        f"Verified {plural(len(checkpoints), 'checkpoint')} ({len(cosigned)} with a quorum of witnesses) and "
         f"{plural(timestamps, 'timestamp')}. The logs share {plural(compared, 'size')}, and no roots differ.",
-    )
+        *(f"Warning: these files have no cosigned checkpoint of the log {origin}." for origin in unseen),
+        *(["Remove a log that is not in use from the policy: its key can start any history."] * bool(unseen)),
+    ]
+    value = {"checkpoints": len(checkpoints), "cosigned": len(cosigned), "timestamps": timestamps}
+    return Answer(value | {"compared": compared, "unseen_logs": unseen}, Whole("\n".join(lines)))
 
 
 def _publications(file: Path) -> list[Publication]:

@@ -1,4 +1,4 @@
-"""Verify a receipt under a witness policy, without any validator's key. `web/witnessed.ts` does the same in browsers.
+"""Verify a receipt under a witness policy, without any validator's key. Browsers use `web/witnessing/verify.ts`.
 
 A failure names the part that is wrong. The *header* must be in a checkpoint that the policy accepts, the *path* must
 connect the two, and the *data* must match the header.
@@ -6,7 +6,7 @@ connect the two, and the *data* must match the header.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Final
@@ -68,6 +68,23 @@ def verify_witnessed(
         with _blaming("header"):
             proved = verify_receipt(raw, genesis, trusted)
     return Witnessed(proved, parsed.checkpoint, cosigned)
+
+
+def earliest_by_log(results: Iterable[Witnessed], logs_min: int = 1) -> list[Witnessed]:
+    """Return each log's earliest result for one receipt, in order of time.
+
+    A witness checks each log alone, so the holder of one log's key can have an invented header cosigned. Requiring
+    several logs prevents that.
+
+    Raises:
+        Refused: `receipt.bad_header` if fewer than `logs_min` different logs contain the header.
+    """
+    earliest: dict[str, Witnessed] = {}
+    for result in sorted(results, key=lambda one: one.cosigned.time_ms):
+        earliest.setdefault(result.checkpoint.origin, result)
+    if len(earliest) < logs_min:
+        raise _wrong("header", f"the proofs show it in only {len(earliest)} of {logs_min} required logs")
+    return list(earliest.values())
 
 
 def check_inclusion(header: Header, proof: WitnessProof) -> None:

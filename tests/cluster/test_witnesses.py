@@ -159,7 +159,15 @@ async def compare_the_logs(cluster, authority):
         return await run("witnesses", "check", *files, *POLICY, "--timestamp-ca", authority.ca_file)
 
     checked = await UNTIL_READY.poll(check, lambda found: found["compared"] > 0)
+    assert checked.pop("unseen_logs") == []
     assert min(checked.values()) > 0
+    (unseen,) = (await run("witnesses", "check", "node-0.json", *POLICY))["unseen_logs"]
+    assert unseen.startswith("node-1.example/")
+
+    await run("receipt", "extend", "true", "--proof", "other", "--node", cluster.nodes[1].url())
+    verify = ("receipt", "verify", "true", *POLICY, "--min-logs", 2, "--proof", "true.tlog-proof", "--proof")
+    assert len((await run(*verify, "other"))["witnessed"]["logs"]) == 2
+    assert await failure(*verify, "later.tlog-proof") == "receipt.bad_header"
 
 
 async def refuse_a_second_history(cluster, witness):

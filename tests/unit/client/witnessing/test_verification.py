@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.client.witnessing.checkpoints import Checkpoint
+from consilium.client.witnessing.checkpoints import LOG_KEY, Checkpoint, VerifierKey, WitnessProof
 from consilium.client.witnessing.policy import WitnessPolicy
 from consilium.client.witnessing.publications import require_consistent
-from consilium.client.witnessing.verification import verify_witnessed
+from consilium.client.witnessing.verification import earliest_by_log, verify_witnessed
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
 from tests.tables import for_each
-from tests.unit.client.witnessing.cases import cases
+from tests.unit.client.witnessing.cases import cases, cosigned
 from tests.unit.ledger import receipts_world
+from tests.unit.ledger.world import key_of
 
 CASES = {case.name: case for case in cases()}
 
@@ -38,6 +39,21 @@ def test_the_genesis_file_alone_accepts_the_second_history():
         verify_receipt(forged, genesis).time_ms
         == verify_receipt(CASES["verdict"].receipt, genesis).time_ms - 1000
     )
+
+
+def test_a_second_history_in_a_log_that_the_witnesses_have_never_seen():
+    """A witness cosigns any first checkpoint of a log that it knows."""
+    case, key = CASES["second history without cosignatures"], key_of("idle log")
+    proof = WitnessProof.parse(case.proof.encode())
+    origin = proof.checkpoint.origin.replace("north", "idle")
+    first = cosigned(Checkpoint(origin, proof.checkpoint.size, proof.checkpoint.root).signed(key.seed))
+    forged = str(WitnessProof(proof.index, proof.path, first)).encode()
+    assert outcome(case, forged) == "receipt.bad_header", "the policy does not list the log"
+
+    policy = WitnessPolicy.parse(f"log {VerifierKey(origin, LOG_KEY, key.public)}\n{case.policy}".encode())
+    in_one_log = verify_witnessed(case.receipt, forged, policy)
+    with pytest.raises(Refused, match=r"receipt\.bad_header: .* only 1 of 2 required logs"):
+        earliest_by_log([in_one_log, in_one_log], logs_min=2)
 
 
 def test_a_failure_without_a_policy_also_names_the_part():
