@@ -222,7 +222,8 @@ class Database:
             release()
 
     async def _try_lock(self, name: str) -> Callable[[], None] | None:
-        attempt = asyncio.ensure_future(asyncio.to_thread(self.backend.try_lock, name))
+        # This is a future and not a task, because an event loop that ends cancels its tasks, which would lose the lock.
+        attempt = asyncio.get_running_loop().run_in_executor(None, self.backend.try_lock, name)
         try:
             return await asyncio.shield(attempt)
         except asyncio.CancelledError:

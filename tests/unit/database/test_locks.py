@@ -1,6 +1,7 @@
 """Named locks and the loading of many keys, on both engines."""
 
 import asyncio
+import threading
 
 import pytest
 
@@ -28,6 +29,31 @@ async def test_a_cancelled_waiter_does_not_keep_the_lock(database):
         await waiter
     async with database.exclusive("first", 60):
         pass
+
+
+def test_a_lock_that_arrives_while_the_event_loop_ends_is_released(database, monkeypatch):
+    started, ending, released = threading.Event(), threading.Event(), []
+
+    def slow_lock(name):
+        started.set()
+        ending.wait()
+        return lambda: released.append(name)
+
+    async def announce_the_end():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ending.set()
+
+    async def main():
+        tasks = [asyncio.create_task(database.exclusive("job", 0).__aenter__())]
+        tasks.append(asyncio.create_task(announce_the_end()))
+        await asyncio.to_thread(started.wait)
+        return tasks  # `asyncio.run` cancels them.
+
+    monkeypatch.setattr(database.backend, "try_lock", slow_lock)
+    asyncio.run(main())
+    assert released == ["job"]
 
 
 def test_loaded_keys_need_no_further_query(database, monkeypatch):
