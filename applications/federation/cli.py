@@ -163,10 +163,8 @@ async def follow(session: Session, network: Network) -> Answer:
 @signed(by=anybody)
 async def freeze(
     session: Session,
-    first: Annotated[Path, argument("FIRST", "A receipt of the other network.")],
-    second: Annotated[
-        Path, argument("SECOND", "A receipt with a different signed header of the same height.")
-    ],
+    first: Annotated[Path, argument("FIRST", "A receipt that contains a header of the other network.")],
+    second: Annotated[Path, argument("SECOND", "A receipt with a header that conflicts with it.")],
 ) -> Answer:
     """Freeze a link with the evidence of a fork. That network's readers lose all access until the members vote."""
     done = await client.freeze(

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, TypeAlias, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -40,9 +40,11 @@ from consilium.ledger.api import (
     Refused,
     SigningKey,
     StateReader,
+    StateStatement,
     codec,
     decode_receipt,
     light_client,
+    open_transaction,
 )
 
 NAME_BYTES: Final = 256
@@ -50,6 +52,11 @@ NAME_BYTES: Final = 256
 RELAY_MS: Final = 10 * 60 * 1000
 
 _W = TypeVar("_W", bound=codec.Wire)
+_Submission: TypeAlias = contract.Admit | contract.Follow
+_WITH_HEADER: Final[Mapping[str, type[codec.Wire]]] = {
+    "federation.admit": contract.Admit,
+    "federation.follow": contract.Follow,
+}
 
 
 async def describe(
@@ -164,13 +171,13 @@ async def freeze(session: Session, first: bytes, second: bytes) -> Committed:
     """Freeze a link with the evidence of a fork.
 
     Args:
-        first: A receipt of the other network.
-        second: A receipt whose newest header has the same height and differs.
+        first: A receipt of the other network, or this network's receipt for a transaction that submitted a header.
+        second: Such a receipt whose header conflicts with the first one.
 
     Returns:
         The committed transaction.
     """
-    found = [light_client.proof_of(decode_receipt(raw)) for raw in (first, second)]
+    found = [evidence_in(raw, session.chain_id) for raw in (first, second)]
     link = await trusted_link(session, found[0].header.chain_id)
     time_ms = await session.tip_ms()
 
@@ -184,6 +191,33 @@ async def freeze(session: Session, first: bytes, second: bytes) -> Committed:
 
     one, other = [await CertifiedState(session.rpc).judge(partial(shortest, proof)) for proof in found]
     return await session.act("federation.freeze", contract.Freeze(link.network.chain_id, one, other))
+
+
+def evidence_in(raw: bytes, chain_id: bytes) -> light_client.ChainProof:
+    """Return the other network's signed header in a receipt, unverified.
+
+    A forger issues no receipts, so a forged header exists only in the transaction that submitted it to this network.
+
+    Args:
+        raw: A receipt of the other network, or this network's receipt for `federation.admit` or `federation.follow`.
+        chain_id: This network's id.
+
+    Returns:
+        The header, with its signatures and the validator set changes that lead to it.
+
+    Raises:
+        Refused: `federation.wrong_chain`, `receipt.*` or `codec.*`.
+    """
+    receipt = decode_receipt(raw)
+    if receipt.header.chain_id != chain_id:
+        return light_client.proof_of(receipt)
+    if not isinstance(receipt.statement, StateStatement):
+        for one in open_transaction(receipt.statement.transaction, chain_id).value.operations:
+            if (kind := _WITH_HEADER.get(one.name)) is not None:
+                body = cast(_Submission, codec.decode(one.body, kind, len(one.body)))
+                proof = codec.decode(body.proof, light_client.ChainProof, contract.PROOF_BYTES_MAX)
+                return replace(proof, entries=[])
+    raise links.WRONG_CHAIN("the receipt belongs to this network, and contains no header of another")
 
 
 async def genesis_of(rpc: RpcClient, link: Link) -> Genesis:

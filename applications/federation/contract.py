@@ -73,7 +73,7 @@ TOO_MANY: Final = Refusal(
 NO_FORK: Final = Refusal(
     "federation.no_fork",
     "The two headers do not conflict.",
-    "Give two receipts whose signed headers have the same height and differ.",
+    "Give two receipts whose signed headers differ at the same height, or of which the higher one is not the later.",
 )
 UNKNOWN_INSTITUTION: Final = Refusal(
     "federation.unknown_institution",
@@ -123,8 +123,8 @@ class Follow(codec.Wire, frozen=True):
 
 
 class Freeze(codec.Wire, frozen=True):
-    """`federation.freeze`: anyone submits two different signed headers of the same height, which suspends the link and
-    all its readers.
+    """`federation.freeze`: anyone submits two signed headers that cannot belong to one chain, which suspends the link
+    and all its readers. The headers differ at the same height, or the higher one is not the later one.
     """
 
     chain_id: ChainId
@@ -260,8 +260,30 @@ def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
             version,
             list(signers.validators),
         )
-        _establish(link, before, context)
+        _establish(_without_rollback(link, before, context), before, context)
     return tally
+
+
+def _without_rollback(voted: Link, before: Link | None, context: OperationContext) -> Link:
+    """Keep the header that an active link has followed during the vote, so that former keys are not trusted again."""
+    if before is None or before.status != "active":
+        return voted
+    if before.height <= voted.height or before.time_ms <= voted.time_ms:
+        return voted
+    _remember_signers(voted, ValidatorSet(voted.validators), context)
+    return replace(
+        voted,
+        height=before.height,
+        time_ms=before.time_ms,
+        version=before.version,
+        validators=before.validators,
+    )
+
+
+def _remember_signers(link: Link, replaced: ValidatorSet, context: OperationContext) -> None:
+    former = links.FormerSigners(link.terms, list(replaced.validators), context.time_ms + links.TRUST_MS)
+    context.charge(INSTITUTION_WEIGHT)
+    links.FORMER_SIGNERS.put(context.state, former, link.network.chain_id, replaced.hash)
 
 
 def _establish(link: Link, before: Link | None, context: OperationContext) -> None:
@@ -307,9 +329,7 @@ def _follow(body: Follow, context: OperationContext) -> None:
             f"the header has height {header.height}, and {link.height} is already trusted"
         )
     for replaced in sets[:-1]:
-        former = links.FormerSigners(link.terms, list(replaced.validators), context.time_ms + links.TRUST_MS)
-        context.charge(INSTITUTION_WEIGHT)
-        links.FORMER_SIGNERS.put(context.state, former, body.chain_id, replaced.hash)
+        _remember_signers(link, replaced, context)
     signers = list(sets[-1].validators)
     followed = replace(
         link, height=header.height, time_ms=header.time_ms, version=version, validators=signers
@@ -324,11 +344,11 @@ def _freeze(body: Freeze, context: OperationContext) -> None:
     for proof in (first, second):
         signers = links.known_signers(context.state, link, proof.first.validators_hash, context.time_ms)
         links.verify(proof, body.chain_id, signers or link.validators)
-    height = first.header.height
-    if height != second.header.height or first.header == second.header:
-        raise NO_FORK(
-            f"the headers have the heights {height} and {second.header.height}, and do not conflict"
-        )
+    lower, higher = sorted((first.header, second.header), key=lambda one: one.height)
+    height = higher.height
+    # Block time increases with the height. This exposes a forger who picks a height that the chain has not reached.
+    if lower == higher or (lower.height < height and lower.time_ms < higher.time_ms):
+        raise NO_FORK(f"the headers have the heights {lower.height} and {height}, and do not conflict")
     if height < link.voted_height:
         raise links.STALE_HEADER("the members have voted for a later header since this fork")
     LINKS.put(context.state, replace(link, status="frozen"), body.chain_id)

@@ -41,11 +41,11 @@ async def _problems(link: links.Link, context: NodeContext) -> list[Refused]:
     try:
         if context.submit is not None:
             await _follow(link, context)
-            return []
     except Refused as refusal:
         problems.append(Refused(refusal.code, f"{link.network.name}: {refusal.words}", refusal.entry))
+    followed = await asyncio.to_thread(links.LINKS.get, context.state(), link.network.chain_id)
     try:
-        require_lasting(link, context.clock_ms())
+        require_lasting(followed or link, context.clock_ms())
     except Refused as refusal:
         problems.insert(0, refusal)
     return problems

@@ -45,7 +45,7 @@ UNKNOWN_NETWORK: Final = Refusal(
 )
 FROZEN: Final = Refusal(
     "federation.frozen",
-    "The link is frozen, because the other network's validators signed two different blocks at one height.",
+    "The link is frozen, because the other network's validators signed two conflicting headers.",
     "Once its operators have removed the cause, get a new description and vote with `consilium federation recognise`.",
 )
 LAPSED: Final = Refusal(

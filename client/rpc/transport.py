@@ -169,8 +169,8 @@ def printable(text: str) -> str:
 
 def rpc_url(address: str) -> str:
     """Normalise `host:port` or a URL without a path to `http(s)://host:port/rpc`. Raises Refused `rpc.unreachable`."""
-    parts = urlsplit(address if "://" in address else f"http://{address}")
     try:
+        parts = urlsplit(address if "://" in address else f"http://{address}")
         valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
         valid = False

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.federation import contract, links, proofs
+from consilium.applications.federation import client, contract, links, proofs
 from consilium.applications.federation.tests.remote import (
     CHAIN_ID,
     HOSPITAL,
@@ -15,14 +15,21 @@ from consilium.applications.federation.tests.remote import (
     reader,
     set_of,
 )
-from consilium.contracts.access import access
+from consilium.client import private_data
+from consilium.contracts.access import access, death
 from consilium.contracts.network import quotas, rules
 from consilium.contracts.people import credentials, identity, teams
+from consilium.contracts.registry import SHARED, Registry
 from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.receipt_format import NO_CHECKSUM, MerklePath, Receipt, VerdictStatement, encode_receipt
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.portal.access import Credentials, may_read_events
 from consilium.testkit import contracts as kit
 from consilium.testkit.contracts import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, actor, granting, some
+from tests.unit.contracts import care
+from tests.unit.contracts.golden_erasure_cases import erasing
+from tests.unit.node.services.private_data.post import PostNode
 
 GENERAL = kit.compartment_of(PETRA)
 
@@ -39,6 +46,14 @@ def remote(world):
 
 def basis(world, who=None, compartment=GENERAL, purpose="TREAT"):
     return world.ask(who or reader(), compartments=[compartment], purpose=purpose).verdicts[0].basis
+
+
+@pytest.fixture
+def permitted(world, remote):
+    """Admit the reader, whose institution has Petra's consent."""
+    world.ok(NORTH, remote.admitting())
+    world.ok(PETRA, granting("hospital", HOSPITAL, compartments=[GENERAL]))
+    assert basis(world) == "consent"
 
 
 def link_of(world):
@@ -235,3 +250,98 @@ def test_lapsed_trust_is_revived_by_one_vote(world, remote):
         assert world.refused(NORTH, body) == "federation.lapsed"
     world.ok(NORTH, remote.recognising())
     world.ok(NORTH, remote.admitting(1))
+
+
+@pytest.mark.usefixtures("permitted")
+def test_a_consent_covers_a_sensitive_category_only_if_it_names_it(world):
+    sensitive = kit.compartment_of(PETRA, 1)
+    assert basis(world, compartment=sensitive) == "no-basis"
+    world.ok(PETRA, granting("sensitive", HOSPITAL, compartments=[sensitive]))
+    assert basis(world, compartment=sensitive) == "consent"
+
+
+@pytest.mark.usefixtures("permitted")
+def test_a_denial_to_everyone_applies_to_foreign_readers(world):
+    world.ok(PETRA, granting("nobody", None, effect="deny"))
+    assert basis(world) == "denied"
+
+
+@pytest.mark.usefixtures("permitted")
+def test_a_death_ends_a_foreign_reader_s_access(world):
+    for one in (NORTH, SOUTH):
+        world.ok(one, death.AttestDeath(PETRA.id))
+    world.time_ms += death.VETO_MS
+    world.ok(NORTH, Remote(world).admitting(1))
+    assert not world.ask(reader(1), compartments=[GENERAL]).verdicts[0].allow
+    assert not may_read_events(Credentials(reader(1).key.public, world.time_ms), PETRA.id, None, world.state)
+
+
+@pytest.mark.usefixtures("permitted")
+async def test_an_erasure_ends_the_access_and_the_sweep_deletes_the_reader_s_name(world):
+    node, sealed, place = PostNode(world, contract.CONTRACT.letters), b"an encrypted name", PETRA.id + READER
+    world.ok(reader(), contract.Introduce(PETRA.id, private_data.letter_digest(sealed)))
+    await private_data.leave(node.session(reader()), (), contract.READER_NAME, place, sealed, reader().key)
+    assert await node.sweep.round() == 0
+    assert await private_data.fetch(node.session(PETRA), (), contract.READER_NAME, place) == sealed
+
+    world.ok(PETRA, erasing())
+    assert not world.ask(reader(), compartments=[GENERAL]).verdicts[0].allow
+    assert await node.sweep.round() == 1
+    assert (node.index.totals.letters, node.vault.totals().envelopes) == (0, 0)
+
+
+def test_a_delegate_cannot_send_the_records_abroad(world, remote):
+    world.ok(PETRA, care.appointing(PAUL, capacity="delegate"))
+    abroad = granting("hospital", HOSPITAL, compartments=[GENERAL], not_after=world.time_ms + DAY_MS)
+    assert world.refused(PAUL, abroad) == "consent.relative_not_allowed"
+
+
+def test_under_protocol_version_5_no_consent_names_a_foreign_party():
+    world = kit.ContractHarness(registry=Registry((*SHARED[5], contract.CONTRACT))).populate()
+    world.ok(NORTH, linked(world).admitting())
+    world.ok(PETRA, granting("everyone", None))
+    for grantee in (HOSPITAL, READER):
+        assert world.refused(PETRA, granting("abroad", grantee)) == "consent.unknown_grantee"
+    assert basis(world) == "no-basis"
+
+
+def test_a_slow_vote_does_not_restore_former_validators(world, remote):
+    former, update = Remote(world), remote.recognising(replace(NETWORK, name="Alpine Care"))
+    world.time_ms += DAY_MS
+    remote.replace_validator(0, "new")
+    world.ok(SOUTH, remote.following())
+    world.ok(NORTH, update)
+    assert link_of(world).network.name == "Alpine Care"
+    assert world.refused(SOUTH, former.following(height=999)) == "federation.forged_proof"
+    world.ok(NORTH, remote.admitting())
+    former.height = 999
+    world.ok(PAUL, former.freezing())
+
+
+def receipt_for(world, body):
+    """Return this network's receipt for an operation. Only its chain id and its transaction are real."""
+    header = replace(Remote(world).proof().header, chain_id=world.chain_id)
+    statement = VerdictStatement(world.sign(NORTH, body).raw, b"", MerklePath(0, []))
+    return encode_receipt(Receipt(1, statement, header, None, None, None, [], NO_CHECKSUM))
+
+
+@pytest.mark.parametrize(("height", "is_followed"), [(10**9, True), (10**9, False), (1, False)])
+def test_a_forged_header_at_any_height_is_evidence_of_a_fork(world, remote, height, is_followed):
+    earlier, thief = remote.proof(), Remote(world)
+    world.time_ms += 1
+    if is_followed:
+        thief.height = height
+        thief.replace_validator(0, "accomplice")
+    body = thief.following() if is_followed else thief.admitting(proof=thief.licence_proof(height=height))
+    world.ok(NORTH, body)
+    forged = client.evidence_in(receipt_for(world, body), world.chain_id)
+    later = remote.proof()
+
+    def freezing(*both):
+        return contract.Freeze(CHAIN_ID, *map(codec.encode, both))
+
+    assert world.refused(PAUL, freezing(later, earlier)) == "federation.no_fork"
+    world.ok(PAUL, freezing(forged, earlier if height == 1 else later))
+    assert link_of(world).status == "frozen"
+    with pytest.raises(Refused, match=r"federation\.wrong_chain"):
+        client.evidence_in(receipt_for(world, granting("unrelated", DORA)), world.chain_id)

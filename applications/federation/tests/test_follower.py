@@ -64,7 +64,9 @@ async def test_the_job_follows_reports_bad_answers_by_name_and_warns_weeks_ahead
         # A redirect leads to an address that nobody has voted on, so the job does not follow it.
         world.ok(NORTH, remote.recognising(replace(NETWORK, addresses=[f"{address}/moved"])))
         assert await problems() == ["federation.unreachable"]
-        world.ok(NORTH, remote.recognising(replace(NETWORK, addresses=[f"{address}/moved", address])))
+        # One malformed address does not stop the job.
+        addresses = [f"{address}/moved", "https://[", address]
+        world.ok(NORTH, remote.recognising(replace(NETWORK, addresses=addresses)))
         assert (await problems(), submitted) == ([], [])
         remote.replace_validator(0, "new")
         assert (await problems(), len(submitted)) == ([], 1)
@@ -86,6 +88,9 @@ async def test_the_job_follows_reports_bad_answers_by_name_and_warns_weeks_ahead
         assert len(submitted) == 2
         world.time_ms += 61 * DAY_MS
         assert await problems() == ["federation.expiring", "federation.stale_header"]
+        # The warning remains if the address answers, but the ledger does not accept its header.
+        mock.ahead_ms, remote.height = 0, 1
+        assert await problems() == ["federation.expiring"]
         world.time_ms += 30 * DAY_MS
         assert await problems() == ["federation.lapsed"]
 
