@@ -190,7 +190,11 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
         retained = await recoverable()
         assert "claim diagnosis" in retained
         paths = set().union(*(retained[name] for name in retained.keys() - TRIAL_RECORDS))
-        assert all(map(institutions[PAYER].has, paths)), retained
+        assert all(map(institutions[PAYER].has, paths)), {
+            name: sorted(str(one) for one in found if not institutions[PAYER].has(one))
+            for name, found in retained.items()
+            if name not in TRIAL_RECORDS and not all(map(institutions[PAYER].has, found))
+        }
 
         # The payer's node deletes the claims when the period ends.
         await cluster.pass_time(hours=3)
