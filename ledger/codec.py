@@ -11,7 +11,6 @@ Source: the MessagePack specification, github.com/msgpack/msgpack/blob/master/sp
 from __future__ import annotations
 
 from collections.abc import Callable
-from threading import RLock
 from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
@@ -41,21 +40,15 @@ encode: Final[Callable[[Any], bytes]] = msgspec.msgpack.Encoder().encode
 """The canonical bytes of a Wire value (or of a plain list, int, bytes, str, None, bool of such)."""
 
 
-reading_types: Final = RLock()
-"""A lock held while msgspec first inspects a type.
-
-In msgspec 0.22, a thread that uses a half-inspected type crashes the process with a null pointer.
-"""
 _decoders: dict[Any, msgspec.msgpack.Decoder[Any]] = {}
 
 
 def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
-    with reading_types:
-        return _decoders.setdefault(kind, msgspec.msgpack.Decoder(kind, strict=True))
+    return _decoders.setdefault(kind, msgspec.msgpack.Decoder(kind, strict=True))
 
 
 def decode_trusted(raw: bytes, kind: type[_T]) -> _T:
-    """Decode MessagePack that need not be canonical or bounded, on any thread. Raises msgspec.DecodeError."""
+    """Decode MessagePack that need not be canonical or bounded. Raises msgspec.DecodeError."""
     value: _T = (_decoders.get(kind) or _decoder(kind)).decode(raw)
     return value
 

@@ -25,7 +25,6 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import exclusive_folder_lock, read_bounded, write_atomically
 
@@ -139,8 +138,7 @@ class ForwardClock:
 
     def _read(self) -> int:
         try:
-            with codec.reading_types:
-                said = msgspec.json.decode(read_bounded(self._path, CLOCK_BYTES_MAX), type=_Ahead)
+            said = msgspec.json.decode(read_bounded(self._path, CLOCK_BYTES_MAX), type=_Ahead)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Refused("clock.malformed", f"{self._path}: {error}") from None
         if self._chain_id is not None and said.chain_id != self._chain_id.hex():

@@ -17,7 +17,6 @@ from consilium.client.rpc.transport import (
     open_session,
     printable,
 )
-from consilium.ledger import codec
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
 from consilium.runtime.lazy_exports import lazy_module
@@ -176,8 +175,7 @@ async def _json(url: str, path: str, token: str | None, kind: type[_T], tls: ssl
         if len(raw) > REFUSAL_BYTES_MAX:
             break
     try:
-        with codec.reading_types:
-            return msgspec.json.decode(raw, type=kind)
+        return msgspec.json.decode(raw, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise Refused(
             "rpc.remote_error", f"{stream_url(url, path)}: the response does not have the expected format"
@@ -259,8 +257,7 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
 def _refusal(raw: bytes, address: str, status: int) -> Refused:
     """Parse the error in an HTTP response body. Unknown codes become `rpc.remote_error`."""
     try:
-        with codec.reading_types:
-            said = msgspec.json.decode(raw, type=_Refusals).error
+        said = msgspec.json.decode(raw, type=_Refusals).error
     except (msgspec.DecodeError, UnicodeDecodeError):
         return Refused("rpc.remote_error", f"{address}: HTTP {status}")
     if said.code not in CATALOGUE:

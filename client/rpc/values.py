@@ -14,7 +14,6 @@ from typing import Any, ClassVar, Final, Self, TypeVar
 
 import msgspec
 
-from consilium.ledger import codec
 from consilium.ledger.execution import Event
 from consilium.ledger.state import STATE_KEY_BYTES_MAX
 
@@ -407,14 +406,12 @@ def encode_json(value: Any) -> bytes:
 
 def decode_json(raw: bytes | msgspec.Raw, kind: type[_T]) -> _T:
     """Decode JSON. Raises msgspec.DecodeError, UnicodeDecodeError or RecursionError on hostile or foreign bytes."""
-    with codec.reading_types:
-        return msgspec.json.decode(raw, type=kind, dec_hook=_decode_hook)
+    return msgspec.json.decode(raw, type=kind, dec_hook=_decode_hook)
 
 
 def from_json_value(value: object, kind: type[_T]) -> _T:
     """Convert decoded JSON to a Struct. Raises msgspec.ValidationError with the location and the expected type."""
-    with codec.reading_types:
-        return msgspec.convert(value, kind, dec_hook=_decode_hook)
+    return msgspec.convert(value, kind, dec_hook=_decode_hook)
 
 
 def json_schema(kind: type[Any]) -> dict[str, Any]:

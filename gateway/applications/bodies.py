@@ -15,7 +15,6 @@ from aiohttp import hdrs, web
 from consilium.appkit.routes import FhirOperation, Request, Response, Route, RouteError
 from consilium.gateway.applications.idempotency import Reply
 from consilium.gateway.rest import responses
-from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 _CREDENTIALS: Final = frozenset({"authorization", "cookie", "proxy-authorization"})
@@ -108,8 +107,7 @@ async def _read(request: web.Request, bytes_max: int) -> bytes:
 
 @cache
 def _json_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
-    with codec.reading_types:
-        return msgspec.json.Decoder(kind)
+    return msgspec.json.Decoder(kind)
 
 
 async def _decoded(raw: bytes, decode: Callable[[bytes], _T]) -> _T:

@@ -27,7 +27,6 @@ from consilium.formats.fhir.code_systems import (
     plain_codes,
     plain_system,
 )
-from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 TABLE_VERSION: Final = 1
@@ -241,8 +240,7 @@ def read_table(raw: bytes) -> TableFile:
     if not isinstance(document, dict):
         raise Refused("classification.bad_table", "expected a JSON object")
     try:
-        with codec.reading_types:
-            return msgspec.convert(document, type=TableFile)
+        return msgspec.convert(document, type=TableFile)
     except msgspec.ValidationError as error:
         where = _wrong_member(document)
         raise Refused("classification.bad_table", f"{where}: {error}" if where else str(error)) from None
@@ -279,8 +277,7 @@ def _below(value: Any, kind: Any) -> Iterator[str]:
 
 def _fits(value: Any, kind: Any) -> bool:
     try:
-        with codec.reading_types:
-            msgspec.convert(value, type=kind)
+        msgspec.convert(value, type=kind)
     except msgspec.ValidationError:
         return False
     return True

@@ -29,7 +29,6 @@ from typing import Final, NamedTuple
 import msgspec
 
 from consilium.contracts.kernel.classes import GENERAL, NAMES
-from consilium.ledger import codec
 
 SMALL_WORDS: Final = frozenset(
     {
@@ -214,6 +213,5 @@ def _spellings(phrase: str) -> Iterator[list[str]]:
 def lexicon() -> Lexicon:
     """Return the network's keyword index."""
     raw = files("consilium.ingest.classification").joinpath("sensitive_words.json").read_bytes()
-    with codec.reading_types:
-        words = msgspec.json.decode(raw, type=WordsFile)
+    words = msgspec.json.decode(raw, type=WordsFile)
     return Lexicon(words)

@@ -18,7 +18,6 @@ from typing import Any, Final
 import msgspec
 
 from consilium.ingest.validation.patient_identifiers import folded
-from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 BIRTH_DATE, SEX, NAME = "Patient.birthDate", "Patient.gender", "Patient.name"
@@ -162,8 +161,7 @@ def encode(traits: Traits) -> bytes:
 def decode(raw: bytes) -> Traits:
     """Decode stored demographics. Raises Refused `records.journal_unusable`."""
     try:
-        with codec.reading_types:
-            return msgspec.msgpack.decode(raw, type=Traits)
+        return msgspec.msgpack.decode(raw, type=Traits)
     except msgspec.DecodeError as error:
         raise Refused("records.journal_unusable", f"the stored demographics are damaged: {error}") from None
 

@@ -20,7 +20,6 @@ from typing import Final
 import msgspec
 
 from consilium.config.layout import LOG_FILE as LOG_FILE
-from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import stopwatch_s
 from consilium.runtime.files import read_bounded, write_atomically
@@ -153,8 +152,7 @@ def mark_of(pid: int) -> ProcessMark:
 def running(folder: Path, pid_file: str = PID_FILE) -> ProcessMark | None:
     """Return the running process that `start_node` recorded in a folder, or None."""
     try:
-        with codec.reading_types:
-            mark = msgspec.json.decode(read_bounded(folder / pid_file, PID_BYTES_MAX), type=ProcessMark)
+        mark = msgspec.json.decode(read_bounded(folder / pid_file, PID_BYTES_MAX), type=ProcessMark)
     except (Refused, msgspec.DecodeError, UnicodeDecodeError):
         return None
     return mark if mark.alive else None

@@ -89,10 +89,7 @@ def test_the_agreed_path_is_pure() -> None:
     assert banned | {"socket", "ssl", "structlog", "threading", "time", "uuid"} <= set(
         purity["forbidden_modules"]
     )
-    assert purity["ignore_imports"] == [
-        "consilium.ledger.crypto -> nacl",
-        "consilium.ledger.codec -> threading",
-    ]
+    assert purity["ignore_imports"] == ["consilium.ledger.crypto -> nacl"]
 
 
 @pytest.fixture
@@ -112,7 +109,6 @@ def small_house(tmp_path: Path) -> Path:
         for module in ("__init__.py", "contract.py", "client.py"):
             (folder / module).touch()
     (tmp_path / "consilium" / "ledger" / "crypto.py").write_text("import nacl.bindings\n", encoding="utf-8")
-    (tmp_path / "consilium" / "ledger" / "codec.py").write_text("import threading\n", encoding="utf-8")
     return tmp_path
 
 

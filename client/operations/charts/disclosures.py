@@ -290,8 +290,7 @@ def verify(raw: bytes, genesis: Genesis) -> Accounting:
         raise Refused("codec.oversized", f"an accounting has at most {PROOF_BYTES_MAX} bytes")
     refuse_newer(raw, "the accounting", PROOF_FORMAT, PROOF_VERSION)
     try:
-        with codec.reading_types:
-            proof = msgspec.json.decode(raw, type=_Proof)
+        proof = msgspec.json.decode(raw, type=_Proof)
         patient = bytes.fromhex(proof.patient)
         receipt = base64.b64decode(proof.receipt, validate=True)
         entries = [_read(one) for one in proof.entries]

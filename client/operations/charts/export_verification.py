@@ -26,7 +26,7 @@ from consilium.client.operations.records.corrections import newest_of
 from consilium.contracts.kernel.classes import GENERAL, NAMES
 from consilium.contracts.people.identity import KEYS
 from consilium.formats.json_duplicate_keys import refuse_repeated
-from consilium.ledger import codec, crypto
+from consilium.ledger import crypto
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.genesis import Genesis, genesis_from_json
 from consilium.ledger.receipt import verify_receipt
@@ -272,8 +272,7 @@ class _Verifier:
         raw = self._read(name)
         refuse_repeated(raw, name)
         try:
-            with codec.reading_types:
-                return msgspec.json.decode(raw, type=kind)
+            return msgspec.json.decode(raw, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Refused("export.invalid", f"{name} is malformed: {error}") from None
 

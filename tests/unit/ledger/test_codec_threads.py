@@ -1,4 +1,4 @@
-"""Two threads that meet a type for the first time: what goes wrong there ends the process, so another one tries it."""
+"""Several threads decode a new type at once. msgspec before 0.23 crashes the process, so a subprocess runs the test."""
 
 from __future__ import annotations
 
@@ -13,11 +13,13 @@ PROGRAM = """
 import sys
 import threading
 from types import SimpleNamespace
+import msgspec
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger import codec
 
 decode = {
     "codec": lambda raw, kind: codec.decode(raw, kind, 10_000),
+    "library": lambda raw, kind: msgspec.msgpack.decode(raw, type=kind),
     "database": lambda raw, kind: DatabaseTransaction.unpack(SimpleNamespace(decrypt=bytes), raw, kind),
 }[sys.argv[1]]
 sys.setswitchinterval(1e-6)
@@ -42,7 +44,7 @@ for _ in range(40):
 """
 
 
-@pytest.mark.parametrize("decoder", ["codec", "database"])
+@pytest.mark.parametrize("decoder", ["codec", "database", "library"])
 def test_threads_may_meet_a_type_together(decoder: str) -> None:
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, decoder], capture_output=True, text=True, check=False
