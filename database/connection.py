@@ -16,7 +16,7 @@ import sqlalchemy as sa
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
 from consilium.database import direct, legacy, versions
-from consilium.database.backends import Backend
+from consilium.database.backends import LOCK_TIMEOUT_S, Backend
 from consilium.database.keys import KeyStore, PatientRef
 from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
@@ -245,6 +245,9 @@ class Database:
 
         Pass all stores (`appkit.plugins.schemas`), because any remaining row of the patient becomes unreadable.
         The stores in `retained` keep their rows. If they have any, the key remains too.
+
+        Raises:
+            Refused: `database.locked` if a reader keeps the key or readable rows in the write-ahead log.
         """
         stores, ref = list(schemas), self.patient_ref(patient)
         for schema in stores:
@@ -254,10 +257,13 @@ class Database:
         # The rows are gone before the key is, so a crash leaves no unreadable row. The lock keeps out new ones.
         with self.write() as transaction:
             deleted += _delete_rows(transaction, patient, stores, retained)
-            if not any(_has_rows(transaction, table, ref) for table in _patient_tables(retained)):
+            keeps_key = any(_has_rows(transaction, table, ref) for table in _patient_tables(retained))
+            if not keeps_key:
                 self.keys.destroy(ref)
         self.destroy_retired_keys()
-        self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
+        # While the key remains, it can decrypt the deleted rows in the write-ahead log.
+        if not self.backend.scrub(LOCK_TIMEOUT_S if keeps_key else DATA_SCRUB_TIMEOUT_S) and keeps_key:
+            raise Refused("database.locked", f"{self.backend.name}: a reader prevents the rows' destruction")
         return deleted
 
     def destroy_retired_keys(self) -> None:

@@ -160,6 +160,26 @@ def test_an_erasure_makes_every_copy_of_a_row_unreadable(database):
             assert files_with(database.folder, needle) == []
 
 
+def test_an_erasure_that_keeps_the_key_waits_until_no_reader_keeps_the_deleted_rows(tmp_path, monkeypatch):
+    monkeypatch.setattr("consilium.database.connection.LOCK_TIMEOUT_S", 0.01)
+    retained = StoreSchema("trial")
+    entries = retained.table(
+        "entries", sa.Column("number", sa.BigInteger, primary_key=True), patient_column()
+    )
+    with open_at(tmp_path / "notes.sqlite", SCHEMA) as database:
+        database.prepare(retained)
+        add(database, ADA, "asthma")
+        with database.write() as transaction:
+            transaction.insert(entries, {"number": 1, "patient": database.patient_ref(ADA)})
+            deleted = next(transaction.pages(NOTES))[0].text
+        with closing(sqlite3.connect(database.backend.path)) as reader:
+            reader.execute("BEGIN")
+            reader.execute("SELECT * FROM sqlite_master").fetchall()
+            assert code_of(database.erase, ADA, [SCHEMA, retained], [retained]) == "database.locked"
+        database.erase(ADA, [SCHEMA, retained], [retained])
+        assert files_with(database.folder, deleted) == []
+
+
 def test_a_store_is_upgraded_once_and_a_newer_one_is_refused_by_name(database):
     database.prepare(SCHEMA)
     add(database, ADA, "kept")
