@@ -4,6 +4,8 @@ import sys
 from string import Template
 
 import pytest
+import typer.main
+from typer import testing
 
 from consilium.appkit import contract_digests, plugins
 from consilium.cli.application.scaffold import TEMPLATES
@@ -18,6 +20,8 @@ def site(tmp_path, monkeypatch):
     folder = tmp_path / "site"
     folder.mkdir()
     monkeypatch.syspath_prepend(folder)
+    # Other tests share one cached command tree, which must neither hide this test's plugins nor keep them.
+    monkeypatch.setattr(testing, "_get_command", typer.main.get_command)
     for function in CACHED:
         function.cache_clear()
     yield folder

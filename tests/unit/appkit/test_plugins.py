@@ -9,8 +9,6 @@ import tomllib
 from functools import cache
 
 import pytest
-import typer.main
-from typer import testing
 from typer.testing import CliRunner
 
 from consilium import applications, sdk
@@ -97,9 +95,6 @@ def test_an_installed_package_reaches_the_sdk_the_errors_and_the_rules(notary):
 
 
 def test_the_help_index_does_not_hide_a_plugin(notary, monkeypatch):
-    monkeypatch.setattr(
-        testing, "_get_command", typer.main.get_command
-    )  # The cached commands predate the plugin.
     monkeypatch.setattr(main, "_only_told", ["notary", "register"])
     assert "Record who first registered" in CliRunner().invoke(main.app, ["--help"]).stdout
     assert "A public document." in CliRunner().invoke(main.app, ["notary", "register", "--help"]).stdout
