@@ -26,11 +26,11 @@ UNKNOWN: Final = (0, 1)
 
 
 def policies(guard: str) -> list[tuple[str, Expression]]:
-    """Return each policy's effect and condition, in Cedar's JSON form."""
+    """Return each policy's effect and condition in Cedar's JSON form, in the order of the text."""
     import cedarpy
 
-    found = []
-    for policy in json.loads(cedarpy.policies_to_json_str(guard))["staticPolicies"].values():
+    found, by_id = [], json.loads(cedarpy.policies_to_json_str(guard))["staticPolicies"]
+    for policy in (by_id[f"policy{number}"] for number in range(len(by_id))):
         parts = [
             one["body"] if one["kind"] == "when" else {"!": {"arg": one["body"]}}
             for one in policy["conditions"]

@@ -124,7 +124,29 @@ async def details(session: Session, view: View, reader: bytes) -> Details:
         if view.status == "active" and move.source == head.state and head.role in move.by
     ]
     warnings = [one.reason for one in await asyncio.to_thread(analysis.findings, template, terms)]
+    warnings += await _amendment_warnings(session, view)
     wording = sentences.explain(template, written)
     issuer = await plugins.offered("issuer_of")(session, view.current.currency) if template.payments else None
     can_settle &= head.role is not None
     return Details(head, values, lines, choices, can_settle, issuer and issuer.hex(), wording, warnings)
+
+
+async def _amendment_warnings(session: Session, view: View) -> list[str]:
+    """Return why an unsigned amendment cannot take effect, or what a payee would lose by it."""
+    replaces = view.current.replaces
+    if view.status != "proposed" or replaces is None:
+        return []
+    earlier = await queries.agreement(session, replaces.agreement)
+    template, current = earlier.template, earlier.current
+    if earlier.status != "active" or current.moves != replaces.moves:
+        return [
+            "this amendment cannot be signed, because the earlier agreement has changed since the proposal"
+        ]
+    values = dict(zip(template.names, current.values, strict=True))
+    return [
+        f"the {sentences.words(one.payee)} has not yet earned its payment for "
+        f"{unearned // values[one.amount]} {sentences.words(one.per)} under the earlier agreement, "
+        "and loses it if this amendment takes effect"
+        for one, earned in zip(template.payments, current.earned, strict=True)
+        if one.per and (unearned := machine.payable(template, one, current.values) - earned) > 0
+    ]

@@ -8,7 +8,7 @@ from typing import Final
 from consilium.appkit import plural
 from consilium.applications.agreements.analysis import Expression, path_of, policies
 from consilium.applications.agreements.contract import COLLECTION_MS
-from consilium.applications.agreements.contract.template import DAYS_MAX, Payment, State, Template, Transition
+from consilium.applications.agreements.contract.template import Payment, State, Template, Transition
 from consilium.contracts.api import DAY_MS, SMALLEST
 
 OPERATORS: Final = {
@@ -99,7 +99,7 @@ def _state(state: State) -> str:
     if state.timeout is None:
         return f'The state "{name}" {"ends the agreement" if state.final else "has no timeout"}.'
     days, change = state.timeout.days, f'the state "{name}" becomes "{words(state.timeout.to)}"'
-    if days == DAYS_MAX:
+    if days is None:
         return f"At the end date, {change}."
     return (
         f"After {plural(days, 'day')}, or at the end date if that is earlier, {change}."

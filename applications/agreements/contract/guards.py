@@ -23,10 +23,11 @@ NUMBERS: Final = ("now", "start", "end", "entered", "attestations")
 
 _WORDS: Final = "permit|forbid|principal|action|resource|context|when|unless|if|then|else|true|false"
 _TOKEN: Final = re.compile(
-    rf"(?P<space>[ \t\r\n]+|//[ -~]*)|(?:{_WORDS})\b|\.[a-z][a-z0-9_]*\b|[0-9]+\b"
+    rf"(?P<space>[ \t\r\n]+|//[^\r\n]*)|(?:{_WORDS})\b|\.[a-z][a-z0-9_]*\b|[0-9]+\b"
     r'|"[a-z0-9_]*"|&&|\|\||[<>=!]=|[-+*<>!(){},;]',
     re.ASCII,
 )
+"""A comment must end exactly where Cedar ends it. Otherwise the limits would count brackets that Cedar ignores."""
 _REQUEST: Final = {
     "principal": 'Party::"sender"',
     "action": 'Action::"move"',

@@ -42,6 +42,13 @@ def escrow_amount(template: Template, payment: Payment, values: Sequence[int]) -
     return named[payment.amount] * (1 if payment.limit is None else named[payment.limit])
 
 
+def payable(template: Template, payment: Payment, values: Sequence[int]) -> int:
+    """Return the total that a payment earns if the agreement enters one of its states with these values."""
+    named = dict(zip(template.names, values, strict=True))
+    units = min(named[payment.per], named[payment.limit]) if payment.per and payment.limit else 1
+    return named[payment.amount] * units
+
+
 def start(template: Template, agreement: Agreement, now_ms: int) -> Agreement:
     """Return the agreement in its first state."""
     active = replace(agreement, status="active", start_ms=now_ms)
@@ -51,7 +58,7 @@ def start(template: Template, agreement: Agreement, now_ms: int) -> Agreement:
 def deadline_ms(template: Template, agreement: Agreement) -> int:
     """Return the first moment at which the current state has timed out."""
     timeout = template.states[agreement.state].timeout
-    if timeout is None or agreement.status != "active":
+    if timeout is None or timeout.days is None or agreement.status != "active":
         return agreement.end_ms
     return min(agreement.entered_ms + timeout.days * DAY_MS, agreement.end_ms)
 
@@ -137,11 +144,10 @@ def _new_values(
 
 def _enter(template: Template, agreement: Agreement, state: str, time_ms: int) -> Agreement:
     """Enter a state. The earned totals never decrease, and entering a state again does not repeat a payment."""
-    named, earned = dict(zip(template.names, agreement.values, strict=True)), list(agreement.earned)
+    earned = list(agreement.earned)
     for number, payment in enumerate(template.payments):
         if state in payment.states:
-            units = min(named[payment.per], named[payment.limit]) if payment.per and payment.limit else 1
-            earned[number] = max(earned[number], named[payment.amount] * units)
+            earned[number] = max(earned[number], payable(template, payment, agreement.values))
     index = template.state_index(state)
     status: model.Status = "ended" if template.states[index].final else "active"
     return replace(agreement, status=status, state=index, entered_ms=time_ms, earned=earned)

@@ -26,7 +26,10 @@ Number = Annotated[int, Meta(ge=0, le=UINT_MAX)]
 
 
 class _Part(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The base class of a template's parts, which rejects unknown fields."""
+    """The base class of a template's parts, which rejects unknown fields.
+
+    `omit_defaults` compares by identity, so a default must be a value that every Python version stores only once.
+    """
 
 
 class Variable(_Part, frozen=True):
@@ -46,7 +49,7 @@ class Timeout(_Part, frozen=True):
     """The transition that happens by itself after `days` in a state, and at the end date at the latest."""
 
     to: Name
-    days: Annotated[int, Meta(ge=0, le=DAYS_MAX)] = DAYS_MAX
+    days: Annotated[int, Meta(ge=0, le=DAYS_MAX)] | None = None
 
 
 class State(_Part, frozen=True):

@@ -1,11 +1,13 @@
 """The SDK on a network in memory: escrow, declined proposals, amendments and decoy holds."""
 
+from pathlib import Path
+
 import pytest
 
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.tests.bank import bank
-from consilium.applications.agreements import client
+from consilium.applications.agreements import client, details, source
 from consilium.config.simulated_clock import reach
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.errors import Refused
@@ -71,6 +73,36 @@ async def test_an_amendment_replaces_the_agreement_and_a_decoy_does_not_take_its
         assert await status(here, second) == ("ended", "due")
         assert await client.settle(here.south, second) == (400_00, 0)
         assert await here.has(here.south) == 450_00
+
+
+async def test_an_amendment_warns_about_units_that_would_never_be_paid():
+    text = source.path_of("monthly-visits").read_text().replace("2592000000", "0")
+    text = text.replace('attestations = { kind = "visit.kept", count = "visits" }', 'arguments = ["visits"]')
+    template = source.parse(Path("own.toml"), text.encode()).checked()
+    async with bank() as here:
+        parties = {"insurer": here.north.identity, "clinic": here.south.identity}
+
+        async def offer(**more):
+            end_ms, terms = here.north.clock_ms + 90 * DAY_MS, {"price": 5}
+            return (
+                await client.propose(
+                    here.north, template, parties, end_ms, terms=terms, currency=here.usd.id, **more
+                )
+            )[0]
+
+        async def warnings(agreement):
+            view = await client.agreement(here.south, agreement)
+            return " ".join((await details.details(here.south, view, here.south.identity)).warnings)
+
+        first = await offer()
+        for session in (here.south, here.north):
+            await client.sign(session, first)
+        await client.move(here.south, first, "add_visits", {"visits": 12})
+        early = await offer(replaces=first)
+        assert "the clinic has not yet earned its payment for 12 visits" in await warnings(early)
+        await client.move(here.south, first, "close_month")
+        assert "cannot be signed" in await warnings(early)
+        assert await warnings(await offer(replaces=first)) == ""
 
 
 async def test_a_payment_that_is_not_collected_in_time_goes_back():

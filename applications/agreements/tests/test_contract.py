@@ -4,6 +4,7 @@ import sys
 from importlib import metadata
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.appkit import plugins
 from consilium.applications.accounts import contract as accounts
@@ -12,10 +13,15 @@ from consilium.applications.agreements import client, contract
 from consilium.applications.agreements.contract import guards
 from consilium.applications.agreements.tests import cases
 from consilium.applications.agreements.tests.cases import ACTIVE, EXPIRE, SIGN, VISITS, counting, reporting
+from consilium.applications.visit import contract as visit
+from consilium.applications.visit.tests import cases as visits
+from consilium.client.operations.identity.carried import UNSIGNED
+from consilium.contracts.api import Supply
 from consilium.contracts.network.rules import SwitchRules
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.consensus.rule_watch import RuleWatch
-from consilium.testkit.contracts import DAY_MS, NORTH, PETRA, SOUTH, WEST, ContractHarness
+from consilium.testkit.contracts import DAY_MS, NORTH, PETRA, SOUTH, WEST, ContractHarness, actor, publishing
 from tests.unit.contracts.golden_care_cases import by
 from tests.unit.node.consensus.test_rule_watch import Speaker
 
@@ -63,6 +69,42 @@ def test_a_payment_per_unit_is_cumulative_and_stops_at_its_limit(world):
     world.ok(SOUTH, counting(VISITS[11:], moves=1)(world))
     world.ok(SOUTH, DrawHold(hold, 0))
     assert balance(world, SOUTH) == 200_00
+
+
+def test_visits_that_both_sides_have_signed_are_paid_once(world):
+    for who, body in (*visits.READY, (SOUTH, lambda world: visits.offering(world, places=11, minutes=10))):
+        world.ok(who, body(world) if callable(body) else body)
+    slips = [actor(f"visit-slip/{place}") for place in range(11)]
+    ids = [visit.visit_of(one.key.public) for one in slips]
+    world.ok(SOUTH, *(visits.booking(world, place, one) for place, one in enumerate(slips)))
+    move = cases.model.MoveAgreement(cases.ID, 0, cases.COUNT, [], ids)
+    for place, (slip, identifier) in enumerate(zip(slips, ids, strict=True)):
+        assert world.refused(SOUTH, move) == "agreements.not_attested"
+        world.time_ms = visits.BEGINS_MS + place * 10 * visit.MINUTE_MS
+        steps = (
+            (slip, visit.Join(identifier, "patient", visits.form_of(), UNSIGNED)),
+            (visits.DESK, visit.Join(identifier, "clinician", visits.form_of(), UNSIGNED)),
+            (visits.DESK, visit.End(identifier, False, UNSIGNED)),
+            (slip, visit.Confirm(identifier, UNSIGNED)),
+        )
+        world.ok(SOUTH, *(visits.said(world, who, body) for who, body in steps))
+    world.ok(SOUTH, move, DrawHold(cases.escrows(world)[1].subject, 90_00))
+    assert balance(world, SOUTH) == 110_00
+    assert world.refused(SOUTH, replace(move, moves=1)) == "agreements.not_attested"
+
+
+def test_the_largest_template_can_be_proposed_and_the_largest_agreement_can_be_stored():
+    world, report = ContractHarness().populate(), cases.TEMPLATE["transitions"][0]
+    guard = cases.GUARD + " " * 210
+    content = cases.encoded(transitions=[{**report, "name": f"t{n}", "guard": guard} for n in range(16)])
+    assert len(content) > 7_800
+    body = publishing(NORTH, content, "largest")
+    proposal = replace(cases.proposing()(world), template=body.document)
+    world.ok(NORTH, Supply(body.document, 0, content), body, proposal)
+    most, parties = codec.UINT_MAX, [NORTH.id] * 6
+    terms = (bytes(32), parties, [most] * 16, cases.USD, most, cases.model.AgreementVersion(cases.ID, most))
+    largest = cases.model.Agreement(*terms, "replaced", parties, 15, most, most, most, [most] * 4)
+    assert len(codec.encode(largest)) <= cases.model.AGREEMENTS.bytes_max
 
 
 def test_a_move_within_a_state_does_not_postpone_its_timeout(world):

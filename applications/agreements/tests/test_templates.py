@@ -91,6 +91,8 @@ def test_try_reports_each_difference(tmp_path):
         (COHORT, "principal is Party", FIRST_GUARD, "supports only numbers, roles and logic"),
         (COHORT, "context.now.contains(1)", FIRST_GUARD, "cannot call the method"),
         (COHORT, "if true then true else " * 20 + "true", FIRST_GUARD, "levels of nesting"),
+        (COHORT, "(((((((( //\t))))))))\n" * 2 + "true", FIRST_GUARD, "levels of nesting"),
+        (COHORT, "context.now.contains //\t1\n(1)", FIRST_GUARD, "cannot call the method"),
     ],
 )
 def test_a_bad_template_is_refused_with_its_line_and_reason(old, new, line, reason):
@@ -99,6 +101,17 @@ def test_a_bad_template_is_refused_with_its_line_and_reason(old, new, line, reas
     assert caught.value.code == "agreements.bad_template"
     assert reason in caught.value.detail
     assert f"line {line}" in caught.value.detail
+
+
+def test_a_comment_in_a_guard_can_contain_any_text():
+    text = BONUS.replace("permit (", "// Prämie:\thöchstens 8 % (§ 3)\npermit (")
+    commented = source.parse(Path("own.toml"), text.encode()).checked()
+    assert sentences.explain(commented) == sentences.explain(source.read("readmission-bonus").template)
+
+
+def test_the_sentences_keep_the_order_of_the_policies():
+    guard = "".join(f"permit (principal, action, resource) when {{ {n} > 0 }};" for n in range(11))
+    assert [one[">"]["left"]["Value"] for _, one in analysis.policies(guard)] == list(range(11))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
@@ -161,8 +174,6 @@ CONDITIONS = st.recursive(
 )
 
 
-# On Python 3.14, Hypothesis warns about its own random generator in the first test that it runs.
-@pytest.mark.filterwarnings("ignore:It looks like `register_random`")
 @settings(max_examples=40, deadline=None, derandomize=True)
 @given(CONDITIONS)
 def test_the_analysis_agrees_with_cedar_on_every_input(condition):
