@@ -72,7 +72,11 @@ def parse(name: Path, raw: bytes) -> Source:
     if len(raw) > TEMPLATE_BYTES_MAX:
         line = raw.count(b"\n", 0, TEMPLATE_BYTES_MAX) + 1
         raise BAD_TEMPLATE(f"{name}: line {line}: the template exceeds {TEMPLATE_BYTES_MAX} bytes here")
-    return Source(*decode_toml(name, raw, Template, BAD_TEMPLATE))
+    file, template = decode_toml(name, raw, Template, BAD_TEMPLATE)
+    if (size := len(msgspec.json.encode(template))) > TEMPLATE_BYTES_MAX:  # Escapes can make the JSON longer.
+        reason = f"the template has {size} bytes as JSON, which exceeds {TEMPLATE_BYTES_MAX} bytes"
+        raise BAD_TEMPLATE(f"{name}: line {len(raw.splitlines())}: {reason}")
+    return Source(file, template)
 
 
 def decode_toml(name: Path, raw: bytes, kind: type[_T], refusal: Refusal) -> tuple[TomlFile, _T]:

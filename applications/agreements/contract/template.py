@@ -46,7 +46,7 @@ class Variable(_Part, frozen=True):
 
 
 class Timeout(_Part, frozen=True):
-    """The transition that happens by itself after `days` in a state, and at the end date at the latest."""
+    """The transition that happens automatically after `days` in a state, and at the end date at the latest."""
 
     to: Name
     days: Annotated[int, Meta(ge=0, le=DAYS_MAX)] | None = None

@@ -80,6 +80,7 @@ def test_try_reports_each_difference(tmp_path):
         (TIMEOUT, "", line_of(TIMEOUT) - 2, "could hold money for ever: it has no timeout"),
         (TIMEOUT, 'timeout = { to = "measuring" }', line_of(TIMEOUT) - 2, "its timeouts form a cycle"),
         (TIMEOUT, TIMEOUT + "\n#" + "x" * 8_192, line_of(TIMEOUT) + 1, "exceeds 8192 bytes"),
+        (COHORT, COHORT + "\t" * 4_000, BONUS.count("\n"), "bytes as JSON, which exceeds 8192 bytes"),
         (TIMEOUT, "timeuot = 1", line_of(TIMEOUT), "unknown field `timeuot`"),
         (TIMEOUT, "timeout = = 1", line_of(TIMEOUT), "Invalid value"),
         ("value = 8", "value = 8.5", line_of("value = 8"), "Expected `int | null`"),
