@@ -113,7 +113,8 @@ def test_what_stands_within_bytes_is_read_by_its_name(path: Path) -> None:
         body = bytes.fromhex(case["body"])
         kind = registry.operations[case["operation"]].body
         operation = without_dates(decoder.structure("Operation", (case["operation"], body)))
-        assert operation["body"] == (by_the_product(kind, body) or decoder.octets(body))
+        decoded = by_the_product(kind, body)
+        assert operation["body"] == (decoder.octets(body) if decoded is None else decoded)
         for key, raw in {**case["pre"], **case.get("post", {})}.items():
             slot = registry.slot_of(bytes.fromhex(key))
             if slot is not None and raw is not None:
