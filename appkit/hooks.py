@@ -423,7 +423,7 @@ class StartProgramme(Protocol):
     """Hook `start_programme`: create a programme with its own accounts for an institution (`earning.programme_of`)."""
 
     async def __call__(self, session: Session, name: str, until_ms: int) -> None:
-        """Create the programme, running until `until_ms`. Call again to change the end."""
+        """Create the programme, running until `until_ms`. Call again to extend it."""
 
 
 class ForeignReaders(Protocol):

@@ -204,8 +204,9 @@ async def vouchers(
 
 
 async def start_programme(session: Session, name: str, until_ms: int) -> None:
-    """Start a programme, or change its end time."""
-    await client.start(session, name, until_ms)
+    """Start or extend a programme. A later end stays, because money that is still owed may depend on it."""
+    known = await session.state(contract.PROGRAMMES, contract.programme_of(session.identity, name))
+    await client.start(session, name, max(until_ms, known.until_ms if known else 0))
 
 
 def earned(

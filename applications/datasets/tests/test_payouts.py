@@ -5,16 +5,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from consilium.appkit import LazyStore, PatientRequest, StoreLocation
 from consilium.applications.accounts import hooks as accounts
+from consilium.applications.accounts.contract import PROGRAMMES
 from consilium.applications.datasets import client
+from consilium.applications.datasets.formats.documents import offer_of
 from consilium.applications.datasets.payouts import calls, paying, store as tables
 from consilium.applications.datasets.payouts.model import SCHEMA_MODULE, Earnings, cover_needed
-from consilium.applications.datasets.tests.market import Market, market
+from consilium.applications.datasets.routes import bodies, declaration, handlers
+from consilium.applications.datasets.tests.market import OFFERED, Market, market
 from consilium.client.session import Session
 from consilium.contracts.kernel.earning import programme_of
 from consilium.testkit.memory.network import code_of
@@ -99,3 +103,33 @@ async def test_orders_about_one_disease_wait_and_then_get_cover(
         unrecorded = await sell(town, None, town.people[:2], "MONDO:0005015", 1000)
         assert await code_of(client.collect(town.hospital, store, unrecorded)) == "datasets.not_recorded"
         assert len((await client.earn(town.hospital, unrecorded)).vouchers) == 2
+
+
+async def test_the_steward_collects_once_and_the_hourly_job_pays(store: LazyStore, tmp_path: Path) -> None:
+    async with market(4) as town:
+        location = StoreLocation(tmp_path / "datasets")
+        context: Any = SimpleNamespace(session=town.hospital, database=location, settings=bodies.Settings())
+        (job,) = declaration.ROUTES.jobs
+        for people, disease in ((town.people[:2], "MONDO:0005105"), (town.people[2:], "MONDO:0005015")):
+            await job.run(context)
+            assert amounts(town, store) == [[]] * 4
+            request: Any = SimpleNamespace(
+                path={"id": (await sell(town, store, people, disease, 1000)).hex()}
+            )
+            assert [(await handlers.collect(context, request)).state for _ in range(2)] == ["earned"] * 2
+        for _ in range(2):
+            await job.run(context)
+            assert amounts(town, store) == [[100_00]] * 4
+        assert await town.has(programme_of(town.hospital.identity, client.PROGRAMME)) == 0
+
+
+async def test_a_short_offer_does_not_end_the_programme_of_a_long_one() -> None:
+    async with market() as town:
+        until_ms = await town.in_days(5 * 365)
+        await client.offer(town.hospital, offer_of(OFFERED), until_ms)
+        await town.offer()
+        programme = await town.hospital.state(
+            PROGRAMMES, programme_of(town.hospital.identity, client.PROGRAMME)
+        )
+        assert programme is not None
+        assert programme.until_ms > until_ms
