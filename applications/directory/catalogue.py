@@ -12,6 +12,7 @@ from consilium.applications.directory import contract, listing
 from consilium.applications.directory.listing import Resource, Resources, linked, of_type
 from consilium.client import CertifiedState, Session, credentials, in_parts, published_documents
 from consilium.contracts.api import DAY_MS, documents, identity
+from consilium.formats import dates
 from consilium.ledger.api import Refused, StateReader
 
 HORIZON_MS: Final = 28 * DAY_MS
@@ -67,7 +68,7 @@ async def _load(session: Session, time_ms: int, entry: tuple[bytes, contract.Lis
         if refusal.code not in _UNREADABLE:
             raise
         return Listing(institution, listed, {}, [], refusal.words)
-    resources = {reference: one for reference, one in resources.items() if listing.is_active(one)}
+    resources = listing.in_use(resources, dates.format_instant(time_ms).partition("T")[0])
     slots: dict[str, list[FreeSlot]] = {}
     for region in sorted({"", *map(listing.region_of, of_type(resources, "Location"))}):
         slots[region] = []
@@ -95,11 +96,11 @@ def _schedules(resources: Resources, slots: dict[str, list[FreeSlot]]) -> list[S
     found: dict[tuple[str, ...], Schedule] = {}
     for role in of_type(resources, "PractitionerRole"):
         (practitioner,) = linked(resources, role, "practitioner")
-        person = listing.identity_of(practitioner)
+        person, own = listing.identity_of(practitioner), linked(resources, role, "location")
         for service in linked(resources, role, "healthcareService"):
             locations = linked(resources, service, "location")
-            shared = [one for one in linked(resources, role, "location") if one in locations]
-            places: list[Resource | None] = [*(shared or locations)]
+            ids = {one["id"] for one in locations}
+            places: list[Resource | None] = [*([one for one in own if one["id"] in ids] or own or locations)]
             for location in places or [None]:
                 region = listing.region_of(location) if location else ""
                 free = [one for one in slots.get(region, ()) if one.practitioner == person]

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.applications.directory import contract, listing
+from consilium.applications.directory import contract, listing, unused
 from consilium.applications.directory.catalogue import listings as listings
 from consilium.applications.directory.errors import BAD_LISTING
 from consilium.client import Committed, Session, credentials, in_parts, published_documents as documents
@@ -43,6 +43,8 @@ async def list(session: Session, bundle: bytes, until_ms: int | None = None) -> 
     content = _ENCODER.encode({"resourceType": "Bundle", "type": "collection", "entry": entries})
     if len(content) > contract.LISTING_BYTES_MAX:
         raise BAD_LISTING(f"it has {len(content)} bytes; the limit is {contract.LISTING_BYTES_MAX}")
+
+    unused.report(resources)
 
     async def check_licence(practitioner: listing.Resource) -> None:
         if not await credentials.is_licensed(session, listing.identity_of(practitioner) or b""):

@@ -82,10 +82,11 @@ def read(raw: bytes) -> Resources:
 
 
 def _require_limits(resources: Resources) -> None:
-    services = of_type(resources, "HealthcareService")
+    counts = [len(one.get("location", ())) for one in of_type(resources, "HealthcareService")]
     for role in of_type(resources, "PractitionerRole"):
-        services += linked(resources, role, "healthcareService")
-    if sum(len(one.get("location", ())) or 1 for one in services) > COMBINATIONS_MAX:
+        services = linked(resources, role, "healthcareService")
+        counts += [max(len(one.get("location", ())), len(role.get("location", ()))) for one in services]
+    if sum(one or 1 for one in counts) > COMBINATIONS_MAX:
         raise BAD_LISTING(
             f"it has more than {COMBINATIONS_MAX} combinations of service, location and clinician"
         )
@@ -155,9 +156,24 @@ def linked(resources: Resources, resource: Resource, element: str) -> list[Resou
     ]
 
 
-def is_active(resource: Resource) -> bool:
-    """Return whether the publisher marks a resource as in use."""
-    return resource.get("active", True) is True and resource.get("status", "active") == "active"
+def in_use(resources: Resources, day: str) -> Resources:
+    """Return the resources that are active on an ISO date, without the services and roles of closed locations."""
+    active = {reference: one for reference, one in resources.items() if _is_active(one, day)}
+
+    def is_closed(resource: Resource) -> bool:
+        targets = {one.get("reference") for one in resource.get("location", ())}
+        return bool(targets) and all(one in resources and one not in active for one in targets)
+
+    return {reference: one for reference, one in active.items() if not is_closed(one)}
+
+
+def _is_active(resource: Resource, day: str) -> bool:
+    # A FHIR date may give only a year or a month, and the end of a period is inclusive.
+    start, end = (resource.get("period", {}).get(name, "")[: len(day)] for name in ("start", "end"))
+    is_current = start <= day and day[: len(end)] <= end
+    return (
+        is_current and resource.get("active", True) is True and resource.get("status", "active") == "active"
+    )
 
 
 def identifier_of(resource: Resource, system: str) -> str:

@@ -46,7 +46,7 @@ class Loader {
     if (!listed || timeMs >= listed.until_ms || (await session.state("identity", institution)).status !== "active") return;
     const institutionName = await this.#nameOf(institution);
     try {
-      this.catalogue.results.push(...(await this.#resultsOf(institution, listed.document)).map((one) => ({ ...one, institution, institutionName, confirmedMs: listed.confirmed_ms })));
+      this.catalogue.results.push(...(await this.#resultsOf(institution, listed.document, timeMs)).map((one) => ({ ...one, institution, institutionName, confirmedMs: listed.confirmed_ms })));
     } catch (error) {
       // One institution's bad data must not hide the others, but a failing node affects them all.
       if (error instanceof Refused && /^(rpc|receipt)\./.test(error.code)) throw error;
@@ -54,9 +54,9 @@ class Loader {
     }
   }
 
-  async #resultsOf(institution: string, digest: string): Promise<Omit<Result, "institution" | "institutionName" | "confirmedMs">[]> {
+  async #resultsOf(institution: string, digest: string, timeMs: number): Promise<Omit<Result, "institution" | "institutionName" | "confirmedMs">[]> {
     const session = this.#session;
-    const entries = readListing((await fetchDocument(session, nodeAddress(), digest)).bytes);
+    const entries = readListing((await fetchDocument(session, nodeAddress(), digest)).bytes, new Date(timeMs).toISOString().split("T")[0]);
     const regionKey = (entry: Entry): string => JSON.stringify(entry.place?.region ?? ANYWHERE);
     const keys = [...new Set([JSON.stringify(ANYWHERE), ...entries.map(regionKey)])];
     const slots = (await this.#hooks.scheduling?.freeSlots(session, institution, HORIZON_DAYS, keys.map((key) => JSON.parse(key)))) ?? [[]];

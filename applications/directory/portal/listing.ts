@@ -37,6 +37,7 @@ export interface Entry {
   place: Place | null;
   isInPerson: boolean;
   isVirtual: boolean;
+  isClosedToNewPatients: boolean;
   languages: string[];
   price: { code: string; amount: number; currency: string } | null;
   plans: AcceptedPlan[];
@@ -51,9 +52,30 @@ const extensions = (resource: Json, url: string): Json[] => objects(resource.ext
 const codes = (concepts: unknown): string[] => objects(concepts).flatMap((one) => objects(one.coding)).map((one) => text(one.code));
 const titles = (concepts: unknown): string[] =>
   objects(concepts).map((one) => text(one.text) || objects(one.coding).map((coding) => text(coding.display)).find(Boolean) || "").filter(Boolean);
-const isActive = ({ active = true, status = "active" }: Json): boolean => active === true && status === "active";
+const targets = (references: unknown): string[] => objects(references).map((one) => text(one.reference));
+const networksOf = (plan: Json): string[] => [plan, ...objects(plan.plan), ...objects(plan.coverage)].flatMap((one) => targets(one.network));
+const referenceTo = (resource: Json): string => `${text(resource.resourceType)}/${text(resource.id)}`;
 const languagesOf = (resource: Json): string[] =>
   codes(resource.communication).map((code) => code.split("-")[0].toLowerCase()).filter((code) => /^[a-z]{2,3}$/.test(code));
+
+function isActive({ active = true, status = "active", period }: Json, day: string): boolean {
+  // A FHIR date may give only a year or a month, and the end of a period is inclusive.
+  const [start, end] = [object(period).start, object(period).end].map((one) => text(one).slice(0, day.length));
+  return active === true && status === "active" && start <= day && day.slice(0, end.length) <= end;
+}
+
+/** Returns the resources that are active on an ISO date, without the services and roles of closed locations. */
+function inUse(resources: Json[], day: string): Json[] {
+  const inactive = new Set(resources.filter((one) => !isActive(one, day)).map(referenceTo));
+  return resources.filter((one) => isActive(one, day) && !(one.location && targets(one.location).every((target) => inactive.has(target))));
+}
+
+/** Reads Plan-Net's `newpatients` from the first resource that has it. */
+function isClosedToNewPatients(...resources: (Json | null)[]): boolean {
+  const stated = resources.map((one) => extensions(one ?? {}, `${PLAN_NET}/newpatients`)).find((some) => some.length) ?? [];
+  const accepting = codes(stated.flatMap((one) => extensions(one, "acceptingPatients")).map((one) => one.valueCodeableConcept));
+  return accepting.length > 0 && !accepting.includes("newpt");
+}
 
 function identifier(resource: Json, system: string, pattern: RegExp): string {
   const value = text(objects(resource.identifier).find((one) => one.system === system)?.value).toLowerCase();
@@ -88,27 +110,33 @@ function priceOf(service: Json): Entry["price"] {
 }
 
 /** Returns each service without a clinician, and once more for each clinician who provides it. Throws if the content is not JSON or has too many entries. */
-export function readListing(bytes: Uint8Array): Entry[] {
-  const all = objects(object(JSON.parse(new TextDecoder().decode(bytes))).entry).map((one) => object(one.resource)).filter(isActive);
-  const byReference = new Map(all.map((one) => [`${text(one.resourceType)}/${text(one.id)}`, one]));
+export function readListing(bytes: Uint8Array, day: string): Entry[] {
+  const all = inUse(objects(object(JSON.parse(new TextDecoder().decode(bytes))).entry).map((one) => object(one.resource)), day);
+  const byReference = new Map(all.map((one) => [referenceTo(one), one]));
   const ofType = (kind: string): Json[] => all.filter((one) => one.resourceType === kind);
-  const targets = (references: unknown): string[] => objects(references).map((one) => text(one.reference));
   const linked = (references: unknown): Json[] => targets(references).map((one) => byReference.get(one)).filter((one) => one !== undefined);
   const [plans, roles, affiliations] = ["InsurancePlan", "PractitionerRole", "OrganizationAffiliation"].map(ofType);
+
+  function acceptedPlans(service: Json, role: Json | null, location: Json | null): AcceptedPlan[] {
+    const applies = (references: unknown, resource: Json | null | undefined): boolean => !references || !resource || linked(references).includes(resource);
+    const [organisation] = linked(service.providedBy);
+    const affiliated = affiliations.filter((one) =>
+      applies(one.healthcareService, service) && applies(one.location, location) && applies(one.participatingOrganization, organisation));
+    const ownNetworks = extensions(role ?? {}, `${PLAN_NET}/network-reference`).map((one) => one.valueReference);
+    const networks = new Set(targets(ownNetworks.length ? ownNetworks : affiliated.flatMap((one) => objects(one.network))).filter(Boolean));
+    return plans.filter((plan) => !networksOf(plan).length || networksOf(plan).some((one) => networks.has(one)))
+      .map((plan) => ({ name: text(plan.name), digest: identifier(plan, "urn:consilium:document", /^[0-9a-f]{64}$/) }));
+  }
 
   function entriesOf(service: Json, role: Json | null): Entry[] {
     const [practitioner] = linked(role?.practitioner);
     if (role && practitioner?.resourceType !== "Practitioner") return [];
-    const affiliated = affiliations.filter((one) => !one.healthcareService || linked(one.healthcareService).includes(service));
-    const ownNetworks = extensions(role ?? {}, `${PLAN_NET}/network-reference`).map((one) => one.valueReference);
-    const networks = targets(ownNetworks.length ? ownNetworks : affiliated.flatMap((one) => objects(one.network)));
-    const accepted = plans.filter((plan) => !plan.network || targets(plan.network).some((one) => networks.includes(one)));
     const methods = codes(extensions(service, `${PLAN_NET}/delivery-method`).flatMap((one) => extensions(one, "type")).map((one) => one.valueCodeableConcept));
     const [organisation = {}] = linked(service.providedBy);
-    const locations = linked(service.location);
-    const shared = linked(role?.location).filter((one) => locations.includes(one));
+    const [locations, own] = [linked(service.location), linked(role?.location)];
+    const places = [own.filter((one) => locations.includes(one)), own, locations].find((some) => some.length) ?? [null];
     const clinician = role ? clinicianOf(practitioner) : null;
-    return (shared.length ? shared : locations.length ? locations : [null]).map((location) => ({
+    return places.map((location) => ({
       serviceId: text(service.id),
       name: text(service.name) || titles(service.type)[0] || titles(service.specialty)[0] || "",
       comment: text(service.comment),
@@ -118,9 +146,10 @@ export function readListing(bytes: Uint8Array): Entry[] {
       place: location && placeOf(location),
       isInPerson: methods.includes("physical") || (!methods.length && location !== null),
       isVirtual: methods.includes("virtual"),
+      isClosedToNewPatients: isClosedToNewPatients(role, service, location),
       languages: [...new Set(clinician?.languages.length ? clinician.languages : languagesOf(service))],
       price: priceOf(service),
-      plans: accepted.map((plan) => ({ name: text(plan.name), digest: identifier(plan, "urn:consilium:document", /^[0-9a-f]{64}$/) })),
+      plans: acceptedPlans(service, role, location),
       clinician,
     }));
   }

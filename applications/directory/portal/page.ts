@@ -101,6 +101,7 @@ class CarePage extends Page {
       [t("care.specialty"), listed(result.specialties)],
       [t("care.where"), [place?.name || result.organisation, result.isInPerson && place?.address].filter(Boolean).join(", ")],
       [t("care.method"), methods.join(", ")],
+      [t("care.newPatients"), result.isClosedToNewPatients ? t("care.noNewPatients") : ""],
       [t("care.languages"), listed(result.languages.map(languageName))],
       [t("care.phone"), result.phone],
       [t("care.plans"), this.#filters.plan ? "" : listed(result.plans.map(({ name }) => name))],

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from consilium.applications.directory import catalogue, client, contract, fhir, listing, sample
+from consilium.applications.directory import catalogue, client, contract, fhir, listing, sample, unused
 from consilium.applications.visit.tests.clinic import Clinic, clinic
 from consilium.client.operations.network import credentials, documents
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, staff
+from tests.web.conftest import node_program as node_program, run_node as run_node
 
 ORGANIZATION, LOCATION, SERVICE, PRACTITIONER, ROLE = 0, 1, 2, 4, 5
+DAY = "2026-06-15"
 
 
 def changed(change: Callable[[list[Any]], object], person: bytes = bytes(16)) -> bytes:
@@ -64,6 +67,72 @@ def test_ordinary_variations_give_the_same_listing() -> None:
     with strict.collect(lambda _: None):
         assert listing.read(b"\xef\xbb\xbf" + json.dumps(bundle, indent=2).encode()) == listing.read(plain)
         assert "Narratives" in strict.notes_so_far()[0]
+
+
+def test_the_publisher_learns_what_the_portal_does_not_show() -> None:
+    def change(all_: list[Any]) -> None:
+        del all_[ROLE]["healthcareService"]
+        all_[LOCATION]["hoursOfOperation"] = [{"allDay": True}]
+        all_[LOCATION]["extension"] = [{"url": "https://north.example/parking", "valueBoolean": True}]
+
+    with strict.collect(lambda _: None):
+        unused.report(listing.read(changed(change)))
+        notes = " ".join(strict.notes_so_far())
+    assert "cannot find Practitioner/skin" in notes
+    assert "Location: hoursOfOperation, parking." in notes
+
+
+def in_browser(run_node: Callable[..., str], bundles: list[bytes]) -> list[list[Any]]:
+    """Return each listing's entries for the skin check, as the portal reads them."""
+    script = f"""
+        const {{ readListing }} = await import("{(Path(__file__).parents[1] / "portal" / "listing.ts").as_uri()}");
+        const read = (text) => readListing(new TextEncoder().encode(text), "{DAY}");
+        console.log(JSON.stringify({json.dumps([one.decode() for one in bundles])}.map(read)));"""
+    found = json.loads(run_node("--input-type=module", "--eval", script))
+    return [[one for one in entries if one["serviceId"] == "skin"] for entries in found]
+
+
+def test_python_and_the_browser_agree_where_a_clinician_works(run_node: Callable[..., str]) -> None:
+    def at_branch(all_: list[Any], status: str) -> None:
+        all_.append({"resourceType": "Location", "id": "branch", "name": "Branch", "status": status})
+        all_[ROLE]["location"] = [{"reference": "Location/branch"}]
+
+    cases = {
+        changed(lambda all_: all_[ROLE].update(period={"start": "2026", "end": "2026-06"})): ["North"],
+        changed(lambda all_: all_[ROLE].update(period={"end": "2026-06-14T12:00:00Z"})): [],
+        changed(lambda all_: all_[ROLE].update(period={"start": "2026-07-01"})): [],
+        changed(lambda all_: all_[LOCATION].update(status="inactive")): [],
+        changed(lambda all_: at_branch(all_, "active")): ["Branch"],
+        changed(lambda all_: at_branch(all_, "suspended")): [],
+    }
+    for (raw, places), entries in zip(cases.items(), in_browser(run_node, [*cases]), strict=True):
+        schedules = catalogue._schedules(listing.in_use(listing.read(raw), DAY), {})
+        assert [one.location and one.location["name"] for one in schedules] == places
+        assert [one["place"]["name"] for one in entries if one["clinician"]] == places
+
+
+def test_the_portal_accepts_a_plan_only_in_its_network(run_node: Callable[..., str]) -> None:
+    def change(all_: list[Any]) -> None:
+        networks = {name: [{"reference": f"Organization/{name}"}] for name in ("own", "sister", "none")}
+        for name, network in networks.items():
+            plan = {"resourceType": "InsurancePlan", "id": name, "name": name, "plan": [{"network": network}]}
+            all_.extend([{"resourceType": "Organization", "id": name, "name": name}, plan])
+        all_.append({"resourceType": "InsurancePlan", "id": "old", "name": "old", "period": {"end": "2025"}})
+        for member, name in (("clinic", "own"), ("sister", "sister")):
+            parts = {
+                "participatingOrganization": {"reference": f"Organization/{member}"},
+                "network": networks[name],
+            }
+            all_.append({"resourceType": "OrganizationAffiliation", "id": name, **parts})
+        accepting = {"url": "acceptingPatients", "valueCodeableConcept": {"coding": [{"code": "nopt"}]}}
+        all_[ROLE]["extension"] = [
+            {"url": f"{listing.PLAN_NET}/StructureDefinition/newpatients", "extension": [accepting]}
+        ]
+
+    assert listing.read(changed(change))
+    (entries,) = in_browser(run_node, [changed(change)])
+    assert [[plan["name"] for plan in one["plans"]] for one in entries] == [["own"], ["own"]]
+    assert [one["isClosedToNewPatients"] for one in entries] == [False, True]
 
 
 def in_bavaria(resources: list[Any]) -> None:

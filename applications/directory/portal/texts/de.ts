@@ -21,6 +21,8 @@ export default {
   "care.more": "Weitere Ergebnisse anzeigen",
   "care.unnamed": "Leistung",
   "care.where": "Wo",
+  "care.newPatients": "Neuaufnahmen",
+  "care.noNewPatients": "In der Regel nicht möglich. Fragen Sie vor der Buchung nach.",
   "care.languages": "Sprachen",
   "care.phone": "Telefon",
   "care.plans": "Akzeptierte Tarife",

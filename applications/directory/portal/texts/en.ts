@@ -21,6 +21,8 @@ export default {
   "care.more": "Show more results",
   "care.unnamed": "Service",
   "care.where": "Where",
+  "care.newPatients": "New patients",
+  "care.noNewPatients": "Not usually accepted. Ask before you book.",
   "care.languages": "Languages",
   "care.phone": "Phone",
   "care.plans": "Accepted plans",
