@@ -228,10 +228,12 @@ async def earn(
         if vouchers is not None:
             write_over(vouchers, "".join(f"{code}\n" for code in kept).encode(), SECRET_MODE)
 
+    from consilium.applications.datasets.payouts.store import forget, require_unreserved
+
+    if offer.share and store is not None:
+        await store.run(partial(require_unreserved, orders=orders))
     done = await client.earn(session, order, pooled_with=pooled_with or (), keep=keep)
     if offer.share and store is not None:
-        from consilium.applications.datasets.payouts.store import forget
-
         await store.run(partial(forget, orders=orders), write=True)
     if currency is None:
         return Answer(

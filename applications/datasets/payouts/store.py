@@ -9,6 +9,7 @@ import sqlalchemy as sa
 
 from consilium.applications.datasets.payouts.model import Payment, Sale
 from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.ledger.api import Refused
 
 SCHEMA: Final = StoreSchema("datasets")
 SALES: Final = SCHEMA.table(
@@ -73,6 +74,16 @@ def mark_collected(transaction: DatabaseTransaction, order: bytes, time_ms: int)
     return bool(
         transaction.execute(update.values(sale=transaction.pack(None, Sale(order, time_ms)))).rowcount
     )
+
+
+def require_unreserved(transaction: DatabaseTransaction, orders: Sequence[bytes]) -> None:
+    """Raise Refused `cli.bad_value` if an order's share is reserved for a payout, because codes would pay it twice."""
+    for sale in sales(transaction):
+        if sale.order in orders and sale.collected_ms is not None:
+            raise Refused(
+                "cli.bad_value",
+                f"the share of order {sale.order.hex()} is reserved for the portal: leave out --vouchers",
+            )
 
 
 def forget(transaction: DatabaseTransaction, orders: Iterable[bytes]) -> None:

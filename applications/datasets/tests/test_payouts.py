@@ -64,7 +64,10 @@ async def test_orders_about_different_diseases_are_paid_together(
         assert earnings(store, people[0]).pending == 1
         second = await sell(town, store, people[2:4], "MONDO:0005015", 3000)
         assert await client.pay(hospital, store) == []  # The second order is not collected yet.
+        unreserved = partial(tables.require_unreserved, orders=[second])
+        await store.run(unreserved)
         assert await client.collect(hospital, store, second) == 2_400_00
+        assert await code_of(store.run(unreserved)) == "cli.bad_value"
         await town.withdraw(people[0])  # She is still paid for the earlier delivery.
 
         def crash(*_: Any, **__: Any) -> None:
