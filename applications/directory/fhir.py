@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from consilium.applications.directory import listing
@@ -14,6 +14,8 @@ from consilium.formats import dates
 
 TYPES: Final = (*listing.TYPES, "Schedule", "Slot")
 DEEP_LINK: Final = "http://fhir-registry.smarthealthit.org/StructureDefinition/booking-deep-link"
+SLOTS_MAX: Final = 20_000
+"""The Slot resources of one listing. A slot is repeated for each of its clinician's services and locations."""
 
 
 def resources_of(found: Listing, portal_url: str) -> Iterator[Resource]:
@@ -31,7 +33,9 @@ def resources_of(found: Listing, portal_url: str) -> Iterator[Resource]:
     for reference, one in found.resources.items():
         profiles = {key: value for key, value in one.get("meta", {}).items() if key == "profile"}
         yield listing.with_references(one, rename) | {"id": _id(found, reference), "meta": profiles | meta}
+    share = _slots_per_schedule(found.schedules)
     for schedule in found.schedules:
+        slots = sorted(schedule.slots, key=lambda one: one.start_ms)
         actors = [
             reference_to(one) for one in (schedule.location, schedule.service, schedule.practitioner) if one
         ]
@@ -41,10 +45,11 @@ def resources_of(found: Listing, portal_url: str) -> Iterator[Resource]:
             "id": identifier,
             **_service_types(schedule),
             "actor": [{"reference": rename(one)} for one in actors],
+            **({"planningHorizon": _until(slots[share].start_ms)} if len(slots) > share else {}),
         }
         # The part after `#` stays in the browser, so the portal's node does not learn the service.
         link = f"{portal_url}#/care/{found.institution.hex()}/{schedule.service['id']}"
-        for slot in schedule.slots:
+        for slot in slots[:share]:
             extension = {"url": DEEP_LINK, "valueUrl": f"{link}/{slot.id}"}
             yield {
                 "resourceType": "Slot",
@@ -55,6 +60,17 @@ def resources_of(found: Listing, portal_url: str) -> Iterator[Resource]:
                 "start": dates.format_instant(slot.start_ms),
                 "end": dates.format_instant(slot.end_ms),
             }
+
+
+def _slots_per_schedule(schedules: Sequence[Schedule]) -> int:
+    """Return how many slots each schedule may serve, so that all of them stay within `SLOTS_MAX`."""
+    if sum(len(one.slots) for one in schedules) <= SLOTS_MAX:
+        return SLOTS_MAX
+    return SLOTS_MAX // sum(1 for one in schedules if one.slots)
+
+
+def _until(time_ms: int) -> dict[str, str]:
+    return {"end": dates.format_instant(time_ms)}
 
 
 def _service_types(schedule: Schedule) -> dict[str, Any]:

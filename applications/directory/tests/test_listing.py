@@ -145,12 +145,18 @@ async def slots_of(town: Clinic) -> list[int]:
     return [len(one.slots) for one in found.schedules]
 
 
-async def test_slots_and_clinicians_follow_the_ledger() -> None:
+async def test_slots_and_clinicians_follow_the_ledger(monkeypatch: pytest.MonkeyPatch) -> None:
     async with clinic() as town:
         await client.list(town.north, changed(lambda _: None, town.dora.identity))
         assert await slots_of(town) == [0]  # Dora has no permit for Illinois.
         await client.list(town.north, changed(in_bavaria, town.dora.identity))
         assert await slots_of(town) == [3]
+        (found,) = await client.listings(town.home)
+        *_, schedule, first, second, third = fhir.resources_of(found, "")
+        assert "planningHorizon" not in schedule
+        monkeypatch.setattr(fhir, "SLOTS_MAX", 2)
+        horizon = {"planningHorizon": {"end": third["start"]}}
+        assert list(fhir.resources_of(found, ""))[-3:] == [schedule | horizon, first, second]
         await town.book()
         assert await slots_of(town) == [2]
         await credentials.revoke(town.care.west, town.licence)
