@@ -57,6 +57,8 @@ async def _notify(session: Session, person: bytes) -> bool:
         home = await _home_of(session, person, nodes)
         await patient_requests.send(session, home, NOTIFY, person, b"", Accepted, nodes[home])
     except Refused as refusal:
+        if refusal.code == "records.not_a_patient":
+            return True  # A representative can be an institution, which has no subscriptions.
         _log.warning("notifications.not_queued", code=refusal.code)
         return False
     return True

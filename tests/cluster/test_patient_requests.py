@@ -131,6 +131,7 @@ async def test_who_may_send_which_request(consilium_cluster, tmp_path):
     ):
         assert await code_of(attempt()) == code
     assert await notify(cluster.session(1), ada.identity)
+    assert await notify(cluster.session(1), cluster.session(0).identity), "a retry would be pointless"
 
     assert await ask(ada, hidden) == await ask(ada, hidden)
     assert [one.record for one in (await ask(guardian, general)).requests] == [general.hex()]
