@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import datetime
 import json
 import os
 import ssl
 import stat
+import sys
 from pathlib import Path
 
 import pytest
@@ -306,8 +308,13 @@ def test_a_certificate_of_an_unknown_algorithm() -> None:
         tls.certificate_key(bent)
 
 
-@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="this Python has no files in memory")
-def test_the_private_key_touches_no_disk_where_files_can_be_in_memory() -> None:
+@pytest.mark.skipif(sys.platform != "linux", reason="this system has no files in memory")
+def test_the_private_key_touches_no_disk_where_files_can_be_in_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    if not hasattr(os, "memfd_create"):  # conda-forge builds Python without it.
+        create = ctypes.CDLL(None).memfd_create
+        monkeypatch.setattr(os, "memfd_create", lambda name: create(name.encode(), 0), raising=False)
     with tls._key_file(private(CLIENT), b"") as (path, password):
         assert password is None
         assert path.startswith("/proc/self/fd/")
