@@ -151,14 +151,12 @@ async def remittance(
 
 
 async def payment_named(office: ClaimsContext, typed: str) -> KnownPayment:
-    """Look up a payment by number or id prefix. Raises Refused `claims.unknown_payment`."""
+    """Look up a payment by number, or else by id prefix. Raises Refused `claims.unknown_payment`."""
     digits = typed.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
+    candidates = await office.book.payments_like(typed, digits)
     found = [
-        one
-        for one in await office.book.payments_like(typed, digits)
-        if one.id.hex().startswith(digits)
-        or typed in [name.rpartition("|")[2] for name in one.text.remittance.names]
-    ]
+        one for one in candidates if typed in [name.rpartition("|")[2] for name in one.text.remittance.names]
+    ] or [one for one in candidates if one.id.hex().startswith(digits)]
     if len(found) != 1:
         raise UNKNOWN_PAYMENT(f"{typed!r}: {len(found) or 'none'}")
     return found[0]

@@ -144,11 +144,10 @@ class InvitationStore:
                     self._write(msgspec.structs.replace(one, ending=ending))
 
     def take_back(self, wanted: str) -> list[Visitor]:
-        """Revoke the invitations with this name or key prefix. Raises Refused `invitation.unknown`."""
-        found = [
-            one
-            for one in self.visitors()
-            if not one.ending and (one.name == wanted or one.key.hex().startswith(wanted.lower()))
+        """Revoke the invitations with this name, or else this key prefix. Raises Refused `invitation.unknown`."""
+        pending = [one for one in self.visitors() if not one.ending]
+        found = [one for one in pending if one.name == wanted] or [
+            one for one in pending if one.key.hex().startswith(wanted.lower())
         ]
         if not found or not wanted:
             raise Refused("invitation.unknown", wanted)

@@ -217,6 +217,12 @@ def test_there_is_a_limit(host: Config, monkeypatch: pytest.MonkeyPatch) -> None
     assert sorted(one.name for one in book.visitors() if not one.ending) == ["three", "two"]
 
 
+def test_a_name_takes_precedence_over_a_key_prefix(host: Config) -> None:
+    name = invited(host).key.public.hex()[:3]
+    invited(host, name)
+    assert [one.name for one in InvitationStore(host.folder).take_back(name)] == [name]
+
+
 def test_one_that_ended_makes_room(host: Config) -> None:
     past = Visitor(Hex32(bytes(32)), "late", "validator", [], time.time_ns() // 1_000_000 - DAY_MS)
     book = InvitationStore(host.folder)
