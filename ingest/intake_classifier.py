@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Iterable
 
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.formats.fhir.strict_json import parse_validated
 from consilium.ingest.classification.classifier import Author
 from consilium.ingest.classification.links import SourcedResource, links_of, named_classes, plain_reference
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
@@ -103,11 +103,11 @@ class ImportClassifier:
         known = self._earlier.known(patient, references) | self._met.get(patient, {})
         resources = [one.resource for one in sourced]
         if bundle.beside is not None:
-            birth_date = json.loads(bundle.beside.raw).get("birthDate", birth_date)
+            birth_date = parse_validated(bundle.beside.raw).get("birthDate", birth_date)
         return prepare(
             bundle, self.table, author, known, resources=resources, obeys=True, birth_date=birth_date
         )
 
 
 def _sourced(entries: Iterable[Entry]) -> list[SourcedResource]:
-    return [SourcedResource(entry.full_url, json.loads(entry.raw)) for entry in entries]
+    return [SourcedResource(entry.full_url, parse_validated(entry.raw)) for entry in entries]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -18,6 +17,7 @@ from consilium.client.crypto.envelope import (
 )
 from consilium.client.operations.records.records import Payload
 from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
+from consilium.formats.fhir.strict_json import parse_validated
 from consilium.ingest.classification.classifier import NOT_PART2, Author, Classified, authors_of, classify
 from consilium.ingest.classification.contained import extract_contained
 from consilium.ingest.classification.links import SourcedResource
@@ -68,7 +68,7 @@ def prepare(
         )
     table = table or network_table()
     if resources is None:
-        resources = [json.loads(entry.raw) for entry in bundle.entries]
+        resources = [parse_validated(entry.raw) for entry in bundle.entries]
     classified = classify(
         [
             SourcedResource(entry.full_url, resource)
@@ -122,7 +122,7 @@ def header_of(
 
 
 def _tags(references: Sequence[str]) -> tuple[bytes, ...]:
-    return tuple(reference_tag(reference) for reference in references[:REFERENCES_MAX])
+    return tuple(map(reference_tag, references[:REFERENCES_MAX]))
 
 
 def _names(entries: Sequence[Entry]) -> dict[str, str]:
@@ -138,7 +138,9 @@ def _related(resource: Mapping[str, Any]) -> list[str]:
     """Return the references to a resource's context, such as its encounter, order and sources."""
     found: list[str] = []
     for name in _RELATED:
-        values = resource.get(name)
+        if name not in resource:
+            continue
+        values = resource[name]
         for item in values if isinstance(values, list) else [values]:
             if not isinstance(item, dict):
                 continue

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib.resources import files
 from types import MappingProxyType
 from typing import Any, Final
+
+from consilium.formats.fhir.primitives import REASON
 
 _MIME_TYPE: Final = re.compile(r"[A-Za-z0-9!#$&^_.+-]+/[A-Za-z0-9!#$&^_.+-]+(?:[ \t]*;.*)?")
 _CURRENCY: Final = re.compile(r"[A-Z]{3}")
@@ -53,7 +55,8 @@ class TypeDefinition:
     """The definition of a resource, data type or backbone element.
 
     Each group in `required` and `choices` lists the JSON keys of one element. `choice_members` holds each choice as
-    a set, including the `_name` keys, for fast lookup.
+    a set, including the `_name` keys, for fast lookup. `plain` has the validator of each primitive that occurs at most
+    once and has neither a binding nor a form, so that nothing else needs checking.
     """
 
     name: str
@@ -63,6 +66,7 @@ class TypeDefinition:
     required: tuple[tuple[str, ...], ...]
     choices: tuple[tuple[str, ...], ...]
     choice_members: tuple[frozenset[str], ...]
+    plain: Mapping[str, Callable[[Any], str | None]]
 
 
 @cache
@@ -124,4 +128,9 @@ def _type(name: str, rows: Mapping[str, Any], value_sets: Mapping[str, ValueSet]
         tuple(required),
         tuple(choices),
         tuple(frozenset(one for name in names for one in (name, "_" + name)) for names in choices),
+        {
+            member: REASON[one.type]
+            for member, one in members.items()
+            if one.type in REASON and not one.many and one.binding is None and one.form is None
+        },
     )

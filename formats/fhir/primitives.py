@@ -39,6 +39,8 @@ _CALENDAR: Final = {
     "dateTime": re.compile(_DATE + _DAY_PRESENT),
     "instant": re.compile(_FULL_DATE + "T" + _CLOCK + _ZONE),
 }
+_LATE_DAYS: Final = ("29", "30", "31")
+"""The days that some months lack."""
 _INTEGERS: Final = {
     "integer": (INTEGER_MIN, INTEGER_MAX),
     "positiveInt": (1, INTEGER_MAX),
@@ -76,7 +78,7 @@ def _integer(name: str) -> Callable[[Any], str | None]:
 
 
 def _decimal(value: Any) -> str | None:
-    good = isinstance(value, int | Decimal) and not isinstance(value, bool)
+    good = isinstance(value, (int, Decimal)) and not isinstance(value, bool)
     return None if good else "is not a decimal (a JSON number)"
 
 
@@ -91,6 +93,8 @@ def _text(name: str, value: Any) -> str | None:
 
 
 def _string(value: Any) -> str | None:
+    if isinstance(value, str) and 0 < len(value) <= STRING_CHARS_MAX:
+        return None
     return _text("string", value)
 
 
@@ -120,10 +124,10 @@ def _moment(name: str) -> Callable[[Any], str | None]:
         found = matches(value)
         if found is None:
             return f"does not have the format of {'an' if name == 'instant' else 'a'} {name}"
-        year, month, day = found["year"], found["month"], found["day"]
+        year, month, day = found.group("year", "month", "day")
         if year == "0000":
             return "is in the year 0000, which FHIR does not allow"
-        if day is not None and int(day) > calendar.monthrange(int(year), int(month))[1]:
+        if day in _LATE_DAYS and int(day) > calendar.monthrange(int(year), int(month))[1]:
             return "is not a valid calendar date"
         return None
 

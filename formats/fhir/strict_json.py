@@ -27,8 +27,11 @@ NUMBER_CHARS_MAX: Final = 400
 NUMBER_EXPONENT_MAX: Final = 1_000
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 
-_STRING: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+(?:"|\\?\Z)', re.DOTALL)
-"""Matches a string, even an unterminated one. Otherwise the search would retry at each quote, in quadratic time."""
+_QUOTING: Final = re.compile(rb'\\["\\]')
+"""Matches the escapes that decide whether a quote ends a string."""
+_STRING: Final = re.compile(rb'"[^"]*+"?')
+"""Matches a string without escapes, even an unterminated one."""
+_NOT_PUNCTUATION: Final = bytes(set(range(256)) - set(b'[]{},"'))
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 _CONSTANT: Final = re.compile(r'"(?:[^"\\]|\\.)*+"|(?P<constant>-?Infinity|NaN)', re.DOTALL)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
@@ -45,6 +48,7 @@ class _Bundle(msgspec.Struct):
 
 _bundle_in: Final = msgspec.json.Decoder(_Bundle)
 """Created at import, because msgspec must not process a new type in two threads concurrently."""
+_any_in: Final = msgspec.json.Decoder()
 
 
 class _RepeatedMember(dict[str, Any]):
@@ -74,6 +78,17 @@ def read_json(raw: bytes, depth_max: int, values_max: int) -> Any:
     return value
 
 
+def parse_validated(raw: bytes) -> Any:
+    """Return what `json.loads` returns, but sooner. This does not reject what only `read_json` rejects."""
+    try:
+        return _any_in.decode(raw)
+    except (
+        msgspec.DecodeError,
+        UnicodeError,
+    ):  # The standard library accepts more, such as the number 1e999.
+        return json.loads(raw)
+
+
 def original_resources(raw: bytes) -> list[bytes]:
     """Return the original bytes of each entry's `resource`, or empty bytes if an entry has none.
 
@@ -86,10 +101,12 @@ def original_resources(raw: bytes) -> list[bytes]:
 def _check_shape(raw: bytes, depth_max: int, values_max: int) -> None:
     """Check the limits on depth and value count before parsing.
 
-    The limits also hold for invalid JSON: the pattern and the parser agree on string boundaries up to the first
+    The limits also hold for invalid JSON: the patterns and the parser agree on string boundaries up to the first
     syntax error, at which the parser stops.
     """
-    bare = _STRING.sub(b'"', raw)
+    punctuation = _QUOTING.sub(b"", raw).translate(None, _NOT_PUNCTUATION)
+    # Most strings are empty by now. Removing two adjacent quotes leaves every other character inside or outside.
+    bare = _STRING.sub(b"", punctuation.replace(b'""', b""))
     values = bare.count(b",") + bare.count(b"[") + bare.count(b"{")
     if values > values_max:
         raise Refused(

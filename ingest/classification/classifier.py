@@ -36,6 +36,7 @@ from consilium.formats.fhir.values import parts
 from consilium.ingest.classification.links import (
     SourcedResource as SourcedResource,
     is_document,
+    link_elements,
     links_of,
     plain_reference,
     targets,
@@ -52,6 +53,8 @@ _UNRESTRICTING: Final = ("U", "L", "M", "N")
 INLINE_LABEL: Final = (
     "http://hl7.org/fhir/uv/security-label-ds4p/StructureDefinition/extension-inline-sec-label"
 )
+_LABEL_HOLDERS: Final = frozenset({"meta", "securityLabel", "valueCoding"})
+"""The elements in which `_labels` and `_document_labels` look for labels."""
 RULES: Final = (
     "label",
     "confidentiality",
@@ -94,6 +97,11 @@ class Classified:
     def names(self) -> tuple[str, ...]:
         """The category names."""
         return tuple(NAMES[code] for code in self.classes)
+
+
+_DEFAULT: Final = Reason("default", (GENERAL,), "no rule matched")
+_UNREMARKABLE: Final = Classified((GENERAL,), "N", (), (_DEFAULT,))
+"""The classification of a resource that has no label and that no rule matches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,9 +152,11 @@ def classify(
     found = [_Evidence() for _ in resources]
     for one, classes in zip(found, given, strict=False):
         one.add("label", classes, "its category in the exporting network")
+    has_part2 = author != NOT_PART2
     for one, sourced in zip(found, resources, strict=True):
         _by_content(one, sourced.resource, table)
-        _by_author(one, sourced.resource, table, author)
+        if has_part2:
+            _by_author(one, sourced.resource, table, author)
     _follow_links(found, resources, table, known or {})
     born = _birth(resources, birth_date)
     for one, sourced in zip(found, resources, strict=True):
@@ -169,9 +179,11 @@ def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
 
 
 def _settled(found: _Evidence) -> Classified:
+    if not found.reasons and not found.labels and found.confidentiality is None:
+        return _UNREMARKABLE
     classes = found.classes - {GENERAL}
     if not classes:
-        found.add("default", [GENERAL], "no rule matched")
+        found.reasons.append(_DEFAULT)
         classes = {GENERAL}
     sensitive = classes != {GENERAL}
     stated = found.confidentiality
@@ -185,14 +197,18 @@ def _settled(found: _Evidence) -> Classified:
 
 def _by_content(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     objects = _objects(resource, [])
-    _by_labels(found, objects, table)
+    elements = set[str]().union(*objects)
+    if not _LABEL_HOLDERS.isdisjoint(elements):
+        _by_labels(found, objects, table)
     kind = resource.get("resourceType")
     if kind != _ALLERGY:
         classes_of = table.classes_of_diagnosis if kind in DIAGNOSED else table.classes_of_code
         for system, code in _codings(objects):
-            found.add("code", classes_of(system, code), f"{system}|{code}")
+            if classes := classes_of(system, code):
+                found.add("code", classes, f"{system}|{code}")
         _words(found, resource, table)
-        found.links = links_of(resource, table)
+        if not link_elements(resource, table).isdisjoint(elements):
+            found.links = links_of(resource, table)
     restricted = found.confidentiality in _RESTRICTING
     if restricted and not found.classes:
         found.add("confidentiality", [RESTRICTED], f"confidentiality {found.confidentiality}")
@@ -301,7 +317,9 @@ def authors_of(resource: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the distinct references to a resource's authors and performers."""
     found: list[str] = []
     for name in ("author", "performer", "recorder", "asserter", "requester", "sender", "informant", "source"):
-        values = resource.get(name)
+        if name not in resource:
+            continue
+        values = resource[name]
         for item in values if isinstance(values, list) else [values]:
             actor = item.get("actor", item) if isinstance(item, dict) else None
             if isinstance(actor, dict) and isinstance(actor.get("reference"), str):
@@ -310,7 +328,7 @@ def authors_of(resource: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def _by_author(found: _Evidence, resource: Mapping[str, Any], table: Table, author: Author) -> None:
-    if author == NOT_PART2 or resource.get("resourceType") in table.administrative:
+    if resource.get("resourceType") in table.administrative:
         return
     named = [
         one
@@ -332,14 +350,15 @@ def _follow_links(
     earlier = {plain_reference(reference): classes for reference, classes in known.items()}
     for one in found:
         for reference in one.links:
-            one.add("link", set(earlier.get(reference, ())) - {GENERAL} - one.classes, reference)
+            if reference in earlier:
+                one.add("link", set(earlier[reference]) - {GENERAL} - one.classes, reference)
     changed = True
     while changed:
         changed = False
         for one in found:
             for reference in one.links:
                 target = by_reference.get(reference)
-                if target is not None and _inherit(one, found[target], reference):
+                if target is not None and found[target].classes and _inherit(one, found[target], reference):
                     changed = True
 
 
@@ -362,7 +381,7 @@ def _birth(resources: Sequence[SourcedResource], known: str) -> int | None:
 
 
 def _minor(found: _Evidence, resource: Mapping[str, Any], table: Table, born_ms: int | None) -> None:
-    if table.minor is None or born_ms is None:
+    if table.minor is None or born_ms is None or not found.classes:
         return
     concerned = found.classes & {CODE_OF[name] for name in table.minor.classes}
     when = data_period(resource) if concerned else None
@@ -378,7 +397,7 @@ def _free_text(found: _Evidence, resource: Mapping[str, Any], table: Table) -> N
     kind = str(resource.get("resourceType"))
     if found.labelled or found.firm or kind in table.administrative or kind == _ALLERGY:
         return
-    if not found.classes and any(_is_nameless(resource.get(name)) for name in _CONCEPTS):
+    if not found.classes and any(map(_is_nameless, map(resource.get, _CONCEPTS))):
         found.add("free-text", [RESTRICTED], f"{kind}: text without a code")
     elif is_document(resource, table):
         types = resource.get("type") if kind != "DiagnosticReport" else resource.get("code")

@@ -8,7 +8,7 @@ resource, while *visit links* pass it only to notes, reports and bills.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.contracts.kernel.classes import GENERAL
@@ -36,17 +36,23 @@ def is_document(resource: Mapping[str, Any], table: Table) -> bool:
 
 def links_of(resource: Mapping[str, Any], table: Table) -> tuple[str, ...]:
     """Return the references through which the resource inherits categories, normalised by `plain_reference`."""
-    names = table.links
+    found: list[str] = []
+    _add_references(resource, link_elements(resource, table), found, inside=False)
+    return tuple(dict.fromkeys(found))
+
+
+def link_elements(resource: Mapping[str, Any], table: Table) -> frozenset[str]:
+    """Return the names of the elements whose references are links in this resource."""
     kind = str(resource.get("resourceType"))
     if kind in table.visit_followers and (kind not in table.free_text or is_document(resource, table)):
-        names |= table.visit_links
-    return tuple(dict.fromkeys(_references(resource, names.__contains__)))
+        return table.links | table.visit_links
+    return table.links
 
 
 def plain_reference(reference: str) -> str:
     """Reduce a reference to `Type/id`, without server and version. Other forms are returned unchanged."""
-    named = _NAMED.search(reference)
-    return named.group(1) if named and not reference.startswith("urn:") else reference
+    named = None if reference.startswith("urn:") else _NAMED.search(reference)
+    return named.group(1) if named else reference
 
 
 def targets(resources: Sequence[SourcedResource], table: Table) -> dict[str, int]:
@@ -77,23 +83,25 @@ def named_classes(
     return {name: own for one, own in found if own != (GENERAL,) for name in names_of(one, table)}
 
 
-def _references(value: Any, is_link: Callable[[str], bool], inside: bool = False) -> Iterator[str]:
-    if isinstance(value, list):
-        for item in value:
-            yield from _references(item, is_link, inside)
-    elif isinstance(value, dict):
+def _add_references(value: Any, links: frozenset[str], found: list[str], *, inside: bool) -> None:
+    if isinstance(value, dict):
         if inside:
             reference = value.get("reference")
             if isinstance(reference, str):
-                yield plain_reference(reference)
-            yield from _identifiers(value.get("identifier"))
+                found.append(plain_reference(reference))
+            found += _identifiers(value.get("identifier"))
         for name, item in value.items():
-            if isinstance(item, (dict, list)) and name != "meta":
-                yield from _references(item, is_link, inside or is_link(name))
+            if type(item) is not str and name != "meta":
+                _add_references(item, links, found, inside=inside or name in links)
+    elif isinstance(value, list):
+        for item in value:
+            _add_references(item, links, found, inside=inside)
 
 
 def _identifiers(value: Any) -> list[str]:
     """Return `system|value` for each business identifier."""
+    if value is None:
+        return []
     return [
         f"{one['system']}|{one['value']}"
         for one in parts(value)

@@ -83,12 +83,14 @@ _ELSEWHERE: Final = re.compile(
 )
 
 
-def texts_of(resource: Mapping[str, Any]) -> Iterator[str]:
-    """Yield each text that can reveal a resource's subject, including readable attachments."""
+def texts_of(resource: Mapping[str, Any]) -> list[str]:
+    """Return each text that can reveal a resource's subject, including readable attachments."""
     narrative = resource.get("text")
     if isinstance(narrative, dict) and narrative.get("status") in _SAID_ELSEWHERE:
         resource = {name: value for name, value in resource.items() if name != "text"}
-    yield from _texts(resource, _SKIPPED_IN_VISITS if resource.get("resourceType") in _VISITS else _SKIPPED)
+    found: list[str] = []
+    _add_texts(resource, _SKIPPED_IN_VISITS if resource.get("resourceType") in _VISITS else _SKIPPED, found)
+    return found
 
 
 def is_name(text: str) -> bool:
@@ -115,20 +117,22 @@ def names_allergy(text: str) -> bool:
     return bool(_ALLERGY.search(plain)) and not _SEVERAL.search(plain)
 
 
-def _texts(value: Any, left_out: frozenset[str]) -> Iterator[str]:
-    if isinstance(value, str):
-        yield value
-    elif isinstance(value, list):
-        for item in value:
-            yield from _texts(item, left_out)
-    elif isinstance(value, dict):
+def _add_texts(value: Any, left_out: frozenset[str], found: list[str]) -> None:
+    if isinstance(value, dict):
         for name, item in value.items():
             if name == "data":
-                yield from _attached(value)
-            elif name == "div" and isinstance(item, str):
-                yield _without_tags(item)
-            elif name not in left_out and not (isinstance(item, str) and name in _TOKENS):
-                yield from _texts(item, left_out)
+                found += _attached(value)
+            elif name in left_out:
+                continue
+            elif not isinstance(item, str):
+                _add_texts(item, left_out, found)
+            elif name not in _TOKENS:
+                found.append(_without_tags(item) if name == "div" else item)
+    elif isinstance(value, list):
+        for item in value:
+            _add_texts(item, left_out, found)
+    elif isinstance(value, str):
+        found.append(value)
 
 
 def _attached(attachment: Mapping[str, Any]) -> Iterator[str]:

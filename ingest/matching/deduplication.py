@@ -299,10 +299,15 @@ class RecordDeduplicator:
                     new = self._marks.converted(one.new, one.resource, source)
                 incoming[position] = one._replace(new=new)
         flagged = retimed_corrections.flag_corrections([one.new for one in incoming])
-        return [one._replace(new=new) for one, new in zip(incoming, flagged, strict=True)]
+        return [
+            one if new is one.new else one._replace(new=new)
+            for one, new in zip(incoming, flagged, strict=True)
+        ]
 
     def _paired(self, incoming: Sequence[_Incoming]) -> dict[int, _Pair]:
         """Pair the converted resources whose names are unknown with records that this batch does not name."""
+        if not any(one.new.source for one in incoming):
+            return {}
         named = [self._index.find(one.new.key, one.new.name) for one in incoming]
         unnamed = {
             position: one.new
@@ -454,7 +459,8 @@ class RecordDeduplicator:
                 self._renamed[older.reference] = new.reference
         before = last_record(versions)
         outdated = one.condition.record if before is None else before.record
-        new = new._replace(earlier=b"" if before is None else before.record)
+        if (earlier := b"" if before is None else before.record) != new.earlier:
+            new = new._replace(earlier=earlier)
         if before is not None and one.condition.record:
             new = new._replace(key=before.key, group=before.group, sent_ms=before.sent_ms)
         # A pending erasure covers all later versions, so a resource that returns starts a new record.
@@ -465,8 +471,9 @@ class RecordDeduplicator:
         found.noted.append(new)
         self._added.add(new.record)
         self._index.add(new, versions)
-        self._current.add(id(self._index.find(new.record)))
-        self._identify(self._index.find(new.record))
+        indexed = self._index.find(new.record)
+        self._current.add(id(indexed))
+        self._identify(indexed)
 
     def _skip(self, one: _Incoming, known: RecordFingerprint | None, *, is_older: bool = False) -> None:
         if known is not None and known.record in self._lost and known.content == one.new.content:

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.records.copies import as_written, in_one_form
 from consilium.formats.fhir import values
@@ -28,6 +30,7 @@ _SECRET: Final = Tag("consilium/intake-records/1")
 _MARK: Final = Tag("consilium/intake-record/1")
 _OF_SERVERS: Final = ("lastUpdated", "versionId")
 _CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode")
+_exact_in: Final = msgspec.json.Decoder(float_hook=as_written)
 
 
 class Stage(IntEnum):
@@ -141,8 +144,9 @@ class Fingerprinter:
 
     def mark(self, namespace: str, text: str) -> bytes:
         """Return the keyed hash of a text, or empty bytes for an empty text."""
-        encoded = text.encode("utf-8", "surrogatepass")
-        return encoded and _MARK.digest(self._secret, namespace.encode(), encoded)[:MARK_BYTES]
+        if not text:
+            return b""
+        return _MARK.digest(self._secret, (namespace + text).encode("utf-8", "surrogatepass"))[:MARK_BYTES]
 
     def of(
         self,
@@ -194,6 +198,8 @@ class Fingerprinter:
 
     def identifiers(self, kind: str, resource: Mapping[str, Any]) -> bytes:
         """Return the concatenated hashes of the identifiers of a resource of this type."""
+        if "identifier" not in resource:
+            return b""
         return b"".join(self.mark("identifier", f"{kind} {one}") for one in _identifiers(resource))
 
     def converted(
@@ -211,12 +217,20 @@ class Fingerprinter:
 
 def parse(raw: bytes) -> Mapping[str, Any]:
     """Parse a resource, keeping the digits of its decimals."""
-    value = json.loads(raw, parse_float=as_written)
+    try:
+        value = _exact_in.decode(raw)
+    except (
+        msgspec.DecodeError,
+        UnicodeError,
+    ):  # The standard library accepts more, such as a byte order mark.
+        value = json.loads(raw, parse_float=as_written)
     return value if isinstance(value, dict) else {"": value}
 
 
 def canonical_content(resource: Mapping[str, Any]) -> str:
     """Return a resource's canonical JSON without the `meta` fields that servers update."""
+    if "meta" not in resource:
+        return in_one_form(dict(resource))
     meta = {name: part for name, part in _meta(resource).items() if name not in _OF_SERVERS}
     kept = {name: part for name, part in resource.items() if name != "meta"}
     return in_one_form({**kept, "meta": meta} if meta else kept)
@@ -242,10 +256,11 @@ def is_address(url: str) -> bool:
 
 def stage_of(resource: Mapping[str, Any]) -> Stage:
     """Return the stage of a resource's status."""
-    codes = [resource.get(name) for name in ("status", "docStatus")]
-    codes += [one.get("code") for one in _codings(resource.get("verificationStatus"))]
-    stages = (_STAGES[one] for one in codes if isinstance(one, str) and one in _STAGES)
-    return max(stages, default=Stage.FINAL)
+    codes = [resource.get("status"), resource.get("docStatus")]
+    if "verificationStatus" in resource:
+        codes += [one.get("code") for one in _codings(resource["verificationStatus"])]
+    stages = [_STAGES[one] for one in codes if isinstance(one, str) and one in _STAGES]
+    return max(stages) if stages else Stage.FINAL
 
 
 def time_ms(text: Any) -> int:
@@ -284,7 +299,9 @@ def _without_names(value: Any) -> Any:
 
 def _original_text(resource: Mapping[str, Any]) -> str:
     """Return the original that a resource holds, without its line ends and framing, or an empty text."""
-    contents = resource.get("content") if resource.get("resourceType") == "DocumentReference" else None
+    if resource.get("resourceType") != "DocumentReference":
+        return ""
+    contents = resource.get("content")
     for attachment in (
         one for part in values.parts(contents) for one in values.parts(part.get("attachment"))
     ):

@@ -31,7 +31,10 @@ class RecordIndex:
 
     def find(self, *names: bytes) -> Versions:
         """Return the versions of the resource with the first known ledger id, key or name, or an empty list."""
-        return next((self._versions[one] for one in names if one in self._versions), [])
+        for name in names:
+            if name in self._versions:
+                return self._versions[name]
+        return []
 
     def add(self, one: RecordFingerprint, versions: Versions | None = None) -> None:
         """Add a fingerprint to its resource's `versions`, which by default are looked up."""
@@ -40,16 +43,18 @@ class RecordIndex:
             return
         versions = versions or self.find(one.record, one.earlier, one.key, one.name)
         # A resource has no versions left if a batch has dropped its only one.
-        if not versions and all(self._versions.get(name) is not versions for name in (one.key, one.name)):
+        named = self._versions
+        if not versions and named.get(one.key) is not versions and named.get(one.name) is not versions:
             self.resources.append(versions)
-        position = next(
-            (at for at, old in enumerate(versions) if one.record and old.record == one.record), None
-        )
-        if position is None:
-            versions.append(one)
+        for position, old in enumerate(versions):
+            if one.record and old.record == one.record:
+                versions[position] = one
+                break
         else:
-            versions[position] = one
-        self._versions.update((name, versions) for name in (one.record, one.key, one.name) if name)
+            versions.append(one)
+        for name in (one.record, one.key, one.name):
+            if name:
+                named[name] = versions
         if one.record and not one.withdrawal:
             self.contents[one.content] = one
         if one.is_original:

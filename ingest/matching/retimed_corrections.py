@@ -54,7 +54,7 @@ def replacements(index: RecordIndex, kind: str, added: Collection[bytes]) -> Ite
     """
     by_series: dict[bytes, list[tuple[RecordFingerprint, Versions]]] = {}
     for versions in index.resources:
-        if (one := last_stated(versions)) is not None and one.kind == kind and one.series:
+        if (one := last_stated(versions)) is not None and one.series and one.kind == kind:
             by_series.setdefault(one.series, []).append((one, versions))
     for members in by_series.values():
         if any(one.record in added for one, _ in members):
@@ -65,7 +65,10 @@ def replacements(index: RecordIndex, kind: str, added: Collection[bytes]) -> Ite
 
 def last_stated(versions: Versions) -> RecordFingerprint | None:
     """Return the last version that has content, or None."""
-    return next((one for one in reversed(versions) if one.content), None)
+    for one in reversed(versions):
+        if one.content:
+            return one
+    return None
 
 
 def _replacement(

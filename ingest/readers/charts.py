@@ -117,7 +117,8 @@ class Assembly:
                 "bundle.oversized", f"more than {RESOURCES_MAX} resources: import them in several runs"
             )
         checked = check(resource)
-        self.found.remarks.add(*checked.remarks)
+        if checked.remarks:
+            self.found.remarks.add(*checked.remarks)
         called = _names(checked)
         if resource.full_url is not None:
             self._kinds.setdefault(reference_names.normalise_reference(resource.full_url), checked.kind)
@@ -165,9 +166,11 @@ class Assembly:
                 raise Refused("bundle.oversized", told)
             self._loose.append(SharedResource(place, checked.kind, tuple(called), checked.links))
             return
-        about = tuple(
-            dict.fromkeys(self._same.get(reference_names.tail(one) or one, one) for one in checked.about)
-        )
+        about = checked.about
+        if self._same:
+            about = tuple(
+                dict.fromkeys(self._same.get(reference_names.tail(one) or one, one) for one in about)
+            )
         self._groups.setdefault(about, array("q")).append(place)
         self._links.setdefault(about, set()).update(checked.links)
         for name in called:

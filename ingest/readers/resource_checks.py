@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from consilium.formats.fhir.definitions import resource_types
@@ -32,8 +32,7 @@ _INSIDE: Final = re.compile(r"\.(?:resource|outcome)\.")
 """Matches paths inside a Bundle that is stored as a record. Those references are not checked."""
 
 
-@dataclass(frozen=True, slots=True)
-class UnresolvedReference:
+class UnresolvedReference(NamedTuple):
     """A `urn:` reference that must resolve within the document, with its path and allowed target types."""
 
     path: str
@@ -94,9 +93,11 @@ def check(resource: Resource) -> ValidatedResource:
         if release is not None:
             where = f"{resource.place} {found.faults[0][0]}".strip()
             raise Refused("bundle.other_release", f"{where}: this is FHIR {release}")
-    code = "bundle.invalid_resource" if kind in resource_types() or kind in R4B_ONLY else "bundle.malformed"
-    checked.faults += [checked.problem(code, path, reason) for path, reason in found.faults]
-    checked.remarks += [checked.problem(code, path, reason) for path, reason in found.remarks]
+    if found.faults or found.remarks:
+        is_known = kind in resource_types() or kind in R4B_ONLY
+        code = "bundle.invalid_resource" if is_known else "bundle.malformed"
+        checked.faults += [checked.problem(code, path, reason) for path, reason in found.faults]
+        checked.remarks += [checked.problem(code, path, reason) for path, reason in found.remarks]
     _References(checked, found).judge()
     return checked
 

@@ -70,7 +70,9 @@ def interval(period: Mapping[str, Any], zone: tzinfo = UTC) -> Interval:
 def data_period(resource: Mapping[str, Any], zone: tzinfo = UTC) -> Interval | None:
     """Return a resource's clinical time, or None if it has no valid one."""
     for name in _WHEN:
-        value = resource.get(name)
+        if name not in resource:
+            continue
+        value = resource[name]
         try:
             if isinstance(value, str):
                 return moment(value, zone)

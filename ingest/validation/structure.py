@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consilium.formats.fhir import primitives
 from consilium.formats.fhir.definitions import ElementDefinition, TypeDefinition, resource_types, types
@@ -25,8 +25,7 @@ _NOTHING: Final[list[Any]] = []
 _MEMBER_NAME: Final = re.compile(r"_?[A-Za-z][A-Za-z0-9]{0,63}")
 
 
-@dataclass(frozen=True, slots=True)
-class FoundReference:
+class FoundReference(NamedTuple):
     """A Reference in a resource, with its path, JSON key and allowed target types."""
 
     path: str
@@ -97,14 +96,17 @@ class _Walk:
         if not value:
             self.fault(path, "is an empty object")
             return
-        members = kind.members
+        members, plain = kind.members, kind.plain
         for name, item in value.items():
+            if name in plain and plain[name](item) is None:
+                continue
             element = members.get(name)
             if element is not None:
                 self._member(value, name, item, element, path, holder)
             elif name != "resourceType" or not kind.is_resource:
                 self._other_member(value, name, item, kind, path, holder)
-        self._groups(value, kind, path)
+        if kind.required or kind.choices:
+            self._groups(value, kind, path)
         if kind.name == "Extension" and not self._extension_holds_one(value):
             self.fault(path, "must have either a value[x] or extensions (ext-1)")
 
@@ -115,7 +117,7 @@ class _Walk:
             ):
                 self.fault(f"{path}.{kind.members[names[0]].name}", "is required, and missing")
         for names, members in zip(kind.choices, kind.choice_members, strict=True):
-            if len(value.keys() & members) < 2:
+            if len(members.intersection(value)) < 2:
                 continue
             present = [name for name in names if name in value or "_" + name in value]
             if len(present) > 1:
@@ -152,23 +154,21 @@ class _Walk:
         if not item:
             self.remark(where, "is an empty list")
             return
-        siblings = owner.get("_" + name)
         for position, single in enumerate(item):
             place = f"{where}[{position}]"
             if single is not None:
                 self._value(single, element, name, place, holder)
             elif not (
                 element.type in primitives.REASON
-                and isinstance(siblings, list)
+                and isinstance(siblings := owner.get("_" + name), list)
                 and position < len(siblings)
                 and siblings[position] is not None
             ):
                 self.fault(place, "is null")
 
     def _value(self, value: Any, element: ElementDefinition, name: str, where: str, holder: str) -> None:
-        reason_of = primitives.REASON.get(element.type)
-        if reason_of is not None:
-            reason = reason_of(value)
+        if element.type in primitives.REASON:
+            reason = primitives.REASON[element.type](value)
             if reason is not None and element.type == "id" and primitives.is_odd_id(value):
                 self.remark(where, reason)
                 return

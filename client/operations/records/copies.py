@@ -21,6 +21,7 @@ from consilium.ledger.crypto import Digest, Tag
 _SAID: Final = Tag("consilium/what-a-record-says/1")
 _OF_SYSTEMS: Final = frozenset({"id", "meta"})
 _ABOUT: Final = frozenset({"context", "encounter", "patient", "subject"})
+_canonical: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"), check_circular=False)
 
 
 def said_in(payload: bytes) -> Digest:
@@ -68,7 +69,7 @@ def in_one_form(resource: Mapping[str, Any]) -> str:
     Returns:
         The JSON text.
     """
-    return json.dumps(resource, sort_keys=True, separators=(",", ":"))
+    return _canonical.encode(resource)
 
 
 async def copies(session: Session, said: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
