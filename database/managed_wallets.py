@@ -154,6 +154,15 @@ class ManagedWallets:
             self.put(new)
         return new
 
+    def add_all(self, new: Sequence[StoredWallet]) -> None:
+        """Do as `add` does for wallets with different patient keys. They share a commit, and so do their keys."""
+        with self.database.write() as transaction:
+            missing = [one for one in new if self.of_person(one.digits) is None]
+            patients = [self.database.patient_ref(one.identity) for one in missing]
+            self.database.keys.create(patients)
+            transaction.load_keys(patients)
+            transaction.upsert(WALLETS, [self.row(transaction, one) for one in missing])
+
     def put(self, stored: StoredWallet) -> None:
         """Store a wallet, and replace any that its account has."""
         with self.database.write() as transaction:

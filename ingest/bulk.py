@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
@@ -153,6 +153,9 @@ async def import_group(
         with lockstep.member():
             await import_patient(files)
 
+    if len(group) > 1:
+        with suppress(Refused):  # Each patient's import then tries again, and reports its own error.
+            await intake.create_wallets([files[0].owner for files in group])
     async with asyncio.TaskGroup() as tasks:
         for files in group:
             tasks.create_task(in_lockstep(files))

@@ -353,7 +353,8 @@ class Intake:
         if self._whose.named:
             # Report a wrong wallet first, because it matters more than a duplicate file.
             await asyncio.to_thread(self._whose.owner, file)
-        if not again and not await self._may_restore(file) and not await self._may_correct(file):
+        is_known = not again and await asyncio.to_thread(self._journal.imports, file.sha256)
+        if is_known and not await self._may_restore(file) and not await self._may_correct(file):
             await self.require_new(file)
         await asyncio.to_thread(self._whose.owner, file)
 
@@ -395,6 +396,17 @@ class Intake:
             raise Refused(
                 "records.imported_before", f"as bundle {noted.bundle.hex()} of patient {noted.patient.hex()}"
             )
+
+    async def create_wallets(self, owners: Iterable[MatchedPatient]) -> None:
+        """Create new patients' managed wallets together, which costs less than leaving each to `take`.
+
+        Raises:
+            Refused: `records.enrolment_suspended` or `database.*`.
+        """
+        keys = [one.known.person for one in owners if not one.known.identity]
+        if keys and isinstance(self._accounts, ManagedAccounts):
+            await asyncio.to_thread(self._journal.require_enrolment_open)
+            await asyncio.to_thread(self._accounts.create_all, keys)
 
     async def take(
         self,
@@ -450,7 +462,7 @@ class Intake:
             )
         else:
             await enrolment.require_custody(self._session, patient)
-            await asyncio.to_thread(self._whose.opened, file, patient)
+            await self._whose.opened_grouped(file, patient)
         await self._follow_moves(patient, found, run.move if run else self._withdraw)
         await self._revisions.resolve(patient, found, class_map, run.erase if run else None)
         if found.unresolved:
@@ -670,7 +682,7 @@ class Intake:
         # If the backup target is unreachable, an alert fires and the enrolment proceeds.
         shipped = partial(wait_until_shipped, self._journal.database, JOURNAL_TIMEOUT_S)
         others = await enrolment.admit(self._session, patient, self._others, shipped)
-        await asyncio.to_thread(self._whose.opened, file, patient.identity)
+        await self._whose.opened_grouped(file, patient.identity)
         patient = await recording.open_compartments(
             own,
             patient,

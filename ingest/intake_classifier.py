@@ -54,7 +54,8 @@ class ImportClassifier:
         crash.
         """
         if any(one.classes != (GENERAL,) for one in prepared.classified):
-            await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
+            named = self.remember(bundle, patient, prepared)
+            await self._journal.database.write_grouped(self._earlier.note, patient, named)
 
     async def note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
         """Durably store categories under the ids that the FHIR endpoint gives to the records.
@@ -62,7 +63,7 @@ class ImportClassifier:
         A client that writes a resource back refers to other records by those ids, not by their names in the file.
         """
         if any(one.classes != (GENERAL,) for one in recorded.payloads):
-            await asyncio.to_thread(self._note_served_ids, patient, recorded)
+            await self._journal.database.write_grouped(self._note_served_ids, patient, recorded)
 
     def _note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
         # The endpoint serves a resource under the id of its oldest readable version.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -74,10 +75,22 @@ class ManagedAccounts:
             stored = self._store.add(opened[0])
         if opened is None or opened[0] != stored:
             opened = stored, self._store.open(stored, self._ask)
-        self._opened[key] = opened
-        if len(self._opened) > OPENED_MAX:
-            self._opened.popitem(last=False)
+        self._keep_open(key, opened)
         return opened[1]
+
+    def create_all(self, keys: Iterable[PatientKey]) -> None:
+        """Create these patients' missing wallets in one commit, unless each needs a passphrase's slow encryption."""
+        if self._only is not None or self._passphrase is not None:
+            return
+        new: dict[str, StoredWallet] = {}
+        for key in keys:
+            if key not in self._opened and self._find(key) is None:
+                wallet = Wallet.create("patient", identity.PATIENT)
+                stored = StoredWallet.of(wallet, key)
+                new.setdefault(stored.digits, stored)
+                self._keep_open(key, (stored, wallet))  # `patient` uses it only if the database has it.
+        if new:
+            self._store.add_all(list(new.values()))
 
     def known(self, key: PatientKey) -> bytes | None:
         """Return the account of the patient's wallet, or None if they have none."""
@@ -98,6 +111,11 @@ class ManagedAccounts:
         """Return the path under which commands find the wallet that `patient` returned last for this key."""
         opened = self._opened.get(key)
         return None if opened is None else self._folder / opened[0].name
+
+    def _keep_open(self, key: PatientKey, opened: tuple[StoredWallet, Wallet]) -> None:
+        self._opened[key] = opened
+        if len(self._opened) > OPENED_MAX:
+            self._opened.popitem(last=False)
 
     def _find(self, key: PatientKey) -> StoredWallet | None:
         return self._store.of_person(key) if self._only is None else self._store.of_account(self._only)

@@ -6,7 +6,9 @@ through the wrapped client.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any, Final, TypeVar, cast
@@ -16,6 +18,7 @@ from consilium.client.rpc.results import Committed, EventAt, EventQuery, Submiss
 from consilium.client.rpc.values import BEFORE_ALL, Cursor
 from consilium.ledger.errors import Refused
 from consilium.runtime.batching import Batcher
+from consilium.runtime.clock import monotonic_s
 
 CALLS_PER_BATCH: Final = 512
 SHARED_BYTES_MAX: Final = 32 * 1024
@@ -34,6 +37,25 @@ def batching_client(rpc: RpcClient) -> RpcClient:
     return cast("RpcClient", _BatchingClient(rpc))
 
 
+class _Certification:
+    """Lets the transactions of one batch share the requests that wait for the certification of their blocks."""
+
+    def __init__(self, rpc: RpcClient) -> None:
+        self._rpc = rpc
+        self._turn = asyncio.Lock()
+        self._height = 0
+
+    async def wait(self, committed: Committed, timeout_s: float) -> Committed:
+        deadline_s = monotonic_s() + timeout_s
+        async with self._turn:
+            if committed.height <= self._height:
+                return replace(committed, certified=True)
+            left_s = max(deadline_s - monotonic_s(), 0.0)
+            certified = await self._rpc.wait(committed.id, timeout_s=left_s, certified=True)
+            self._height = certified.height
+            return certified
+
+
 class _BatchingClient:
     def __init__(self, rpc: RpcClient) -> None:
         self._rpc = rpc
@@ -42,7 +64,7 @@ class _BatchingClient:
         self._events = Batcher(self._read_events, CALLS_PER_BATCH, BUSY)
         self._envelopes = Batcher(partial(_joined, self._put), SENDING_CALLS_PER_BATCH, BUSY)
         self._transactions = Batcher(partial(_joined, self._submit), SENDING_CALLS_PER_BATCH, BUSY)
-        self._outcomes: dict[bytes, Committed] = {}
+        self._outcomes: dict[bytes, tuple[Committed, _Certification]] = {}
         """The outcomes that arrived with a batch's submission, until their callers ask for them."""
 
     def __getattr__(self, name: str) -> Any:
@@ -79,10 +101,10 @@ class _BatchingClient:
     async def wait(
         self, transaction: bytes, timeout_s: float = CALL_TIMEOUT_S, certified: bool = False
     ) -> Committed:
-        known = self._outcomes.pop(transaction, None)
-        if known is not None and (known.certified or not certified):
-            return known
-        return await self._rpc.wait(transaction, timeout_s=timeout_s, certified=certified)
+        if transaction not in self._outcomes:
+            return await self._rpc.wait(transaction, timeout_s=timeout_s, certified=certified)
+        known, certification = self._outcomes.pop(transaction)
+        return known if known.certified or not certified else await certification.wait(known, timeout_s)
 
     async def _read_status(self, calls: list[None]) -> list[dict[str, Any]]:
         return [await self._rpc.status()] * len(calls)
@@ -111,7 +133,8 @@ class _BatchingClient:
         results = await self._rpc.commit(transactions, COMMIT_WAIT_S)
         if len(self._outcomes) > OUTCOMES_MAX:  # Cancelled callers have left theirs behind.
             self._outcomes.clear()
-        self._outcomes.update((outcome.id, outcome) for _, outcome in results if outcome is not None)
+        certification = _Certification(self._rpc)
+        self._outcomes.update((one.id, (one, certification)) for _, one in results if one is not None)
         return [submission for submission, _ in results]
 
 

@@ -23,11 +23,21 @@ class _Gate:
 
     def __init__(self) -> None:
         self.held = 0
-        self.opened = asyncio.Event()
+        self._opened = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def hold(self) -> asyncio.Event:
+        """Count a call, and return the event that releases it. The first call starts the time limit."""
+        self.held += 1
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(HELD_S_MAX, self.open)
+        return self._opened
 
     def open(self) -> None:
-        self.opened.set()
-        self.held, self.opened = 0, asyncio.Event()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._opened.set()
+        self.held, self._opened, self._timer = 0, asyncio.Event(), None
 
 
 class LockstepClient:
@@ -59,17 +69,16 @@ class LockstepClient:
 
     async def _call(self, gate: _Gate, name: str, *arguments: Any, **options: Any) -> Any:
         if self._members > 1:
-            opened = gate.opened
-            gate.held += 1
-            # The gate opens after this task has begun to wait, so that all held calls are made together.
-            asyncio.get_running_loop().call_soon(self._open_if_complete)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(HELD_S_MAX):
-                    await opened.wait()
-            if not opened.is_set():
-                gate.open()
+            opened = gate.hold()
+            if self._is_complete():
+                # The gate opens after this task has begun to wait, so that all held calls are made together.
+                asyncio.get_running_loop().call_soon(self._open_if_complete)
+            await opened.wait()
         return await getattr(self._rpc, name)(*arguments, **options)
 
+    def _is_complete(self) -> bool:
+        return self._reads.held + self._submissions.held >= self._members
+
     def _open_if_complete(self) -> None:
-        if self._reads.held + self._submissions.held >= self._members:
+        if self._is_complete():
             (self._reads if self._reads.held else self._submissions).open()

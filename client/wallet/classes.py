@@ -90,10 +90,13 @@ def class_map_of(
     entries = []
     for identifier in sorted(compartments):
         known = compartments[identifier].class_commitment
-        codes = [code for code in CLASSES if committed(chain_id, wallet, identifier, code) == known]
-        if not codes:
+        blinding = wallet.class_blinding(identifier)
+        for code in CLASSES:
+            if class_commitment(chain_id, wallet.identity, identifier, code, blinding) == known:
+                entries.append(ClassEntry(identifier, code, blinding))
+                break
+        else:
             raise Refused("records.class_map_wrong", identifier.hex())
-        entries.append(ClassEntry(identifier, codes[0], wallet.class_blinding(identifier)))
     return ClassMap(CLASS_MAP_VERSION, chain_id, wallet.identity, tuple(entries))
 
 

@@ -327,7 +327,15 @@ class Wallet:
         places = {(kept.compartment, kept.epoch): kept for kept in (*self._contents.compartments, *added)}
         if len(places) > COMPARTMENTS_MAX:
             raise Refused("wallet.full", f"a wallet keeps at most {COMPARTMENTS_MAX} compartment secrets")
-        return Wallet(msgspec.structs.replace(self._contents, compartments=tuple(places.values())))
+        return self._with_same_keys(compartments=tuple(places.values()))
+
+    def _with_same_keys(self, **changes: Any) -> Wallet:
+        """Return a copy with changes that affect neither the keys nor the identity, without deriving them again."""
+        copy = object.__new__(Wallet)
+        for name in Wallet.__slots__:
+            setattr(copy, name, getattr(self, name))
+        copy._contents = msgspec.structs.replace(copy._contents, **changes)
+        return copy
 
     def knowing(self, *blindings: KeptBlinding) -> Wallet:
         """Return a copy with an earlier wallet's blinding values added.
@@ -365,13 +373,13 @@ class Wallet:
                     f"conflicting secrets for epoch {place[1]} of compartment {place[0].hex()}",
                 )
         blindings = {one.compartment: one for one in (*mine.blindings, *new.blindings)}
-        changed = msgspec.structs.replace(
-            mine,
-            speaks_for=mine.speaks_for if new.speaks_for == old.speaks_for else new.speaks_for,
-            compartments=tuple(secrets.values()),
-            blindings=tuple(blindings.values()),
+        changed_wallet = self._with_same_keys(
+            compartments=tuple(secrets.values()), blindings=tuple(blindings.values())
         )
-        changed_wallet = Wallet(changed)
+        if new.speaks_for != old.speaks_for:
+            changed_wallet = Wallet(
+                msgspec.structs.replace(changed_wallet._contents, speaks_for=new.speaks_for)
+            )
         if after.generations != before.generations:
             if self.generations != before.generations:
                 raise Refused("wallet.changed", "its decryption keys are being replaced by another command")

@@ -114,7 +114,7 @@ class _Candidate:
 
 
 class PatientMatcher:
-    """Matches the files of one import run to patients. Methods block on disk I/O."""
+    """Matches the files of one import run to patients. All methods except the coroutine block on disk I/O."""
 
     def __init__(
         self,
@@ -162,9 +162,22 @@ class PatientMatcher:
     def opened(self, file: Document, identity: bytes) -> None:
         """Durably record the file's patient under their account, once that exists."""
         owner = self.owner(file)
+        self._store(file, owner, identity)
+        self._remember(file, owner, identity)
+
+    async def opened_grouped(self, file: Document, identity: bytes) -> None:
+        """Do as `opened` does for a file that has been matched, in a commit that concurrent imports share."""
+        owner = self._owners[file.sha256]
+        await self._journal.database.write_grouped(self._store, file, owner, identity)
+        self._remember(file, owner, identity)
+
+    def _store(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
         # Details from later files of the run are stored when those files are imported.
         known = owner.known._replace(identity=identity)
         self._journal.note_known(known, owner.confirmed, file.bundle.patient.raw)
+
+    def _remember(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
+        known = owner.known._replace(identity=identity)
         self._owners[file.sha256] = replace(owner, known=known, confirmed=None)
         self._found[known.person] = identity
         self._people[known.person] = self._people[known.person]._replace(identity=identity)

@@ -25,6 +25,20 @@ from consilium.runtime.retry import Retry
 WAIT_MAX_S: Final = 120.0
 POLLING: Final = Retry(first_s=0.1, max_s=0.5, within_s=WAIT_MAX_S)
 
+_PATIENT: Final = sa.bindparam("of", type_=sa.LargeBinary)
+_IS_OWN: Final = (IMPORT_LEASES.c.patient == _PATIENT) & (IMPORT_LEASES.c.holder == sa.bindparam("me"))
+_LEASE: Final = IMPORT_LEASES.select().where(IMPORT_LEASES.c.patient == _PATIENT)
+_RENEW: Final = IMPORT_LEASES.update().where(_IS_OWN)
+_RELEASE: Final = IMPORT_LEASES.delete().where(_IS_OWN)
+_IN_FLIGHT: Final = (
+    sa.select(PARTS.c.number)
+    .join(LEASES, LEASES.c.patient == PARTS.c.patient)
+    .where(
+        PARTS.c.patient == _PATIENT, PARTS.c.group_id.is_not(None), LEASES.c.until_ms > sa.bindparam("now_ms")
+    )
+    .limit(1)
+)
+
 
 @contextlib.asynccontextmanager
 async def import_lease(database: Database, identity: bytes) -> AsyncIterator[None]:
@@ -56,42 +70,34 @@ class _ImportLease:
         self._database = database
         self._patient = database.patient_ref(identity)
         self._holder = secrets.token_bytes(HOLDER_BYTES)
-        self._is_own = (IMPORT_LEASES.c.patient == self._patient) & (IMPORT_LEASES.c.holder == self._holder)
+        self._own = {"of": self._patient, "me": self._holder}
 
     def acquire(self) -> bool:
         """Take the lease unless another import has it, and return whether the chart has no other writer now."""
         patient = self._patient
         with self._database.write() as transaction:
             now_ms = wall_ms()
-            other = transaction.execute(
-                IMPORT_LEASES.select().where(IMPORT_LEASES.c.patient == patient)
-            ).first()
+            other = transaction.execute(_LEASE, {"of": patient}).first()
             if other is not None and other.holder != self._holder and other.until_ms > now_ms:
                 return False
             row = {"patient": patient, "holder": self._holder, "until_ms": now_ms + LEASE_MS}
             transaction.upsert(IMPORT_LEASES, row)
-            in_flight = (
-                sa.select(PARTS.c.number)
-                .join(LEASES, LEASES.c.patient == PARTS.c.patient)
-                .where(PARTS.c.patient == patient, PARTS.c.group_id.is_not(None), LEASES.c.until_ms > now_ms)
-            )
-            return transaction.execute(in_flight.limit(1)).first() is None
+            return transaction.execute(_IN_FLIGHT, {"of": patient, "now_ms": now_ms}).first() is None
 
     def renew(self) -> None:
         """Extend the lease."""
         with self._database.write() as transaction:
-            transaction.execute(
-                IMPORT_LEASES.update().where(self._is_own).values(until_ms=wall_ms() + LEASE_MS)
-            )
+            transaction.execute(_RENEW, {**self._own, "until_ms": wall_ms() + LEASE_MS})
 
     def release(self) -> None:
         """Give up the lease, if this import has it."""
         with self._database.write() as transaction:
-            transaction.execute(IMPORT_LEASES.delete().where(self._is_own))
+            transaction.execute(_RELEASE, self._own)
 
 
 async def _keep_renewed(database: Database, lease: _ImportLease) -> None:
     while True:
-        await asyncio.sleep(RENEW_EVERY_S)
+        # All leases of a process are renewed at the same times, so that they share a commit.
+        await asyncio.sleep(RENEW_EVERY_S - asyncio.get_running_loop().time() % RENEW_EVERY_S)
         with contextlib.suppress(Refused):  # The import's own writes report a failing database.
             await database.write_grouped(lease.renew)

@@ -23,10 +23,12 @@ from consilium.client.session import Session
 from consilium.contracts.network import ballot, quotas
 from consilium.contracts.records import records
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.database.suspensions import suspend
 from consilium.ingest import bulk, load_quota
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.intake import Intake
 from consilium.ingest.managed_accounts import ManagedAccounts
+from consilium.ingest.matching.tables import ENROLMENT
 from consilium.ingest.readers.input_files import Reader
 from consilium.ledger.errors import Refused
 from consilium.runtime.workers import Workers
@@ -304,3 +306,23 @@ def test_a_failed_command_streams_its_partial_result(capsys, items):
     report.error("rpc.unreachable", "the node has stopped")
     told = capsys.readouterr().out
     assert told == json.dumps({"imported": items, "error": json.loads(told)["error"]}, indent=2) + "\n"
+
+
+async def test_a_group_gets_no_wallets_while_enrolment_is_suspended(hospital):
+    with hospital.journal.database.write() as transaction:
+        suspend(transaction, ENROLMENT)
+    with pytest.raises(Refused) as refused:
+        await hospital.load(chart(100, 1), chart(200, 1))
+    assert refused.value.code == "records.enrolment_suspended"
+    assert not list(hospital.wallets.all())
+
+
+async def test_wallets_that_are_created_together_replace_no_existing_wallet(hospital):
+    keys = [digit * 64 for digit in "abc"]
+    accounts, other = (ManagedAccounts(hospital.wallets, hospital.folder) for _ in range(2))
+    existing = other.patient(keys[0]).identity
+    accounts.create_all([*keys, keys[1]])
+    identities = [other.known(key) for key in keys]
+    assert identities[0] == existing
+    assert [accounts.patient(key).identity for key in keys] == identities
+    assert sorted(hospital.wallets.accounts()) == sorted(identities)

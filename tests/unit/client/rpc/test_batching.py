@@ -3,6 +3,7 @@
 import asyncio
 
 from consilium.client.operations.records import records
+from consilium.client.rpc import Committed
 from consilium.client.rpc.batching import batching_client
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -36,3 +37,26 @@ async def test_a_refused_envelope_fails_only_its_own_caller():
     calls = [client.put_envelopes(one) for one in ([b"a", b"b"], [b"bad"], [b"c"])]
     first, second, third = await asyncio.gather(*calls, return_exceptions=True)
     assert (first, second.code, third) == ([b"A", b"B"], "vault.oversized", [b"C"])
+
+
+async def test_the_transactions_of_a_batch_wait_once_for_the_certification_of_each_block():
+    def outcome(raw, *, certified):
+        return Committed(raw, int(raw[:1]), 0, 0, None, certified)
+
+    class Node:
+        def __init__(self):
+            self.awaited = []
+
+        async def commit(self, transactions, timeout_s):
+            return [(None, outcome(one, certified=False)) for one in transactions]
+
+        async def wait(self, transaction, timeout_s, certified):
+            self.awaited.append(transaction)
+            return outcome(transaction, certified=certified)
+
+    node, transactions = Node(), [b"1a", b"1b", b"2a", b"2b", b"1c"]
+    client = batching_client(node)
+    await client.submit(transactions)
+    found = await asyncio.gather(*(client.wait(one, certified=True) for one in transactions))
+    assert found == [outcome(one, certified=True) for one in transactions]
+    assert node.awaited == [b"1a", b"2a"]
