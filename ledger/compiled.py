@@ -4,7 +4,7 @@ The Python code is the reference. Each native loop or class mirrors one in `ledg
 the same bytes, so nodes with and without the extension agree and write the same files. The extension rejects
 nothing: for unusual input the loops raise `Irregular`, and `Verifier` leaves the decision to libsodium.
 
-Only `client.crypto.group` may use the curve functions. They validate untrusted bytes, so consensus must not depend
+Only `client.crypto` may use the curve functions. They validate untrusted bytes, so consensus must not depend
 on them. The source is in `compiled/`, and its README links to the decision records.
 """
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
-INTERFACE: Final = 7
+INTERFACE: Final = 8
 """The required interface version. An extension built for another version is ignored."""
 
 TABLES_MAX: Final = 64
@@ -43,6 +43,13 @@ class Point(Protocol):
 
     def times(self, scalar: bytes, /) -> bytes | None:
         """Return `scalar · self` in constant time. A point that is multiplied often builds a table of 30 KiB."""
+        ...
+
+    def box_keys(self, secret: bytes, /) -> bytes | None:
+        """Return the X25519 public key of a 32-byte secret, followed by its `crypto_box` key with this point.
+
+        This runs in constant time, and uses the same table as `times`.
+        """
         ...
 
     def commitment(self, challenge: bytes, response: bytes, base: Point | None, /) -> bytes | None:
@@ -131,6 +138,10 @@ class Loops(Protocol):
 
     def point(self, encoding: bytes, /) -> Point | None:
         """Decode a group element, or return None if the encoding is invalid or not canonical."""
+        ...
+
+    def box_point(self, public: bytes, /) -> Point | None:
+        """Convert an X25519 public key, or return None if it is not canonical or not in the group."""
         ...
 
     def times_base(self, scalar: bytes, /) -> bytes | None:

@@ -14,10 +14,12 @@ import hashlib
 import secrets
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from nacl import bindings, exceptions as nacl_errors
 
+from consilium.ledger import compiled
 from consilium.ledger.errors import Refused
 
 BOX_OVERHEAD_BYTES: Final = bindings.crypto_box_SEALBYTES
@@ -25,6 +27,8 @@ BOX_OVERHEAD_BYTES: Final = bindings.crypto_box_SEALBYTES
 CIPHER_KEY_BYTES: Final = 32
 CIPHER_NONCE_BYTES: Final = 24
 CIPHER_OVERHEAD_BYTES: Final = 16
+CUSTODIANS_CACHED_MAX: Final = 64
+"""The number of custodians' public keys for which the extension keeps a table of 30 KiB."""
 
 SINGLE_USE: Final = bytes(CIPHER_NONCE_BYTES)
 """The fixed nonce for a key that only ever encrypts one message."""
@@ -80,12 +84,34 @@ def seal_to(public: bytes, message: bytes) -> bytes:
         raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
+def seal_to_custodian(public: bytes, message: bytes) -> bytes:
+    """Encrypt like `seal_to`, to a key that receives many messages. The extension does this with a table for the key.
+
+    Raises Refused `sealing.bad_recipient` for a key of small order.
+    """
+    point = None if compiled.loops is None else _custodian_point(bytes(public))
+    keys = None if point is None else point.box_keys(secrets.token_bytes(bindings.crypto_box_SECRETKEYBYTES))
+    if keys is None:
+        return seal_to(public, message)
+    sender, shared = keys[: bindings.crypto_box_PUBLICKEYBYTES], keys[bindings.crypto_box_PUBLICKEYBYTES :]
+    return sender + bindings.crypto_box_afternm(message, _sealed_nonce(sender, public), shared)
+
+
+@lru_cache(maxsize=CUSTODIANS_CACHED_MAX)
+def _custodian_point(public: bytes) -> compiled.Point | None:
+    return None if compiled.loops is None else compiled.loops.box_point(public)
+
+
+def _sealed_nonce(sender: bytes, recipient: bytes) -> bytes:
+    return hashlib.blake2b(sender + recipient, digest_size=bindings.crypto_box_NONCEBYTES).digest()
+
+
 def seal_from(once: BoxKey, public: bytes, message: bytes) -> bytes:
     """Encrypt deterministically in the format of `seal_to`, with a sender key pair used only for this message.
 
     Raises Refused `sealing.bad_recipient`.
     """
-    nonce = hashlib.blake2b(once.public + public, digest_size=bindings.crypto_box_NONCEBYTES).digest()
+    nonce = _sealed_nonce(once.public, public)
     try:
         return once.public + bindings.crypto_box(message, nonce, public, once.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):

@@ -301,7 +301,9 @@ def seal_header(
     plain = len(encoded).to_bytes(2, "big") + encoded
     plain += bytes(-len(plain) % HEADER_GRAIN_BYTES)
     key = _header_key(data_key, context)
-    slots = tuple(HeaderSlot(_hint(public, context), boxes.seal_to(public, key)) for public in custodians)
+    slots = tuple(
+        HeaderSlot(_hint(public, context), boxes.seal_to_custodian(public, key)) for public in custodians
+    )
     body = boxes.encrypt(key, boxes.SINGLE_USE, plain, context.digest())
     return SealedHeader(slots, key_commitment(key, context), body)
 

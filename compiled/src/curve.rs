@@ -7,11 +7,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsBasepointTable, EdwardsPoint};
+use curve25519_dalek::montgomery::MontgomeryPoint;
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::{BasepointTable, VartimeMultiscalarMul};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
+use salsa20::cipher::consts::U10;
 
 /// A point gets a table of 30 KiB after this many multiplications, which together cost more than building it.
 const USES_BEFORE_TABLE: u32 = 64;
@@ -28,7 +30,18 @@ pub struct Point {
 #[pyfunction]
 #[pyo3(signature = (encoding, /))]
 pub fn point(py: Python<'_>, encoding: &[u8]) -> Option<Point> {
-    py.detach(|| point_of(encoding)).map(|value| Point { value, uses: AtomicU32::new(0), table: OnceLock::new() })
+    py.detach(|| point_of(encoding)).map(Point::new)
+}
+
+/// Return a point whose Montgomery form is this X25519 public key, if the key is canonical and in the group.
+#[pyfunction]
+#[pyo3(signature = (public, /))]
+pub fn box_point(py: Python<'_>, public: &[u8]) -> Option<Point> {
+    let public: [u8; 32] = public.try_into().ok()?;
+    py.detach(|| {
+        let value = point_of(MontgomeryPoint(public).to_edwards(0)?.compress().as_bytes())?;
+        (value.to_montgomery().to_bytes() == public).then(|| Point::new(value))
+    })
 }
 
 /// Return `scalar · G`, in constant time.
@@ -62,6 +75,20 @@ impl Point {
         Some(encoded(py, || self.table().map_or_else(|| self.value * scalar, |table| table.mul_base(&scalar))))
     }
 
+    /// Return the X25519 public key of `secret`, followed by the key that `crypto_box_beforenm` derives from `secret`
+    /// and this point. This runs in constant time.
+    #[pyo3(signature = (secret, /))]
+    fn box_keys<'py>(&self, py: Python<'py>, secret: &[u8]) -> Option<Bound<'py, PyBytes>> {
+        let secret: [u8; 32] = secret.try_into().ok()?;
+        let keys = py.detach(|| {
+            let product = self.table().map_or_else(|| self.value.mul_clamped(secret), |it| it.mul_base_clamped(secret));
+            let both = EdwardsPoint::to_montgomery_batch(&[EdwardsPoint::mul_base_clamped(secret), product]);
+            let shared = salsa20::hsalsa::<U10>(&both[1].to_bytes().into(), &Default::default());
+            [both[0].as_bytes(), shared.as_slice()].concat()
+        });
+        Some(PyBytes::new(py, &keys))
+    }
+
     /// `response · base − challenge · self`, with G where there is no base. The time depends on the two scalars, which
     /// are those of a proof and public, and not on the points.
     #[pyo3(signature = (challenge, response, base, /))]
@@ -78,6 +105,10 @@ impl Point {
 }
 
 impl Point {
+    fn new(value: EdwardsPoint) -> Self {
+        Self { value, uses: AtomicU32::new(0), table: OnceLock::new() }
+    }
+
     /// Count a multiplication, and return the point's table if the point is used often.
     fn table(&self) -> Option<&EdwardsBasepointTable> {
         if self.table.get().is_none() && self.uses.fetch_add(1, Ordering::Relaxed) < USES_BEFORE_TABLE {

@@ -26,12 +26,12 @@ fn regular(holds: bool) -> PyResult<()> {
 mod _native {
     /// Increase this and `ledger.compiled.INTERFACE` if a function's arguments, result or behaviour change.
     #[pymodule_export]
-    const INTERFACE: u32 = 7;
+    const INTERFACE: u32 = 8;
 
     #[pymodule_export]
     use crate::{
         Irregular,
-        curve::{Point, point, times_base, weighted_sum},
+        curve::{Point, box_point, point, times_base, weighted_sum},
         hashing::{digest, digests, merkle_root},
         key_filter::KeyFilter,
         node_cache::NodeCache,
