@@ -71,8 +71,8 @@ class ShareVault:
     def put_shares(self, parcels: Mapping[tuple[bytes, int], bytes]) -> None:
         """Durably store shares by compartment and epoch in one write, replacing any earlier ones."""
         with self._lock:
-            fresh = [place for place in parcels if self.share(*place) is None]
-            first = {compartment for compartment, _ in fresh if not self._has_any(compartment)}
+            first = {compartment for compartment, _ in parcels if not self._has_any(compartment)}
+            fresh = [place for place in parcels if place[0] in first or self.share(*place) is None]
             self._store.write([(schema.share_key(*place), one) for place, one in parcels.items()], sync=True)
             self._count += len(fresh)
             self._compartments += len(first)

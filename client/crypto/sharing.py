@@ -152,12 +152,20 @@ def verification_key(commitments: tuple[bytes, ...], index: int) -> bytes:
     return value
 
 
-def share_matches(share: Share, commitments: tuple[bytes, ...]) -> bool:
-    """Return whether a key share lies on the committed polynomial."""
+def share_matches(share: Share, commitments: tuple[bytes, ...], *, test_points: bool = True) -> bool:
+    """Return whether a key share lies on the committed polynomial.
+
+    Clear `test_points` only for commitments from the ledger, which has tested that they are in the group.
+    """
     if not group.is_scalar(share.scalar):
         return False
     try:
-        return group.multiply_base(share.scalar) == verification_key(commitments, share.index)
+        if test_points:
+            expected = verification_key(commitments, share.index)
+        else:
+            terms = [(group.public_scalar(share.index**power), one) for power, one in enumerate(commitments)]
+            expected = group.weighted_sum(terms, test_points=False)
+        return group.multiply_base(share.scalar) == expected
     except Refused:
         return False
 
@@ -207,7 +215,7 @@ def encrypt_key_shares(
     if key.commitments != secret.commitments or len(recipients) != secret.custodians:
         raise ValueError("key and recipients must belong to the secret")
     return tuple(
-        boxes.seal_to(recipient, codec.encode(ShareParcel(PARCEL_VERSION, key, share)))
+        boxes.seal_to_custodian(recipient, codec.encode(ShareParcel(PARCEL_VERSION, key, share)))
         for recipient, share in zip(recipients, secret.shares, strict=True)
     )
 
@@ -226,13 +234,20 @@ def decrypt_key_share(sealed: bytes, recipient: boxes.BoxKey, key: CompartmentKe
     return verify_key_share(parcel, key, index)
 
 
-def verify_key_share(parcel: ShareParcel, key: CompartmentKey, index: int) -> ShareParcel:
-    """Verify and return a decrypted key share, as `decrypt_key_share` does. Raises Refused `sealing.bad_share`."""
+def verify_key_share(
+    parcel: ShareParcel, key: CompartmentKey, index: int, *, test_points: bool = True
+) -> ShareParcel:
+    """Verify and return a decrypted key share, as `decrypt_key_share` does.
+
+    `test_points` is as in `share_matches`. Raises Refused `sealing.bad_share`.
+    """
     if parcel.version != PARCEL_VERSION or parcel.key != key:
         raise Refused(
             "sealing.bad_share", "the key share belongs to another compartment, epoch, network or version"
         )
-    if parcel.share.index != index or not share_matches(parcel.share, key.commitments):
+    if parcel.share.index != index or not share_matches(
+        parcel.share, key.commitments, test_points=test_points
+    ):
         raise Refused(
             "sealing.bad_share", f"the key share for custodian {index} does not match the commitments"
         )

@@ -225,7 +225,7 @@ class Custodian:
         epoch = self._epoch(*place)
         if self._is_replaced(claimed, epoch):
             return None
-        opened = sharing.verify_key_share(deposited, *self._assigned_in(epoch, *place))
+        opened = sharing.verify_key_share(deposited, *self._assigned_in(epoch, *place), test_points=False)
         if self._opened.get(*place) == opened and self._contains(self._shares.share(*place), opened):
             return None  # Deposits are unauthenticated, so a duplicate must not cost a write.
         return opened

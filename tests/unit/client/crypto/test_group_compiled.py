@@ -7,7 +7,7 @@ import random
 import pytest
 from nacl import bindings
 
-from consilium.client.crypto import group
+from consilium.client.crypto import boxes, group, sharing
 from consilium.ledger import compiled
 from consilium.ledger.crypto import NEUTRAL_POINT
 from consilium.ledger.errors import Refused
@@ -129,3 +129,45 @@ def test_libsodium_multiplies_no_sound_point_and_no_partial_is_kept(monkeypatch:
     assert group.verify_equality(key, base, power, BINDING, proof)
     group.multiply(secret, power)
     assert group._remembered.cache_info().currsize == len({key})
+
+
+def test_box_keys_are_those_of_libsodium_with_and_without_a_table() -> None:
+    draw = random.Random(1)
+    secrets = [bytes(32), b"\xff" * 32, *(draw.randbytes(32) for _ in range(80))]
+    for public in (bindings.crypto_scalarmult_base(draw.randbytes(32)) for _ in range(4)):
+        point = compiled.loops.box_point(public)
+        for secret in secrets:
+            expected = bindings.crypto_scalarmult_base(secret) + bindings.crypto_box_beforenm(public, secret)
+            assert point.box_keys(secret) == expected
+    assert point.box_keys(bytes(31)) is None
+
+
+def test_libsodium_opens_a_box_for_a_custodian() -> None:
+    public, secret = bindings.crypto_box_keypair()
+    sealed = {boxes.seal_to_custodian(public, b"key") for _ in range(80)}
+    assert len(sealed) == 80
+    assert {bindings.crypto_box_seal_open(one, public, secret) for one in sealed} == {b"key"}
+
+
+def test_unusual_box_keys_are_left_to_libsodium() -> None:
+    """Most random keys are on the twist or have a component of small order. libsodium accepts those."""
+    draw = random.Random(2)
+    small_order = [u.to_bytes(32, "little") for u in (0, 1, PRIME - 1, PRIME, PRIME + 1)]
+    for public in (*small_order, b"", bytes(33)):
+        assert compiled.loops.box_point(public) is None
+        assert both(boxes.seal_to_custodian, public, b"key")[0] == "sealing.bad_recipient"
+    not_canonical = [(PRIME + 9).to_bytes(32, "little"), (9 + 2**255).to_bytes(32, "little")]
+    assert [compiled.loops.box_point(public) for public in not_canonical] == [None, None]
+    for public in (*not_canonical, *(draw.randbytes(32) for _ in range(200))):
+        secret, point = draw.randbytes(32), compiled.loops.box_point(public)
+        assert point is None or point.box_keys(secret)[32:] == bindings.crypto_box_beforenm(public, secret)
+        assert len(boxes.seal_to_custodian(public, b"key")) == 3 + boxes.BOX_OVERHEAD_BYTES
+
+
+@pytest.mark.parametrize("threshold", [1, 2, 5, 16])
+def test_a_share_is_judged_alike_without_testing_the_points(threshold: int) -> None:
+    secret = sharing.make_compartment(threshold, 16)
+    for share in (secret.shares[0], secret.shares[-1]):
+        assert both(sharing.share_matches, share, secret.commitments, test_points=False) is True
+        wrong = sharing.Share(share.index, SCALARS[-1])
+        assert both(sharing.share_matches, wrong, secret.commitments, test_points=False) is False
