@@ -38,6 +38,7 @@ from consilium.storage.isolated import IsolatedStore
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.anchors import AnchorIndex
+from consilium.storage.vault.filtered import FilteredStore
 from consilium.storage.vault.private_data import PrivateDataIndex
 
 PASSPHRASE_VARIABLE: Final = INSTITUTION_VARIABLE
@@ -76,7 +77,8 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeR
     stores = open_them(config, promise_owner(genesis.chain_id, key.public), stack)
     # Open the stores first, because they give the clearest error for a wrong genesis file.
     test_clock = node_clock(config, genesis.chain_id)
-    vault_disk, shares_disk = IsolatedStore(stores.vault), IsolatedStore(stores.shares, has_copies=False)
+    vault_disk = IsolatedStore(FilteredStore(stores.vault))
+    shares_disk = IsolatedStore(stores.shares, has_copies=False)
     clock = NodeClock(test_clock or wall_ms)
     promise, promised = recall(stores.promises, genesis.chain_id)
     ring = stack.enter_context(closing(BucketRing(config.data_dir)))

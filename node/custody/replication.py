@@ -50,6 +50,8 @@ FOLLOWED: Final = (records.ANCHORED.name, sharings.RESHARED.name, erasure_types.
 EVENTS_PAGE: Final = 4_000
 STATE_PAGE: Final = 2_000
 COLLECT_DIGESTS: Final = 1_000
+COLLECT_ANCHORS_MAX: Final = 4 * COLLECT_DIGESTS
+"""The anchors that a step of garbage collection scans. It looks up the envelopes beyond them individually."""
 SUSPECTS_MAX: Final = 1_000
 PAUSE_S: Final = 2.0
 """The longest wait for a block, and the interval between steps of garbage collection."""
@@ -345,10 +347,12 @@ class Replicator:
         page = self._vault.digests(self._collected, COLLECT_DIGESTS)
         self._collected = page[-1][0] if len(page) == COLLECT_DIGESTS else b""
         latest_ms = self._clock_ms() - self._grace_ms
+        anchored = self._index.between(page[0][0], page[-1][0], COLLECT_ANCHORS_MAX) if page else set()
         unneeded = [
             digest
             for digest, _ in page
-            if self._index.record_of(digest) is None
+            if digest not in anchored
+            and self._index.record_of(digest) is None
             and not self._is_letter(digest)
             and (self._vault.came_ms(digest) or latest_ms) < latest_ms
             and self._is_record(digest)

@@ -6,6 +6,7 @@ It is stored with the envelopes and written atomically with its cursor, so index
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 from typing import NamedTuple
 
 from consilium.storage import schema
@@ -58,6 +59,11 @@ class AnchorIndex:
     def record_of(self, digest: bytes) -> bytes | None:
         """Return the id of the record that anchors an envelope, or None."""
         return self._store.get(schema.ANCHORED + digest)
+
+    def between(self, first: bytes, last: bytes, limit: int) -> set[bytes]:
+        """Return the first `limit` anchored digests from `first` to `last`. One scan costs less than many lookups."""
+        rows = self._store.iterate(schema.ANCHORED, start=schema.ANCHORED + first, limit=limit)
+        return set(takewhile(last.__ge__, (key[1:] for key, _ in rows)))
 
     def anchored(self, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return up to `limit` (envelope digest, record id) pairs in digest order, starting after `after`."""
