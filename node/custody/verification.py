@@ -38,6 +38,8 @@ REST_S_MAX: Final = 24 * 3_600.0
 UNTRIED_MAX: Final = 2_000
 """A pass waits while more envelopes than this wait for their first attempt, so that it cannot overflow the queue."""
 POLL_S: Final = 0.05
+BULK_RECORDS_PER_S: Final = 200
+"""A rest lasts until the average rate of new records during it is below this, so that a bulk load is not reread."""
 
 _log = structlog.get_logger("consilium.replication")
 
@@ -83,6 +85,7 @@ class Verification:
         self.duration_s: float | None = None
         """How long the last pass took, with the pauses between its steps."""
         self._began_s = 0.0
+        self._arrived = 0
 
     @property
     def unqueued(self) -> int:
@@ -91,6 +94,7 @@ class Verification:
 
     def count_new(self, anchored: Sequence[Holders]) -> None:
         """Count newly anchored records that belong here."""
+        self._arrived += len(anchored)
         self.placements.update(one.placement for one in anchored)
         if self._after:
             self._counting.update(one.placement for one in anchored if one.digest <= self._after)
@@ -160,12 +164,15 @@ class Verification:
         return findings
 
     async def _rest(self, busy_s: float) -> None:
-        began_s = monotonic_s()
+        began_s, self._arrived = monotonic_s(), 0
 
         async def is_due() -> bool:
-            factor = READING_PAUSE_FACTOR if self._is_outdated else REST_FACTOR
-            has_room = bool(self._repair.dropped) and not self._repair.queued
-            return has_room or monotonic_s() - began_s >= busy_s * factor
+            rested_s = monotonic_s() - began_s
+            if self._repair.dropped and not self._repair.queued:
+                return True
+            if self._is_outdated:
+                return rested_s >= busy_s * READING_PAUSE_FACTOR
+            return rested_s >= max(busy_s * REST_FACTOR, self._arrived / BULK_RECORDS_PER_S)
 
         await asyncio.sleep(REST_S_MIN)
         await Retry(first_s=REST_S_MIN, within_s=REST_S_MAX).poll(is_due)

@@ -49,7 +49,7 @@ from consilium.runtime.batching import SharedThread
 from consilium.runtime.prefetch import in_threads
 from consilium.runtime.transient_errors import is_transient_error
 
-ENVELOPES_PER_CALL_MAX: Final = 64
+ENVELOPES_PER_CALL_MAX: Final = 128
 ENVELOPE_CALL_BYTES: Final = 4 * 1024 * 1024
 ANCHORING_MAX: Final = 4
 """The maximum number of an import's transactions in flight."""
