@@ -353,8 +353,8 @@ class Intake:
         if self._whose.named:
             # Report a wrong wallet first, because it matters more than a duplicate file.
             await asyncio.to_thread(self._whose.owner, file)
-        is_known = not again and await asyncio.to_thread(self._journal.imports, file.sha256)
-        if is_known and not await self._may_restore(file) and not await self._may_correct(file):
+        started = [] if again else await asyncio.to_thread(self._journal.imports, file.sha256)
+        if started and not await self._may_restore(file) and not await self._may_correct(file):
             await self.require_new(file)
         await asyncio.to_thread(self._whose.owner, file)
 

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
+from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.runtime.hardening import keep_secrets_in
 
 WORKERS_MAX: Final = 8
@@ -57,6 +58,7 @@ def worker_processes() -> Iterator[Workers]:
 
 def _start() -> None:
     keep_secrets_in()
+    tune_garbage_collector()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent handles Ctrl-C.
     threading.Thread(target=_end_with_parent, name="parent watch", daemon=True).start()
 

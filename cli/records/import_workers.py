@@ -32,8 +32,6 @@ from consilium.ledger.errors import Refused
 
 THREADS_PER_WORKER: Final = 1
 """More threads would only compete for the interpreter lock."""
-GC_THRESHOLDS: Final = (50_000, 20, 100)
-"""Parsed resources are many objects without cycles, which frequent collections would scan in vain."""
 
 
 class Connection(NamedTuple):
@@ -167,8 +165,7 @@ def import_in_worker(setup: WorkerSetup, group: bulk.Group, again: bool) -> bulk
 
 @cache
 def _worker() -> _Worker:
-    gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
+    gc.freeze()  # This excludes the modules that were imported after the process started.
     runner = asyncio.Runner()
     runner.get_loop().set_default_executor(ThreadPoolExecutor(THREADS_PER_WORKER))
     stack = AsyncExitStack()

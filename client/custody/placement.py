@@ -13,6 +13,7 @@ from consilium.contracts.kernel import settings
 from consilium.contracts.network import ballot, replication, rules
 from consilium.contracts.network.replication import Placement
 from consilium.contracts.people import identity as identities
+from consilium.contracts.records import departures
 from consilium.ledger import codec
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.state import StateReader
@@ -60,7 +61,8 @@ async def membership(session: Session) -> Membership:
     running = {bytes.fromhex(one["institution"]) for one in status["validators"]}
     observers = _founders_without_validator(session.genesis)
     keys = [rules.SWITCHES.key(), ballot.REPLICATION.key(), settings.SETTINGS.key()]
-    keys += [identities.IDENTITIES.key(one) for one in (*running, *observers)]
+    for one in (*running, *observers):
+        keys += [identities.IDENTITIES.key(one), departures.DEPARTURES.key(one)]
     known = dict(zip(keys, await session.rpc.states(keys), strict=True))
 
     def read(state: StateReader) -> Membership:
