@@ -45,6 +45,7 @@ from consilium.gateway.writes.sender_ids import SenderIds
 from consilium.ingest.queue.api import QueuedBatchStatus
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
+from consilium.runtime.waves import Waves
 
 _TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(NOT_HERE))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
 
@@ -90,6 +91,7 @@ class _WriteHandler:
         self._tokens = tokens
         self._ids = ids
         self._writer = writer
+        self._waves = Waves()
 
     async def write(self, request: web.Request) -> web.StreamResponse:
         requester = await self._authenticate(request)
@@ -100,7 +102,8 @@ class _WriteHandler:
             parsed = await _parse(request)
         except Refused as refusal:
             raise as_http_error(refusal) from None
-        (result,) = await self._writer.write(requester, [parsed], base_of(request))
+        async with self._waves.joined():
+            (result,) = await self._writer.write(requester, [parsed], base_of(request))
         return await self._respond(request, requester, result)
 
     async def bundle(self, request: web.Request) -> web.StreamResponse:

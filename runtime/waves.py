@@ -1,0 +1,47 @@
+"""Start concurrent requests in waves, so that they reach each batched step together.
+
+A request that passes through several `Batcher`s pays for a thread switch or a commit at each of them. If requests
+start one by one, they spread over the steps, and every batch is small although the process is overloaded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+BUSY_REQUESTS: Final = 4
+"""A request starts at once if fewer than this many are running."""
+WAIT_MAX_S: Final = 0.025
+"""A wave starts after this long at the latest, so that slow requests do not hold up the others."""
+
+
+class Waves:
+    """Delays new requests while many are running, and then starts them together. Use it from one event loop."""
+
+    def __init__(self) -> None:
+        self._running = 0
+        self._next: tuple[asyncio.Event, asyncio.TimerHandle] | None = None
+        """The signal and the timer that start the waiting requests."""
+
+    @asynccontextmanager
+    async def joined(self) -> AsyncIterator[None]:
+        """Wait for the next wave if necessary, and count the block as a running request."""
+        if self._running >= BUSY_REQUESTS:
+            if self._next is None:
+                self._next = asyncio.Event(), asyncio.get_running_loop().call_later(WAIT_MAX_S, self._start)
+            await self._next[0].wait()
+        self._running += 1
+        try:
+            yield
+        finally:
+            self._running -= 1
+            if self._running < BUSY_REQUESTS:
+                self._start()
+
+    def _start(self) -> None:
+        if self._next is not None:
+            (started, timer), self._next = self._next, None
+            timer.cancel()
+            started.set()
