@@ -8,9 +8,9 @@ of SQLAlchemy, such as a column default or RETURNING, always takes the ordinary 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, Self, cast
 from weakref import WeakKeyDictionary
 
 import sqlalchemy as sa
@@ -39,14 +39,23 @@ class _Result(IteratorResult[Any]):
     """
 
     rowcount = -1
-    is_empty = False
     convert_first: _Convert = None
+    make_row: Callable[[Sequence[Any]], sa.Row[Any]] | None = None
+    """Builds a whole row. It is None if SQLAlchemy must filter the rows or columns."""
 
     def first(self) -> sa.Row[Any] | None:
-        return None if self.is_empty else super().first()
+        return super().first() if self.make_row is None else next(map(self.make_row, self.iterator), None)
 
     def all(self) -> Sequence[sa.Row[Any]]:
-        return [] if self.is_empty else super().all()
+        return super().all() if self.make_row is None else list(map(self.make_row, self.iterator))
+
+    def unique(self, strategy: Any = None) -> Self:
+        self.make_row = None
+        return super().unique(strategy)
+
+    def columns(self, *col_expressions: Any) -> Self:
+        self.make_row = None
+        return super().columns(*col_expressions)
 
     def scalar(self) -> Any:
         return next(iter(self.scalars()), None)
@@ -80,9 +89,7 @@ class _Compiled:
     def __init__(self, compiled: SQLCompiler, columns: Sequence[sa.ColumnElement[Any]]) -> None:
         dialect, self._sql = compiled.dialect, compiled.string
         self._parameters = [
-            _Parameter(
-                name, bind.value, bind.type.dialect_impl(dialect).bind_processor(dialect), bind.expanding
-            )
+            _Parameter(name, bind.value, _bind_converter(bind.type, dialect), bind.expanding)
             for name in compiled.positiontup or ()
             for bind in (compiled.binds[name],)
         ]
@@ -91,6 +98,7 @@ class _Compiled:
         converters = [one.type.dialect_impl(dialect).result_processor(dialect, None) for one in columns]
         self._converters = converters if any(converters) else None
         self._metadata: SimpleResultMetaData | None = None
+        self._new_row: Callable[[Iterable[Any]], sa.Row[Any]]
 
     def run(self, driver: sqlite3.Connection, rows: Sequence[Mapping[str, Any]]) -> _Result:
         try:
@@ -103,12 +111,20 @@ class _Compiled:
             raise _wrapped(error, self._sql) from error
         if self._metadata is None:
             names = [column[0] for column in cursor.description or ()]
+            self._new_row = sa.result_tuple(names, self._columns)
             self._metadata = SimpleResultMetaData(names, self._columns, _processors=self._converters)
         is_whole = len(page) < ROWS_PER_FETCH
         result = _Result(self._metadata, iter(page) if is_whole else chain(page, self._rows(cursor)))
-        result.rowcount, result.is_empty = cursor.rowcount, not page
+        result.rowcount = cursor.rowcount
+        result.make_row = self._converted_row if self._converters else self._new_row
         result.convert_first = self._converters[0] if self._converters else None
         return result
+
+    def _converted_row(self, values: Sequence[Any]) -> sa.Row[Any]:
+        pairs = zip(self._converters or (), values, strict=True)
+        return self._new_row(
+            tuple([value if convert is None else convert(value) for convert, value in pairs])
+        )
 
     def _bind(self, given: Mapping[str, Any]) -> tuple[str, list[Any]]:
         sql = self._sql
@@ -140,7 +156,8 @@ def execute(
     connection: sa.Connection, statement: sa.Executable, values: _Values = None
 ) -> sa.CursorResult[Any]:
     """Execute a statement on either engine, as `Connection.execute` does."""
-    rows: Sequence[Mapping[str, Any]] = values if isinstance(values, Sequence) else (values or {},)
+    is_list = not isinstance(values, dict) and isinstance(values, Sequence)
+    rows = cast("Sequence[Mapping[str, Any]]", values if is_list else (values or {},))
     if not rows or (driver := _driver(connection)) is None:
         return connection.execute(statement, values)
     if (forms := _statements.get(statement)) is None:
@@ -187,6 +204,14 @@ def _compile(dialect: sa.Dialect, statement: sa.Executable, names: Sequence[str]
         if bind.required and name not in names:
             return None
     return _Compiled(compiled, list(statement.selected_columns) if isinstance(statement, sa.Select) else [])
+
+
+def _bind_converter(kind: sa.types.TypeEngine[Any], dialect: sa.Dialect) -> _Convert:
+    """Return a type's conversion. SQLAlchemy wraps bytes in a view, which the driver binds more slowly."""
+    convert = kind.dialect_impl(dialect).bind_processor(dialect)
+    if convert is None or type(kind) is not sa.LargeBinary:
+        return convert
+    return lambda value: value if type(value) is bytes else convert(value)
 
 
 def _wrapped(error: sqlite3.Error, sql: str) -> Exception:

@@ -62,6 +62,9 @@ DESTROYED_KEYS: Final = sa.Table(
 _SELECT: Final = sa.select(PATIENT_KEYS.c.id, PATIENT_KEYS.c.wrapped)
 _BY_PATIENT: Final = _SELECT.where(PATIENT_KEYS.c.patient == sa.bindparam("value"))
 _BY_ID: Final = _SELECT.where(PATIENT_KEYS.c.id == sa.bindparam("value"))
+_BY_PATIENTS: Final = PATIENT_KEYS.select().where(
+    PATIENT_KEYS.c.patient.in_(sa.bindparam("some", expanding=True, type_=sa.LargeBinary))
+)
 
 
 class Key(NamedTuple):
@@ -171,7 +174,7 @@ class KeyStore:
     def of_patients(self, patients: Sequence[PatientRef]) -> dict[PatientRef, Key]:
         """Return the keys of those of the patients who have one, with one query."""
         with self.backend.connection() as connection:
-            rows = connection.execute(PATIENT_KEYS.select().where(PATIENT_KEYS.c.patient.in_(patients))).all()
+            rows = direct.execute(connection, _BY_PATIENTS, {"some": list(patients)}).all()
         return {row.patient: self._unwrap(row) for row in rows}
 
     def by_id(self, key_id: bytes) -> Key | None:

@@ -113,6 +113,12 @@ class ManagedWallets:
         """Return an account's wallet, or None."""
         return next(iter(self._find(_BY_PATIENT, self.database.patient_ref(identity))), None)
 
+    def has_account(self, identity: bytes) -> bool:
+        """Return whether an account has a wallet, without decrypting it."""
+        with self.database.read() as transaction:
+            found = transaction.execute(_BY_PATIENT, {"value": self.database.patient_ref(identity)})
+            return found.scalar() is not None
+
     def of_person(self, key: str) -> StoredWallet | None:
         """Return the wallet for a patient key, or None."""
         return next(iter(self._find(_BY_PERSON, self._person(key))), None)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+import sqlalchemy as sa
 
 from consilium.database.schema import SUSPENSIONS
 
 if TYPE_CHECKING:
     from consilium.database.transaction import DatabaseTransaction
+
+_SUSPENSION: Final = SUSPENSIONS.select().where(SUSPENSIONS.c.kind == sa.bindparam("of"))
 
 
 def suspend(transaction: DatabaseTransaction, kind: str) -> None:
@@ -17,7 +21,7 @@ def suspend(transaction: DatabaseTransaction, kind: str) -> None:
 
 def is_suspended(transaction: DatabaseTransaction, kind: str) -> bool:
     """Return whether an activity is suspended."""
-    return transaction.execute(SUSPENSIONS.select().where(SUSPENSIONS.c.kind == kind)).first() is not None
+    return transaction.execute(_SUSPENSION, {"of": kind}).first() is not None
 
 
 def suspended(transaction: DatabaseTransaction) -> list[str]:

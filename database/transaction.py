@@ -107,7 +107,8 @@ class DatabaseTransaction:
         """Read up to CACHED_KEYS_MAX / 2 patients' keys with one query, instead of one query at each first use."""
         if len(self._keys) + 2 * len(patients) > CACHED_KEYS_MAX:
             self._keys.clear()
-        for patient, key in self.database.keys.of_patients(patients).items():
+        missing = [one for one in patients if ("patient", one) not in self._keys]
+        for patient, key in self.database.keys.of_patients(missing).items() if missing else ():
             self._keys["patient", patient] = self._keys["id", key.id] = key
 
     def retire_key(self, owner: PatientRef) -> None:

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
+import sqlalchemy as sa
+
 from consilium.database import Database, DatabaseTransaction, suspensions
 from consilium.gateway.shared import rows
 from consilium.gateway.smart.clients import PORTAL, PORTAL_PURPOSES, PORTAL_SCOPE, Client, validate_client
@@ -14,6 +16,8 @@ from consilium.gateway.smart.store import lookup, revoke_grants
 from consilium.ledger.errors import Refused
 
 CLIENTS_MAX: Final = 1_000
+
+_CLIENT: Final = CLIENTS.select().where(CLIENTS.c.id == sa.bindparam("of"))
 
 
 class Clients:
@@ -44,9 +48,7 @@ class Clients:
                 raise Refused("smart.suspended")
             if identifier in self._built_in:
                 return self._built_in[identifier]
-            row = rows.first(
-                transaction, CLIENTS, CLIENTS.c.id == lookup(self._database, "client", identifier)
-            )
+            row = transaction.execute(_CLIENT, {"of": lookup(self._database, "client", identifier)}).first()
             return None if row is None else transaction.unpack(row.value, Client)
 
     def add(self, client: Client) -> None:

@@ -55,7 +55,7 @@ class TokenAskers:
 
         Raises the same errors as `known`, or as `SessionKeyManager.begin` if a new session key is needed.
         """
-        known, client = await self._store.database.query(self._resolve, token)
+        known, client = await self._store.database.query_grouped(self._resolve, token)
         grant = known.grant
         granted = scopes.read(known.scope)
         return FhirRequester(

@@ -73,7 +73,7 @@ class SessionKeyManager:
 
     async def session(self, practitioner: bytes) -> Session:
         """Return a session that signs as the practitioner. Raises the same errors as `begin`."""
-        stored = await self._database.query(self._store.shifts, practitioner)
+        stored = await self._database.query_grouped(self._store.shifts, practitioner)
         known = self._open.get(practitioner)
         if known is None or known[0] != stored:
             shift = await self.begin(practitioner, lasting_ms=1)

@@ -42,6 +42,6 @@ class Accounts:
 
     def of(self, identity: bytes) -> ManagedAccounts | ExternalAccount:
         """Return the wallet source for an account, managed or external."""
-        if self._folder is None or self._wallets.of_account(identity) is None:
+        if self._folder is None or not self._wallets.has_account(identity):
             return ExternalAccount(identity)
         return ManagedAccounts(self._wallets, self._folder, only=identity, reads_folder=True)

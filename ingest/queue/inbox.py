@@ -61,6 +61,7 @@ _NEXT_PARTS: Final = (
     .order_by(PARTS.c.number)
     .limit(GROUP_PARTS_MAX)
 )
+_NEXT_PART: Final = _NEXT_PARTS.limit(1)
 _ARE_THESE: Final = (PARTS.c.patient == _OF) & PARTS.c.number.in_(_NUMBERS)
 _CONTENTS: Final = sa.select(PARTS.c.contents).where(_ARE_THESE).order_by(PARTS.c.number)
 _SIZES: Final = sa.select(PARTS.c.batch, PARTS.c.size).where(_ARE_THESE)
@@ -187,11 +188,14 @@ class Inbox:
             states = {state.key: state for state in (_state(transaction, one) for one in stored)}
             if failed := [key for key, state in states.items() if state.code and not state.waiting]:
                 delete_batches(transaction, [batch_key(database, states.pop(key).key) for key in failed])
-            accounts = [account_key(database, one.identity) for row in rows for one in row.people]
-            erased = {one.account for one in _select(transaction, _ERASED, accounts)}
+            identities = {one.identity for row in rows for one in row.people}
+            accounts = {account_key(database, one): one for one in identities}
+            erased = {accounts[one.account] for one in _select(transaction, _ERASED, accounts)}
+            if 1 < len(identities) <= ROWS_PER_STATEMENT:
+                transaction.load_keys([database.patient_ref(one) for one in identities - erased])
             new = []
             for row in rows:
-                is_erased = any(account_key(database, one.identity) in erased for one in row.people)
+                is_erased = any(one.identity in erased for one in row.people)
                 if row.key not in states and not is_erased:
                     states[row.key] = State(row.key, tuple(row.records), len(row.shares), 0, "")
                     new.append(row)
@@ -229,6 +233,7 @@ class Inbox:
         names = {one.mark: one._asdict() for one in _select(transaction, _NAMES, marks)}
         records: dict[bytes, dict[str, Any]] = {}
         for row in rows:
+            batch = batch_key(database, row.key)
             for mark, identity, record in row.names:
                 patient, key, earlier = database.patient_ref(identity), record_key(database, record), None
                 if mark is not None:
@@ -236,12 +241,7 @@ class Inbox:
                     if before is not None and before["patient"] == patient and before["record"] != key:
                         earlier = before["record"]
                     names[mark] = {"mark": mark, "patient": patient, "record": key}
-                value = {
-                    "record": key,
-                    "patient": patient,
-                    "batch": batch_key(database, row.key),
-                    "earlier": None,
-                }
+                value = {"record": key, "patient": patient, "batch": batch, "earlier": None}
                 first = records.setdefault(key, value | {"ledger_id": transaction.encrypt(patient, record)})
                 first["earlier"] = first["earlier"] or earlier
         transaction.upsert(NAMES, list(names.values()))
@@ -373,7 +373,7 @@ class Inbox:
         patient = self.database.patient_ref(person)
         with self.database.write() as transaction:
             self.leases.require(transaction, patient)
-            first = transaction.execute(_NEXT_PARTS, {"of": patient}).first()
+            first = transaction.execute(_NEXT_PART, {"of": patient}).first()
             batches = remove_parts(transaction, patient, numbers, height, code)
             if code:
                 _restore_earlier_versions(transaction, patient, batches)
@@ -388,7 +388,7 @@ class Inbox:
                 transaction.execute(_UPDATE_RECORD, rows)
             transaction.execute(_DELETE_RUNS, {"of": patient})
             transaction.execute(_UPDATE_PERSON, {"of": patient, "recorded_by": self.leases.holder})
-            following = transaction.execute(_NEXT_PARTS, {"of": patient}).first()
+            following = transaction.execute(_NEXT_PART, {"of": patient}).first()
             self.leases.finish(transaction, patient, None if following is None else following.number)
             if following and following.session_at not in (
                 None,

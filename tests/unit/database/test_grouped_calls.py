@@ -81,6 +81,9 @@ def test_a_repeated_statement_gives_the_same_results_and_errors(database):
             assert transaction.execute(query, {"some": []}).first() is None
             assert transaction.execute(query, {"some": []}).all() == []
             assert transaction.execute(oddness).scalar() is False
+            assert transaction.execute(oddness).first().is_odd is False
+            assert transaction.execute(oddness).unique().all() == [(False,), (True,)]
+            assert transaction.execute(query, {"some": [bytearray(b"\1")]}).columns("raw").all() == [(b"\1",)]
             assert repr(transaction.execute(oddness).scalars().all()) == "[False, True, False, True]"
             assert transaction.execute(update, {"of": 9, "raw": None}).rowcount == 0
             assert transaction.execute(update, {"of": 0, "raw": None}).rowcount == 1
