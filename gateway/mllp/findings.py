@@ -37,7 +37,7 @@ class MessageFindings:
 
     def partly_converted(self, unconverted: Sequence[Unconverted]) -> list[Finding]:
         """Return the finding for the clinical content that was not converted, if there is any."""
-        return findings.partly_converted(self._base(b"partly"), unconverted)
+        return findings.partly_converted(self._base(b"partly"), unconverted) if unconverted else []
 
     def merges(self, claims: Sequence[MergeAssertion]) -> list[Finding]:
         """Return a finding for each merge assertion."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Final
 
 from consilium.ingest.readers.converted import Json
@@ -24,7 +25,7 @@ _CHARSET: Final = 18
 _OF_A_PATIENT: Final = frozenset({"OBR", "OBX", "ORC", "SPM", "RXA", "AL1", "IAM", "DG1", "PV1", "TXA"})
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ParsedMessage:
     """A parsed message, or one patient's part of it.
 
@@ -45,12 +46,12 @@ class ParsedMessage:
         """The MSH segment."""
         return self.segments[0]
 
-    @property
+    @cached_property
     def kind(self) -> str:
         """The message type, such as `ADT` or `ORU`."""
         return self.header.peek(9).upper()
 
-    @property
+    @cached_property
     def event(self) -> str:
         """The trigger event, such as `A40`. HL7 v2.1 has it only in EVN-1."""
         evn = None if self.header.peek(9, 2) else self.first("EVN")
@@ -61,28 +62,28 @@ class ParsedMessage:
         """Whether messages of this type are converted. Other types are only kept."""
         return self.kind in message_types.CONVERTED
 
-    @property
+    @cached_property
     def sender(self) -> str:
         """The sending facility, or else the sending application."""
         return self.header.peek(4, part=1) or self.header.peek(3, part=1)
 
-    @property
+    @cached_property
     def application(self) -> str:
         """The sending application."""
         return self.header.peek(3) or self.header.peek(3, 2)
 
-    @property
+    @cached_property
     def authority(self) -> str:
         """The URI of the issuer of the record numbers that name none, or an empty string."""
         named = self.profile.assigning_authority
         return universal_authority(named) or named_authority(named or self.sender) or ""
 
-    @property
+    @cached_property
     def sent_ms(self) -> int | None:
         """When the sender created the message (MSH-7), if that is known."""
         return time_ms(self.header, 7)
 
-    @property
+    @cached_property
     def issued_ms(self) -> int | None:
         """When the sender recorded the event (EVN-2), or else created the message."""
         return time_ms(self.first("EVN"), 2) or self.sent_ms

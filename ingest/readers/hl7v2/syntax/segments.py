@@ -117,19 +117,20 @@ class Segment:
         """Return a field, or the whole segment, as the sender wrote it."""
         if not field:
             return self.raw.decode(self.conventions.encoding, "replace")
-        fields = self._fields()
+        fields = self.conventions.fields.get(self) or self._fields()
         return fields[field] if field < len(fields) else ""
 
     def peek(self, field: int, component: int = 1, repetition: int = 1, part: int = 0) -> str:
         """Return an unescaped value without marking it. A `component` or `part` of 0 includes all of them."""
-        found = self._repetition(field, repetition)
+        found, delimiters = self.source(field), self.conventions.delimiters
+        if found and (repetition != 1 or delimiters.repetition in found):
+            found = self._repetition(field, repetition)
         if not found:
             return ""
-        delimiters = self.conventions.delimiters
-        for number, separator in ((component, delimiters.component), (part, delimiters.subcomponent)):
-            if number:
-                pieces = found.split(separator, min(number, COMPONENTS_MAX - 1))
-                found = pieces[number - 1] if number <= len(pieces) else ""
+        if component:
+            found = _piece(found, delimiters.component, component)
+        if part:
+            found = _piece(found, delimiters.subcomponent, part)
         return self.unescaped(found).strip()
 
     def text(self, field: int, component: int = 1, repetition: int = 1, part: int = 0) -> str:
@@ -254,6 +255,11 @@ class Segment:
                 del cache[next(iter(cache))]
             cache[self] = fields
         return fields
+
+
+def _piece(text: str, separator: str, number: int) -> str:
+    pieces = text.split(separator, number if number < COMPONENTS_MAX else COMPONENTS_MAX - 1)
+    return pieces[number - 1] if number <= len(pieces) else ""
 
 
 def _bits(component: int, part: int) -> int:
