@@ -174,7 +174,9 @@ class _Message:
             gone |= {name: Change(name, None, version=version) for name in earlier - kept}
             changed.over += sorted(earlier & kept)
         for name in sorted(stands):
-            changed.changes.append(Change(name, made[name].raw, version=stated[name]))
+            changed.changes.append(
+                Change(name, made[name].raw, version=stated[name], checked=made[name].checked)
+            )
             changed.said.append(TopicRecord(self._topic(self._about[name].topic), name))
         version = versions.message_version(self._found)
         if not (wrong or any(ended.values())):

@@ -140,7 +140,9 @@ async def _written(request: web.Request, handler: _Handler) -> web.StreamRespons
         )
         response.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
         response.force_close()
-    limit_s = response.written_s(WRITTEN_S) if isinstance(response, SlowResponse) else WRITTEN_S
+    limit_s = WRITTEN_S
+    if type(response) is not web.Response and isinstance(response, SlowResponse):  # The second check is slow.
+        limit_s = response.written_s(WRITTEN_S)
     try:
         async with asyncio.timeout(limit_s):
             await response.prepare(request)

@@ -41,6 +41,7 @@ from consilium.gateway.writes.targets import TargetFinder
 from consilium.gateway.writes.validation import require_valid, require_well_formed
 from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.readers import reference_names
+from consilium.ingest.readers.resource_checks import ValidatedResource
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.problems import BundleRefused, refuse
 from consilium.ingest.validation.sender_addresses import sender_base
@@ -75,7 +76,7 @@ class ResourceWriter:
         for request in requests:
             with located_at(request):
                 require_well_formed(requester, request)
-        await require_valid(requests)
+        validated = await require_valid(requests)
         digest = _digest(requester, requests)
 
         async def plan() -> list[Step]:
@@ -83,14 +84,14 @@ class ResourceWriter:
 
         steps = await plan()
         if all(one.method == "POST" and one.condition is None and one.kind != "Patient" for one in requests):
-            return await self._commit(requester, steps)
+            return await self._commit(requester, steps, validated)
         locked: set[bytes] = set()
         for _ in range(PLANS_MAX):
             locked |= _patients(steps)
             async with self._holding(locked):
                 steps = await plan()
                 if _patients(steps) <= locked:
-                    return await self._commit(requester, steps)
+                    return await self._commit(requester, steps, validated)
         raise HttpError("gateway.stale", "other requests keep changing the same resources", CONFLICT)
 
     @asynccontextmanager
@@ -104,10 +105,14 @@ class ResourceWriter:
                 await stack.enter_async_context(database.exclusive(f"writes-{number}", LOCK_TIMEOUT_S))
             yield
 
-    async def _commit(self, requester: FhirRequester, steps: Sequence[Step]) -> list[WriteResult]:
+    async def _commit(
+        self, requester: FhirRequester, steps: Sequence[Step], validated: ValidatedResource | None
+    ) -> list[WriteResult]:
         has_subject = any(one.record and not one.is_shared for one in steps)
         changes = [
-            (step, change) for step in steps for change in _changes(requester, step, has_subject=has_subject)
+            (step, change)
+            for step in steps
+            for change in _changes(requester, step, validated, has_subject=has_subject)
         ]
         key = hashlib.sha256(b"".join(change.record or new_id() for _, change in changes)).digest()
         await self._writes.retry_held(
@@ -261,7 +266,9 @@ class _Effects:
         return version
 
 
-def _changes(requester: FhirRequester, step: Step, *, has_subject: bool) -> Iterator[Change]:
+def _changes(
+    requester: FhirRequester, step: Step, validated: ValidatedResource | None, *, has_subject: bool
+) -> Iterator[Change]:
     """Yield a step's changes. A move withdraws the record from the first chart, where it was entered in error.
 
     `has_subject` means that the batch has a patient's record, by which the pipeline places the shared resources.
@@ -280,7 +287,14 @@ def _changes(requester: FhirRequester, step: Step, *, has_subject: bool) -> Iter
         condition = Condition(is_update=True, record=replaced) if replaced or step.own_id else None
         is_placed = step.is_shared and (bool(replaced) or not has_subject)
         patient = f"Patient/{step.patient.hex()}" if is_placed and step.patient is not None else ""
-        yield Change(step.address, step.raw, record=step.record, condition=condition, patient=patient)
+        yield Change(
+            step.address,
+            step.raw,
+            record=step.record,
+            condition=condition,
+            patient=patient,
+            checked=validated,
+        )
 
 
 def _result(requester: FhirRequester, step: Step, current: CurrentVersion | None) -> WriteResult:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from consilium.formats.fhir.definitions import types
 from consilium.ingest.validation.references import ABOUT
+
+_CONTAINERS: Final = (dict, list)
 
 
 class FoundLink(NamedTuple):
@@ -45,7 +47,7 @@ def _walk(value: Any, path: str, replacement: Callable[[FoundLink], str | None],
         return value
     changed = {}
     for name, part in value.items():
-        if isinstance(part, dict | list) and name != "meta" and _has_objects(part):
+        if isinstance(part, _CONTAINERS) and name != "meta" and _has_objects(part):
             new = _walk(part, f"{path}.{name}", replacement, is_subject=_is_subject(value, name))
             if new is not part:
                 changed[name] = new
@@ -66,7 +68,7 @@ def _is_subject(holder: Mapping[str, Any], name: str) -> bool:
 
 
 def _link(value: Mapping[str, Any], path: str, *, is_subject: bool) -> FoundLink | None:
-    reference, identifier, url = (value.get(name) for name in ("reference", "identifier", "url"))
+    reference, identifier, url = value.get("reference"), value.get("identifier"), value.get("url")
     if isinstance(reference, str):
         return None if reference.startswith("#") else FoundLink(reference, path, is_subject)
     is_patient = is_subject and str(value.get("type", "Patient")).endswith("Patient")

@@ -8,7 +8,7 @@ Source: FHIR R4 http.html#trules, references.html#logical.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from consilium.gateway.charts.assembly import IDENTIFIED
@@ -169,38 +169,44 @@ class ReferenceResolver:
         """Return a resource with the references that its record must have."""
         own = sender_base(self._requester.sender)
 
-        def stored(link: FoundLink) -> str | None:
-            target = _final(step.targets.get(link.text))
+        def stored(text: str) -> str | None:
+            target = _final(step.targets.get(text))
             if target is None:
                 return None
             is_recorded_now = isinstance(target, Step) and bool(target.record)
             if not target.address or (target.kind == "Patient" and not is_recorded_now):
-                return _with_version(link, f"{target.kind}/{target.id}")
-            plain = reference_names.normalise_reference(link.text)
+                return _with_version(text, f"{target.kind}/{target.id}")
+            plain = reference_names.normalise_reference(text)
             if target.address == f"{own}/{plain}" and base_in(step.address) == own:
                 return None
             is_same = reference_names.normalise_reference(target.address) == plain
             return None if is_same else target.address
 
-        return rewritten(step.value, stored)  # type: ignore[no-any-return]
+        return _with_references(step, stored)
 
 
 def served_form(step: Step) -> Mapping[str, Any]:
     """Return a resource with the references that its chart will serve."""
 
-    def served(link: FoundLink) -> str | None:
-        target = _final(step.targets.get(link.text))
+    def served(text: str) -> str | None:
+        target = _final(step.targets.get(text))
         return None if target is None or not target.id else f"{target.kind}/{target.id}"
 
-    return rewritten(step.value, served)  # type: ignore[no-any-return]
+    return _with_references(step, served)
+
+
+def _with_references(step: Step, replacement: Callable[[str], str | None]) -> Mapping[str, Any]:
+    """Return a step's resource with its resolved references replaced, or the same object if none changes."""
+    changed = {text: new for text in step.targets if (new := replacement(text)) not in (None, text)}
+    return rewritten(step.value, lambda link: changed.get(link.text)) if changed else step.value
 
 
 def _final(target: Step | Existing | None) -> Step | Existing | None:
     return target.same_as or target if isinstance(target, Step) else target
 
 
-def _with_version(link: FoundLink, reference: str) -> str:
-    _, history, version = link.text.partition("/_history/")
+def _with_version(text: str, reference: str) -> str:
+    _, history, version = text.partition("/_history/")
     return f"{reference}{history}{version}"
 
 

@@ -41,15 +41,18 @@ def require_well_formed(requester: FhirRequester, request: WriteRequest) -> None
         raise Refused("gateway.bad_request", f"the resource id must match the id in the URL, {request.id}")
 
 
-async def require_valid(requests: Sequence[WriteRequest]) -> None:
-    """Validate the requests' resources. Raises Refused `bundle.*` with the path of each invalid element."""
+async def require_valid(requests: Sequence[WriteRequest]) -> ValidatedResource | None:
+    """Validate the requests' resources. If a small resource is the whole request, return its result for the queue.
+
+    Raises:
+        Refused: `bundle.*` with the path of each invalid element.
+    """
     try:
         is_heavy = sum(len(one.raw) for one in requests) >= HEAVY_BYTES
-        problems = await asyncio.to_thread(_problems, requests) if is_heavy else _problems(requests)
-        if problems:
-            raise refuse(problems)
+        last = await asyncio.to_thread(_validate, requests) if is_heavy else _validate(requests)
     except Refused as refusal:
         raise as_http_error(refusal) from None
+    return last if len(requests) == 1 and requests[0].index is None and not is_heavy else None
 
 
 def reserved_meta_problems(checked: ValidatedResource) -> list[Problem]:
@@ -62,7 +65,9 @@ def reserved_meta_problems(checked: ValidatedResource) -> list[Problem]:
     return []
 
 
-def _problems(requests: Sequence[WriteRequest]) -> list[Problem]:
+def _validate(requests: Sequence[WriteRequest]) -> ValidatedResource | None:
+    """Raise Refused `bundle.*` if a resource is invalid, and otherwise return the result for the last one."""
+    checked = None
     problems: list[Problem] = []
     for request in (one for one in requests if one.raw):
         place = "" if request.index is None else f"entry[{request.index}]"
@@ -70,4 +75,6 @@ def _problems(requests: Sequence[WriteRequest]) -> list[Problem]:
         problems += checked.faults or reserved_meta_problems(checked)
         if len(problems) >= PROBLEMS_MAX:
             break
-    return problems
+    if problems:
+        raise refuse(problems)
+    return checked

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from consilium.client.session import Session
 from consilium.ingest.matching.patient_matching import OperatorChoice
+from consilium.ingest.readers.resource_checks import ValidatedResource
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.source_versions import SourceVersion
 
@@ -34,6 +35,7 @@ class Change:
         patient: For a deletion, the reference of the resource's patient, if the source knows it. The deletion then
             also applies to a resource that came from another source, or that arrives late. For a resource without a
             subject, such as a Practitioner, it names the chart in which to store it.
+        checked: The source's own validation of `resource`, if it has one. The queue then does not repeat it.
     """
 
     reference: str
@@ -43,6 +45,7 @@ class Change:
     condition: Condition | None = None
     version: SourceVersion | None = None
     patient: str = ""
+    checked: ValidatedResource | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,8 @@ Unlike a file import, there is no partial mode: one invalid resource rejects the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Set
+import re
+from collections.abc import Iterable, Mapping, Set
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -26,6 +27,8 @@ from consilium.ledger.errors import Refused
 AT_HAND_MAX: Final = 100
 CHANGES_MAX: Final = 20_000
 """The maximum number of changes in a batch."""
+
+_PLAIN_PATIENT: Final = re.compile(r"Patient/[A-Za-z0-9.-]{1,64}")
 
 
 @dataclass(slots=True)
@@ -65,8 +68,13 @@ class BatchSplitter:
         known = self._people.at_hand(delivery.source, about)
         if any(one.kind == "Patient" for one in checked.values()) or not about or known.keys() != about:
             return None
-        assembly = _Assembled(checked, delivery.source, known)
         shares = _Shares([None] * len(delivery.changes))
+        name, whose = next(iter(known.items()))
+        if _are_plainly_about(checked.values(), name):
+            for number, one in checked.items():
+                self._add(delivery, number, one, whose, shares)
+            return self._row(delivery, shares)
+        assembly = _Assembled(checked, delivery.source, known)
         with closing(assembly.spool):
             for chart in assembly.settle().charts:
                 if chart.person is None or not chart.person.places:
@@ -136,7 +144,17 @@ class BatchSplitter:
         whose: ResolvedPatient,
         shares: _Shares,
     ) -> None:
-        kept, number = assembly.spool.get(place), assembly.changes[place]
+        number = assembly.changes[place]
+        self._add(delivery, number, assembly.checked[number], whose, shares)
+
+    def _add(
+        self,
+        delivery: IngestionBatch,
+        number: int,
+        one: ValidatedResource,
+        whose: ResolvedPatient,
+        shares: _Shares,
+    ) -> None:
         change = delivery.changes[number]
         # A shared resource becomes a separate record in each chart.
         is_first = shares.records[number] is None
@@ -144,7 +162,13 @@ class BatchSplitter:
             delivery.key, number, whose.identity
         )
         item = Item(
-            record, kept.kind, kept.raw, kept.full_url, kept.id, change.condition, version=change.version
+            record,
+            one.kind,
+            one.resource.raw,
+            one.resource.full_url,
+            one.id,
+            change.condition,
+            version=change.version,
         )
         shares.add(whose, number, item)
         if is_first:
@@ -272,12 +296,23 @@ def _checked(delivery: IngestionBatch) -> dict[int, ValidatedResource]:
             continue
         place = f"entry[{number}]" if len(delivery.changes) > 1 else ""
         url = address(delivery.source, change.reference) if change.reference else None
-        one = check(Resource(change.resource, place, url, condition=change.condition))
+        resource, earlier = Resource(change.resource, place, url, condition=change.condition), change.checked
+        if earlier is not None and not earlier.faults and earlier.resource.raw == resource.raw:
+            one = replace(earlier, resource=resource)
+        else:
+            one = check(resource)
         problems += one.faults
         checked[number] = one
     if problems:
         raise refuse(problems)
     return checked
+
+
+def _are_plainly_about(checked: Iterable[ValidatedResource], name: str) -> bool:
+    """Return whether all resources have the same relative reference as their only patient, and need no grouping."""
+    return _PLAIN_PATIENT.fullmatch(name) is not None and all(
+        one.about == (name,) and not one.open and name not in _called(one) for one in checked
+    )
 
 
 def _require_known(checked: Mapping[int, ValidatedResource], known: Set[str]) -> None:
