@@ -27,8 +27,6 @@ NUMBER_CHARS_MAX: Final = 400
 NUMBER_EXPONENT_MAX: Final = 1_000
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 
-_QUOTING: Final = re.compile(rb'\\["\\]')
-"""Matches the escapes that decide whether a quote ends a string."""
 _STRING: Final = re.compile(rb'"[^"]*+"?')
 """Matches a string without escapes, even an unterminated one."""
 _NOT_PUNCTUATION: Final = bytes(set(range(256)) - set(b'[]{},"'))
@@ -104,7 +102,8 @@ def _check_shape(raw: bytes, depth_max: int, values_max: int) -> None:
     The limits also hold for invalid JSON: the patterns and the parser agree on string boundaries up to the first
     syntax error, at which the parser stops.
     """
-    punctuation = _QUOTING.sub(b"", raw).translate(None, _NOT_PUNCTUATION)
+    # These two escapes decide whether a quote ends a string. A pattern would take 90 bytes for each match.
+    punctuation = raw.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_PUNCTUATION)
     # Most strings are empty by now. Removing two adjacent quotes leaves every other character inside or outside.
     bare = _STRING.sub(b"", punctuation.replace(b'""', b""))
     values = bare.count(b",") + bare.count(b"[") + bare.count(b"{")
