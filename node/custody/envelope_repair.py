@@ -84,6 +84,8 @@ class EnvelopeRepair:
         self._vault = vault
         self._transfer = transfer
         self._wanted: dict[bytes, _Wanted] = {}
+        self._streaming: dict[bytes, _Wanted] = {}
+        """The queued envelopes that wait to be fetched in chunks, so that their workers need not scan the queue."""
         self._changed = asyncio.Event()
         self._silent_until_s: dict[bytes, float] = {}
         self.dropped = 0
@@ -131,6 +133,10 @@ class EnvelopeRepair:
             self._wanted[holders.digest] = _Wanted(holders, now_s)
             self._changed.set()
 
+    def has_room(self, count: int) -> bool:
+        """Return whether the queue can take `count` more envelopes without dropping one that it has not tried yet."""
+        return self.queued + count <= WANTED_MAX or self.untried + count <= WANTED_MAX
+
     async def run(self) -> None:
         """Fetch until cancelled. Only a local fault ends the task."""
         async with asyncio.TaskGroup() as group:
@@ -151,7 +157,7 @@ class EnvelopeRepair:
             now_s = monotonic_s()
             due = (
                 one
-                for one in self._wanted.values()
+                for one in (self._streaming if streams else self._wanted).values()
                 if one.due_s <= now_s and not one.is_taken and bool(one.streams) == streams
             )
             if taken := list(islice(due, 1 if streams else HOLDINGS_RECORDS_MAX)):
@@ -179,19 +185,22 @@ class EnvelopeRepair:
                 raise
             _log.debug("vault.not_stored", reason=str(refusal))
         finally:
-            self._note_losses(taken)
-            for one in taken:
+            left = [one for one in taken if self._wanted.get(one.holders.digest) is one]
+            self._note_losses(left)
+            for one in left:
                 one.is_taken = False
                 if one.streams:
+                    self._streaming[one.holders.digest] = one
                     self._changed.set()
                 else:
+                    self._streaming.pop(one.holders.digest, None)
                     one.failures += 1
                     one.due_s = monotonic_s() + BACKOFF.delay_s(one.failures)
 
     def _note_losses(self, attempted: Sequence[_Wanted]) -> None:
         others, now_s = self._other_validators(), monotonic_s()
         for one in attempted:
-            is_denied = one.holders.digest in self._wanted and not one.streams and others <= one.denied_by
+            is_denied = not one.streams and others <= one.denied_by
             one.denied_since_s = min(one.denied_since_s, now_s) if is_denied else math.inf
             if now_s - one.denied_since_s >= LOST_AFTER_S:
                 self._lost.add(one.holders.identifier)
@@ -303,6 +312,7 @@ class EnvelopeRepair:
         for one in done:
             one.streams = []
             self._wanted.pop(one.holders.digest, None)
+            self._streaming.pop(one.holders.digest, None)
             self._lost.discard(one.holders.identifier)
 
 

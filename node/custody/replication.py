@@ -40,6 +40,7 @@ from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.verification import Findings, Verification
 from consilium.node.peers.port import Peers
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
@@ -57,6 +58,11 @@ PAUSE_S: Final = 2.0
 """The longest wait for a block, and the interval between steps of garbage collection."""
 FOLLOW_GAP_S: Final = 0.05
 """The shortest interval between two reads of new events, so that a busy chain is read several blocks at a time."""
+QUEUE_WAIT: Final = Retry(first_s=0.1, within_s=10.0)
+"""How long the replicator waits for room in the repair queue on its way to the tip. Erasures wait as long.
+
+Only a verification pass of the whole vault would find an envelope that the queue drops.
+"""
 CLOCKS_APART_MS_MAX: Final = 60_000
 """The assumed maximum difference between this node's clock and the validators'."""
 
@@ -218,9 +224,11 @@ class Replicator:
         await in_vault_thread(self._collect)
 
     async def _catch_up(self) -> None:
-        tip = self._chain.tip
+        tip, waiting = self._chain.tip, QUEUE_WAIT.schedule()
         while (found := await asyncio.to_thread(self._follow)) is not None:
             self.verification.count_new(found.own)
+            while self._current and not self.repair.has_room(len(found.missing)) and await waiting.pause():
+                pass
             self.repair.add(found.missing)
         self._current = self._current or self._is_current(tip.height, tip.time_ms)
         if self._suspects:

@@ -14,7 +14,7 @@ from consilium.contracts.network import ballot, rules
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ledger import codec
-from consilium.node.custody import envelope_repair, envelope_transfer, verification
+from consilium.node.custody import envelope_repair, envelope_transfer, replication, verification
 from consilium.node.custody.durability import Durability
 from consilium.node.custody.envelope_transfer import ANSWERS_HOLDINGS
 from consilium.node.custody.read_repair import ReportingEnvelopes
@@ -118,6 +118,34 @@ async def test_a_pass_finds_what_the_queue_could_not_hold(
     await rounds(*[custodian] * 7)
     assert (custodian.vault.totals().envelopes, custodian.replicator.missing) == (50, 0)
     assert custodian.replicator.verification.placements.total() == 50
+
+
+async def test_a_burst_waits_for_room_in_the_queue(
+    chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(envelope_repair, "WANTED_MAX", 10)
+    monkeypatch.setattr(replication, "EVENTS_PAGE", 8)
+    custodian, author = nodes[:2]
+    write(chain, author, list(map(envelope, range(50))))
+    repair = custodian.replicator.repair
+    catching_up = asyncio.create_task(custodian.replicator._catch_up())
+    while not catching_up.done():
+        await asyncio.sleep(1.0)
+        await repair.drain()
+    assert (custodian.vault.totals().envelopes, repair.dropped) == (50, 0)
+
+
+async def test_a_routine_pass_waits_until_a_bulk_load_is_over(
+    chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(verification, "BULK_RECORDS_PER_S", 0.5)
+    author = nodes[1]
+    resting = asyncio.create_task(author.replicator.verification._rest(0.0))
+    await asyncio.sleep(0)
+    write(chain, author, list(map(envelope, range(50))))
+    await author.replicator._catch_up()
+    assert not (await asyncio.wait([resting], timeout=90))[0]
+    assert (await asyncio.wait([resting], timeout=20))[0]
 
 
 async def test_a_node_that_starts_from_a_snapshot_fetches_its_envelopes(
