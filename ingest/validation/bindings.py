@@ -52,7 +52,7 @@ def _is_bound(coding: Any, value_set: ValueSet) -> bool:
     if not isinstance(coding, Mapping):
         return False
     system, code = coding.get("system"), coding.get("code")
-    return isinstance(system, str) and code in value_set.by_system.get(system, ())
+    return isinstance(system, str) and isinstance(code, str) and code in value_set.by_system.get(system, ())
 
 
 def _listed(value_set: ValueSet) -> str:

@@ -220,3 +220,14 @@ def test_references_are_collected() -> None:
 def test_elements_that_are_no_resources() -> None:
     assert check_element({"value": 1}, "Quantity").faults == []
     assert check_element({"value": True}, "Quantity").faults[0][0] == "Quantity.value"
+
+
+def test_a_bound_coding_whose_code_is_a_list_is_reported():
+    coding = {"system": "http://terminology.hl7.org/CodeSystem/condition-clinical", "code": ["active"]}
+    condition = {
+        "resourceType": "Condition",
+        "subject": {"reference": "Patient/1"},
+        "clinicalStatus": {"coding": [coding]},
+    }
+    fault = ("Condition.clinicalStatus.coding[0].code", "is a list, but may occur only once")
+    assert fault in check_resource(condition).faults
