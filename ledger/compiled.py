@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
-INTERFACE: Final = 8
+INTERFACE: Final = 9
 """The required interface version. An extension built for another version is ignored."""
 
 TABLES_MAX: Final = 64
@@ -43,6 +43,10 @@ class Point(Protocol):
 
     def times(self, scalar: bytes, /) -> bytes | None:
         """Return `scalar · self` in constant time. A point that is multiplied often builds a table of 30 KiB."""
+        ...
+
+    def expect(self, uses: int, /) -> None:
+        """Build the table now, if this many multiplications would repay it."""
         ...
 
     def box_keys(self, secret: bytes, /) -> bytes | None:

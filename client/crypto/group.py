@@ -132,6 +132,12 @@ def multiply(scalar: bytes, point: bytes, *, is_public: bool = False) -> bytes:
         raise Refused("sealing.bad_point", "a point lies outside the prime-order group") from None
 
 
+def expect_multiplications(point: bytes, count: int) -> None:
+    """Announce that a public point is about to be multiplied `count` times. This only affects speed."""
+    if (tested := _tested(point, is_public=True)) is not None:
+        tested.expect(count)
+
+
 def add(left: bytes, right: bytes) -> bytes:
     """Return `left + right`, which may be the identity.
 

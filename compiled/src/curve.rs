@@ -75,6 +75,14 @@ impl Point {
         Some(encoded(py, || self.table().map_or_else(|| self.value * scalar, |table| table.mul_base(&scalar))))
     }
 
+    /// Build the table now, if this many multiplications would repay it.
+    #[pyo3(signature = (uses, /))]
+    fn expect(&self, py: Python<'_>, uses: u32) {
+        if uses >= USES_BEFORE_TABLE {
+            py.detach(|| self.built_table());
+        }
+    }
+
     /// Return the X25519 public key of `secret`, followed by the key that `crypto_box_beforenm` derives from `secret`
     /// and this point. This runs in constant time.
     #[pyo3(signature = (secret, /))]
@@ -114,7 +122,11 @@ impl Point {
         if self.table.get().is_none() && self.uses.fetch_add(1, Ordering::Relaxed) < USES_BEFORE_TABLE {
             return None;
         }
-        Some(self.table.get_or_init(|| Box::new(EdwardsBasepointTable::create(&self.value))))
+        Some(self.built_table())
+    }
+
+    fn built_table(&self) -> &EdwardsBasepointTable {
+        self.table.get_or_init(|| Box::new(EdwardsBasepointTable::create(&self.value)))
     }
 }
 

@@ -26,7 +26,7 @@ fn regular(holds: bool) -> PyResult<()> {
 mod _native {
     /// Increase this and `ledger.compiled.INTERFACE` if a function's arguments, result or behaviour change.
     #[pymodule_export]
-    const INTERFACE: u32 = 8;
+    const INTERFACE: u32 = 9;
 
     #[pymodule_export]
     use crate::{

@@ -8,6 +8,7 @@ unreferenced envelopes and never a partial bundle.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -16,6 +17,7 @@ from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.crypto.group import expect_multiplications
 from consilium.client.crypto.records import AuthorKeys, SealedRecord, seal
 from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
 from consilium.client.crypto.wallet_shares import encrypt_wallet_shares
@@ -713,6 +715,8 @@ async def _anchored(
 def _seal_group(
     session: Session, author: Author, group: Sequence[Payload], places: Mapping[tuple[int, ...], Place]
 ) -> list[tuple[bytes, SealedRecord]]:
+    for point, count in Counter(places[payload.classes].point for payload in group).items():
+        expect_multiplications(point, count)
     sealed = []
     for payload in group:
         place = places[payload.classes]

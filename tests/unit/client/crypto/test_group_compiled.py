@@ -87,6 +87,12 @@ def test_products_stay_the_same_after_a_point_gets_its_table() -> None:
         assert point.times(scalar) == bindings.crypto_scalarmult_ed25519_noclamp(scalar, POINTS[-1])
 
 
+def test_announced_multiplications_give_the_same_products(outsiders: tuple[bytes, ...]) -> None:
+    for point in (POINTS[-4], *outsiders):
+        group.expect_multiplications(point, 100)
+        both(group.multiply, SCALARS[-1], point, is_public=True)
+
+
 def test_weighted_sums_are_the_same(outsiders: tuple[bytes, ...]) -> None:
     for count in range(1, len(SCALARS) + 1):
         both(group.weighted_sum, list(zip(SCALARS[-count:], POINTS, strict=False)), test_points=False)
