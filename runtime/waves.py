@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 BUSY_REQUESTS: Final = 4
-"""A request starts at once if fewer than this many are running."""
+"""A request starts immediately if fewer than this many are running."""
 WAIT_MAX_S: Final = 0.025
 """A wave starts after this long at the latest, so that slow requests do not hold up the others."""
 
