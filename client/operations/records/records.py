@@ -222,7 +222,7 @@ async def open_compartments(
         Refused: `records.*`, `erasure.erased`, and as `Session.submit` and `deliver_shares`.
     """
     opened = await session.state(records.PATIENTS, patient.identity)
-    begun = None
+    begun = epochs = None
     if opened is None:
         network = await placement.membership(session)
         fresh = {new_id(): code for code in CLASSES}
@@ -243,8 +243,9 @@ async def open_compartments(
         await asyncio.to_thread(save, patient)
         body = records.OpenCompartments(patient.identity, made)
         begun = (await session.submit([operation("records.open_compartments", body)], certified=True)).id
+        epochs = {one.compartment: (0, records.Epoch(one.commitments, one.custodians, 0)) for one in made}
     to = await placement.with_relays(session, {custodian: session.rpc, **others})
-    await _deliver_shares(session, patient, to, begun, reshared=False)
+    await _deliver_shares(session, patient, to, begun, reshared=False, current=epochs)
     return patient
 
 
@@ -271,13 +272,22 @@ async def deliver_shares(
 
 
 async def _deliver_shares(
-    session: Session, patient: Wallet, to: Mapping[bytes, RpcClient], after: bytes | None, *, reshared: bool
+    session: Session,
+    patient: Wallet,
+    to: Mapping[bytes, RpcClient],
+    after: bytes | None,
+    *,
+    reshared: bool,
+    current: Mapping[bytes, tuple[int, records.Epoch]] | None = None,
 ) -> tuple[bytes, ...]:
-    """Implement `deliver_shares`. Epochs that the custodians have re-shared are included only with `reshared`."""
+    """Implement `deliver_shares`. Epochs that the custodians have re-shared are included only with `reshared`.
+
+    A caller that has just created all epochs passes them as `current`, which saves reading them from the ledger.
+    """
     parcels: dict[bytes, list[bytes]] = {}
     epochs: list[records.Epoch] = []
     keys: dict[bytes, bytes] = {}
-    for identifier, (number, epoch) in (await _current_epochs(session, session.identity)).items():
+    for identifier, (number, epoch) in (current or await _current_epochs(session, session.identity)).items():
         secret = patient.compartment_secret(identifier, number)
         if secret is None:
             continue
