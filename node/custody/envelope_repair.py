@@ -30,9 +30,9 @@ from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore, is_whole
 
-WANTED_MAX: Final = 10_000
+WANTED_MAX: Final = 30_000
 """The limit of the queue. The oldest entry makes room, and the next verification pass finds it again."""
-BATCHES_AT_ONCE: Final = 2
+BATCHES_AT_ONCE: Final = 4
 STREAMS_AT_ONCE: Final = 2
 BACKOFF: Final = Retry(first_s=0.1, max_s=5.0)
 REPLACED_ATTEMPTS_MAX: Final = 2

@@ -328,6 +328,7 @@ class Replicator:
             if holders is not None and holders.record.envelope != tombstones.BLANK:
                 anchored.append(holders)
         self._index.follow([(one.record.envelope, one.identifier) for one in anchored], upto)
+        self.verification.note_arrivals(len(anchored))
         own = [one for one in anchored if one.includes(self._institution)]
         found = self.verification.examine(lookup, own, reads=False)
         return Findings(found.own, [*gained, *found.missing])

@@ -92,9 +92,12 @@ class Verification:
         """The approximate number of missing envelopes that do not fit in the repair queue."""
         return self._unfound + self._repair.dropped
 
+    def note_arrivals(self, count: int) -> None:
+        """Note new anchors of any custodian, because a pass reads them all. Any thread may call this."""
+        self._arrived += count
+
     def count_new(self, anchored: Sequence[Holders]) -> None:
         """Count newly anchored records that belong here."""
-        self._arrived += len(anchored)
         self.placements.update(one.placement for one in anchored)
         if self._after:
             self._counting.update(one.placement for one in anchored if one.digest <= self._after)
@@ -172,7 +175,8 @@ class Verification:
                 return True
             if self._is_outdated:
                 return rested_s >= busy_s * READING_PAUSE_FACTOR
-            return rested_s >= max(busy_s * REST_FACTOR, self._arrived / BULK_RECORDS_PER_S)
+            is_loading = self._arrived > rested_s * BULK_RECORDS_PER_S and not self._repair.dropped
+            return rested_s >= busy_s * REST_FACTOR and not is_loading
 
         await asyncio.sleep(REST_S_MIN)
         await Retry(first_s=REST_S_MIN, within_s=REST_S_MAX).poll(is_due)

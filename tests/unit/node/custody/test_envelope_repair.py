@@ -135,17 +135,31 @@ async def test_a_burst_waits_for_room_in_the_queue(
     assert (custodian.vault.totals().envelopes, repair.dropped) == (50, 0)
 
 
+@pytest.mark.parametrize("place", [1, 3], ids=["author", "no custodian"])
 async def test_a_routine_pass_waits_until_a_bulk_load_is_over(
+    chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch, place: int
+) -> None:
+    monkeypatch.setattr(verification, "BULK_RECORDS_PER_S", 0.5)
+    replicator = nodes[place].replicator
+    resting = asyncio.create_task(replicator.verification._rest(0.0))
+    await asyncio.sleep(0)
+    write(chain, nodes[1], list(map(envelope, range(50))))
+    await replicator._catch_up()
+    assert not (await asyncio.wait([resting], timeout=90))[0]
+    assert (await asyncio.wait([resting], timeout=20))[0]
+
+
+async def test_a_bulk_load_does_not_postpone_the_search_for_dropped_envelopes(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verification, "BULK_RECORDS_PER_S", 0.5)
-    author = nodes[1]
-    resting = asyncio.create_task(author.replicator.verification._rest(0.0))
+    monkeypatch.setattr(envelope_repair, "WANTED_MAX", 10)
+    replicator = nodes[0].replicator
+    resting = asyncio.create_task(replicator.verification._rest(0.0))
     await asyncio.sleep(0)
-    write(chain, author, list(map(envelope, range(50))))
-    await author.replicator._catch_up()
-    assert not (await asyncio.wait([resting], timeout=90))[0]
-    assert (await asyncio.wait([resting], timeout=20))[0]
+    write(chain, nodes[1], list(map(envelope, range(50))))
+    await replicator._catch_up()
+    assert (await asyncio.wait([resting], timeout=10))[0]
 
 
 async def test_a_node_that_starts_from_a_snapshot_fetches_its_envelopes(
