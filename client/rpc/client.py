@@ -120,7 +120,7 @@ On a slower link, a node may be considered unresponsive while it receives a requ
 PUT_BYTES_MAX: Final = 8 * 1024 * 1024
 """The envelope bytes per request, before base64. A larger envelope is sent alone."""
 PUT_ENVELOPES_MAX: Final = 512
-PARCELS_PER_CALL_MAX: Final = 16
+PARCELS_PER_CALL_MAX: Final = 48
 TRANSACTIONS_PER_CALL: Final = 512
 STATES_PER_MESSAGE: Final = 50
 """A node's default limit on requests per batch."""

@@ -22,7 +22,8 @@ from consilium.client.crypto.records import AuthorKeys, SealedRecord, seal
 from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
 from consilium.client.crypto.wallet_shares import encrypt_wallet_shares
 from consilium.client.custody import placement
-from consilium.client.custody.fanout import Vaults, deposit, send_to_all
+from consilium.client.custody.deposit_batches import DEPOSITS_PER_CALL_MAX, Deposit, deposit_together
+from consilium.client.custody.fanout import Vaults, send_to_all
 from consilium.client.documents import part2_notice
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id, slices
@@ -59,8 +60,8 @@ SIGNED: Final = ("key", "encryption_key", "proof")
 """The fields of an enrolment request that was signed elsewhere."""
 UNSORTED_PER_TRANSACTION: Final = 100
 """The number of unsorted records per transaction. They list all sensitive compartments, so they weigh more."""
-DELIVERIES_AT_ONCE: Final = 4
-"""The number of patients whose key shares one client delivers concurrently. Readers need the same relayed calls."""
+DELIVERIES_AT_ONCE: Final = 2 * DEPOSITS_PER_CALL_MAX
+"""The number of patients whose key shares one client delivers concurrently. With more, a custodian could seem late."""
 _deliveries: Final[WeakValueDictionary[int, asyncio.Semaphore]] = WeakValueDictionary()
 SHARED_PAYLOADS_MAX: Final = 32
 SHARED_BYTES_MAX: Final = 32 * 1024
@@ -310,7 +311,7 @@ async def _deliver_shares(
                 parcels.setdefault(custodian, []).append(parcel)
 
     async def hand(whom: bytes, custodian: RpcClient) -> None:
-        await deposit(custodian, parcels[whom], after)
+        await deposit_together(session.rpc, whom, Deposit(custodian, parcels[whom], after))
 
     def is_enough(served: Collection[bytes]) -> bool:
         return all(sum(one in served for one in epoch.custodians) >= epoch.threshold for epoch in epochs)
