@@ -138,23 +138,34 @@ class ShareCache:
 
     def __init__(self) -> None:
         self._opened: dict[tuple[bytes, int], ShareParcel] = {}
+        self._deposits: dict[tuple[bytes, int], tuple[bytes, bytes]] = {}
+        """The encrypted form of the shares that were deposited, and the public key that each was encrypted to."""
         self._lock = threading.Lock()
+
+    def deposited(self, place: tuple[bytes, int], sealed: bytes, public: bytes) -> ShareParcel | None:
+        """Return the cached share if it was deposited as exactly these bytes, encrypted to this key."""
+        with self._lock:
+            return self._opened.get(place) if self._deposits.get(place) == (sealed, public) else None
 
     def get(self, compartment: bytes, epoch: int) -> ShareParcel | None:
         """Return a cached share, or None."""
         return self._opened.get((compartment, epoch))
 
-    def remember(self, compartment: bytes, epoch: int, parcel: ShareParcel) -> None:
-        """Cache a share, evicting the oldest if the cache is full."""
+    def remember(
+        self, compartment: bytes, epoch: int, parcel: ShareParcel, deposit: tuple[bytes, bytes] = (b"", b"")
+    ) -> None:
+        """Cache a share, evicting the oldest if the cache is full. `deposit` is what `deposited` compares."""
         with self._lock:
             if len(self._opened) >= SHARES_CACHED_MAX:
-                self._opened.pop(next(iter(self._opened)))
-            self._opened[(compartment, epoch)] = parcel
+                oldest = next(iter(self._opened))
+                del self._opened[oldest], self._deposits[oldest]
+            self._opened[compartment, epoch], self._deposits[compartment, epoch] = parcel, deposit
 
     def forget(self, compartment: bytes, epoch: int) -> None:
         """Remove an erased share from the cache."""
         with self._lock:
             self._opened.pop((compartment, epoch), None)
+            self._deposits.pop((compartment, epoch), None)
 
 
 class Custodian:
@@ -206,17 +217,18 @@ class Custodian:
         `WalletShare` is staged for the next re-sharing. Raises Refused `custodian.not_ours`, and the errors of
         `sharing.verify_key_share`.
         """
-        new = [(parcel, opened) for parcel in parcels if (opened := self._new_share(parcel)) is not None]
+        new = [(parcel, *found) for parcel in parcels if (found := self._new_share(parcel)) is not None]
         if new:
-            self._shares.put_shares({(one.key.compartment, one.key.epoch): parcel for parcel, one in new})
-        for _, one in new:
-            self._opened.remember(one.key.compartment, one.key.epoch, one)
+            self._shares.put_shares({(one.key.compartment, one.key.epoch): parcel for parcel, one, _ in new})
+        for parcel, one, public in new:
+            self._opened.remember(one.key.compartment, one.key.epoch, one, (parcel, public))
 
-    def _new_share(self, parcel: bytes) -> ShareParcel | None:
-        """Verify a deposit, and return its share if that must be stored."""
+    def _new_share(self, parcel: bytes) -> tuple[ShareParcel, bytes] | None:
+        """Verify a deposit. If its share must be stored, return it and the public key that it was encrypted to."""
         if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
             raise Refused("codec.oversized", f"an encrypted key share has at most {PARCEL_BYTES_MAX} bytes")
-        deposited = wallet_shares.decode_deposit(boxes.open_sealed(self._wallet.encryption, parcel))
+        raw, pair = boxes.open_sealed_with_pair(self._wallet.encryption, parcel)
+        deposited = wallet_shares.decode_deposit(raw)
         if isinstance(deposited, wallet_shares.WalletShare):
             self._stage(deposited)
             return None
@@ -228,7 +240,7 @@ class Custodian:
         opened = sharing.verify_key_share(deposited, *self._assigned_in(epoch, *place), test_points=False)
         if self._opened.get(*place) == opened and self._contains(self._shares.share(*place), opened):
             return None  # Deposits are unauthenticated, so a duplicate must not cost a write.
-        return opened
+        return opened, pair.public
 
     def _stage(self, share: wallet_shares.WalletShare) -> None:
         """Keep a wallet's share next to the stored one, replacing any that a wallet delivered earlier."""

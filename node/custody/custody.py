@@ -174,7 +174,7 @@ class Custody:
                 submitter=submitter,
                 is_current=lambda: self.current,
                 confirm=freshness.confirm,
-                forget_share=opened.forget,
+                cache=opened,
                 is_lost=self._replicator.repair.is_lost,
                 policy=limits.repair,
             )

@@ -54,7 +54,7 @@ class ShareHolder:
     """Answers the requests of a re-sharing. Methods block, and the caller must know that the ledger is up to date.
 
     `may_pass_over` says whether an epoch has waited long enough for a member to be passed over. `forget` evicts a
-    share from the custodian's cache.
+    share from the custodian's cache, and `deposited` is that cache's `ShareCache.deposited`.
     """
 
     def __init__(
@@ -67,7 +67,9 @@ class ShareHolder:
         validators: Callable[[], ValidatorSet],
         may_pass_over: Callable[[Place], bool] = lambda place: False,
         forget: Callable[[bytes, int], None] = lambda compartment, epoch: None,
+        deposited: Callable[[Place, bytes, bytes], ShareParcel | None] = lambda place, sealed, public: None,
     ) -> None:
+        self._deposited = deposited
         self.institution = wallet.identity
         self._wallet = wallet
         self._chain_id = chain_id
@@ -84,7 +86,11 @@ class ShareHolder:
 
     def holds(self, place: Place, epoch: records.Epoch, key: boxes.BoxKey | None = None) -> bool:
         """Return whether this custodian has a share of the epoch's sharing that opens with `key` (default: any)."""
-        return any(_belongs_to(self._opened(one, key), epoch) for one in self._shares.candidates(*place))
+        public = (key or self._wallet.encryption).public
+        return any(
+            _belongs_to(self._deposited(place, one, public) or self._opened(one, key), epoch)
+            for one in self._shares.candidates(*place)
+        )
 
     def holds_current(self, place: Place) -> bool:
         """Return whether this custodian has an undamaged share of the sharing in the newest state."""

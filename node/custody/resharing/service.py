@@ -20,6 +20,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
+from consilium.node.custody.custodian import ShareCache
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.resharing.backlog import Backlog, Task
 from consilium.node.custody.resharing.coordinator import Coordinator, Failure, batch_size
@@ -92,7 +93,7 @@ class Repair:
         submitter: OperationSubmitter,
         is_current: Callable[[], bool],
         confirm: Callable[[], Awaitable[None]],
-        forget_share: Callable[[bytes, int], None],
+        cache: ShareCache,
         is_lost: Callable[[bytes], bool],
         policy: RepairPolicy,
     ) -> None:
@@ -110,7 +111,8 @@ class Repair:
             shares=shares,
             validators=validators,
             may_pass_over=self._has_waited,
-            forget=forget_share,
+            forget=cache.forget,
+            deposited=cache.deposited,
         )
         self._handover = Handover(
             wallet=wallet, chain_id=chain.chain_id, state=lambda: chain.state, shares=shares, vault=vault

@@ -29,7 +29,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.custody import custodian as custodians, release_page
-from consilium.node.custody.custodian import Custodian
+from consilium.node.custody.custodian import Custodian, ShareCache
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.storage import releases as journals, schema
 from consilium.storage.chain import ChainStore
@@ -852,3 +852,15 @@ async def test_the_disk_holds_no_share_in_the_clear(care: MemoryNetwork) -> None
         for share in kept.secret.shares:
             assert share.scalar not in stored
             assert codec.encode(share)[-32:] not in stored
+
+
+def test_the_cache_recognises_only_the_deposited_bytes_and_key() -> None:
+    cache, place, parcel = ShareCache(), (bytes(16), 0), object()
+    cache.remember(*place, parcel, (b"sealed", b"key"))
+    assert cache.deposited(place, b"sealed", b"key") is parcel
+    assert cache.deposited(place, b"damaged", b"key") is cache.deposited(place, b"sealed", b"new key") is None
+    cache.remember(*place, object())
+    assert cache.deposited(place, b"sealed", b"key") is None
+    cache.remember(*place, parcel, (b"sealed", b"key"))
+    cache.forget(*place)
+    assert cache.deposited(place, b"sealed", b"key") is None
