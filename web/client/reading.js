@@ -21,6 +21,8 @@ const ATTEMPTS = 5;
 const PAUSE_MS = 500;
 const RESHARED_MS = 10_000;
 const RESHARING_CODES = /^(sealing\.|custodian\.(no_|not_ours|incomplete)|vault\.unknown)/;
+const BEHIND_ATTEMPTS = 3;
+const BEHIND_CODES = ["custodian.no_decision", "custodian.stale"];
 const PAGES_MAX = 4096;
 /** A longer envelope is read with `stream`. */
 const WHOLE_BYTES_MAX = 4 * 1024 * 1024;
@@ -225,7 +227,7 @@ async function released(node, { transaction, pair, from = 0, to = Infinity }, si
   const answer = { envelopes: new Map(), partials: new Map(), withheld: new Map() };
   let start = from;
   for (let pages = 0; pages < PAGES_MAX; pages++) {
-    const page = await node.call("custodian.release", { transaction, operation: 0, signature, start,
+    const page = await releasedPage(node, { transaction, operation: 0, signature, start,
       envelope_bytes_max: WHOLE_BYTES_MAX });
     for (const { record, partial } of partialsOf(fromBase64(page.sealed_partials), transaction, pair)) {
       answer.partials.set(record, partial);
@@ -326,4 +328,16 @@ function begin({ context, commitments, anchor }, beginning, partials) {
       anchored.finish();
     },
   };
+}
+
+// A custodian rejects a release while the network replaces a failed primary, so the reader asks it again.
+async function releasedPage(node, params) {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await node.call("custodian.release", params);
+    } catch (error) {
+      if (attempt === BEHIND_ATTEMPTS || !BEHIND_CODES.includes(error.code)) throw error;
+    }
+    await pause(PAUSE_MS);
+  }
 }
